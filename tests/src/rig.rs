@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::{
     frames::arp_reply,
     lab::{
-        AgentProcess, BRIDGE, BRIDGE_MAC, Builder, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab,
+        AgentProcess, BRIDGE, BRIDGE_MAC, Builder, Family, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab,
         NODE_IPV4, Network, OvnVersion, wait_until,
     },
     tools::stdout,
@@ -302,21 +302,33 @@ impl Rig {
         waited
     }
 
-    /// Waits until the manager has replaced the flows once more, and the agent has restored its flows and its lease.
-    /// The manager's next replacement is then up to 15 s away.
-    pub fn wait_for_restored_flows(&self) {
-        let lost = |status: &Value| bridge(status, BRIDGE)?["flows_lost"].as_u64();
-        let before = self.wait_for_status("the count of lost flows", lost);
-        self.wait_for_status("restored flows", |status| {
-            let is_replaced = lost(status)? >= before + FLOWS as u64;
-            (is_replaced && is_steered(status, bridge(status, BRIDGE)?)).then_some(())
-        });
+    /// Asserts that none of `count` first connections in each family needs a retry, and that no flow of ours is lost,
+    /// while the manager replaces the flows up to ten times a second.
+    pub fn connect_under_churn(&self, networks: &[Network], count: usize) {
         self.wait_for_lease(true);
+        let churn = self.lab.churn(10).unwrap();
+        std::thread::scope(|scope| {
+            for family in Family::ALL {
+                scope.spawn(move || {
+                    let made = self.lab.first_connections(networks, family, count);
+                    assert_eq!(made.unwrap().retried, []);
+                });
+            }
+        });
+        eventually("several replacements", || match churn.replacements() {
+            3.. => Ok(()),
+            few => Err(few),
+        });
+        println!("{} replacements", churn.stop().unwrap());
+        self.wait_for_status("flows that have lasted", |status| {
+            let has_lost_none = bridge(status, BRIDGE)?["flows_lost"] == 0;
+            (has_lost_none && status["lasting_flows"][BRIDGE] == "yes").then_some(())
+        });
     }
 
-    /// Our flows on br-ex.
+    /// Our planned flows on br-ex.
     pub fn our_flows(&self) -> Vec<String> {
-        let flows = self.lab.flows("br-ex").unwrap();
+        let flows = self.lab.whole_flows("br-ex").unwrap();
         flows
             .into_iter()
             .filter(|flow| flow.contains(COOKIE))

@@ -139,8 +139,17 @@ impl Lab {
         Ok(text.lines().map(|line| line.trim().to_owned()).collect())
     }
 
+    /// Like [`Lab::flows`], with each lasting flow once, and with the match of its ordinary form.
+    ///
+    /// # Errors
+    /// When the bridge does not answer.
+    pub fn whole_flows(&self, bridge: &str) -> Result<Vec<String>> {
+        let flows = self.flows(bridge)?;
+        Ok(flows.iter().filter_map(|flow| whole_flow(flow)).collect())
+    }
+
     /// How many frames have taken those flows of the external bridge whose text has all these parts, and how many
-    /// such flows there are.
+    /// such flows there are. The halves of a lasting flow count as one.
     ///
     /// # Errors
     /// When the bridge does not answer.
@@ -148,12 +157,12 @@ impl Lab {
         let text = self.ofctl_on(BRIDGE, &["dump-flows", "--no-names"], &[])?;
         let flows = text.lines();
         let flows = flows.filter(|line| parts.iter().all(|part| line.contains(*part)));
+        let count = flows.clone().filter_map(whole_flow).count();
         let packets = flows.filter_map(|line| {
             let (_, packets) = line.split_once("n_packets=")?;
             packets.split(',').next()?.parse::<u64>().ok()
         });
-        let packets: Vec<u64> = packets.collect();
-        Ok((packets.iter().sum(), packets.len()))
+        Ok((packets.sum(), count))
     }
 
     /// What a program that steers changes on the external bridge: flows, no-flood ports, and where the static FDB
@@ -306,5 +315,21 @@ impl Lab {
     pub fn daemon_log(&self, daemon: Daemon) -> Result<String> {
         let file = self.directory().join(format!("{}.log", daemon.name()));
         fs::read_to_string(&file).map_err(LabError::io("read", file.display()))
+    }
+}
+
+/// A line of `dump-flows` without the match that makes it the first half of a lasting flow; `None` for a second half.
+fn whole_flow(line: &str) -> Option<String> {
+    let field = line
+        .split([',', ' '])
+        .find(|it| it.starts_with("vlan_tci=0x"));
+    let tci = field.and_then(|it| it.strip_prefix("vlan_tci=0x")?.split_once('/'));
+    let (Some(field), Some((value, "0x2000" | "0x3fff"))) = (field, tci) else {
+        return Some(line.to_owned());
+    };
+    match u16::from_str_radix(value, 16).ok()? {
+        0 => Some(line.replace(&format!(",{field}"), "")),
+        0x2000.. => None,
+        tci => Some(line.replace(field, &format!("dl_vlan={}", tci & 0xfff))),
     }
 }

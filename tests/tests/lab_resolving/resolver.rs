@@ -37,11 +37,6 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
     let rig = Rig::build(Lab::builder().version(version), 20, &udns);
     let _agent = rig.steering_agent_with(&STEER);
     let capture = rig.lab.capture_outside().unwrap();
-    let flows_lost = || {
-        let status = rig.status();
-        let bridges = status["steering"].as_array().unwrap().iter();
-        Vec::from_iter(bridges.map(|bridge| bridge["flows_lost"].clone()))
-    };
     let mut hosts = (1..=40).flat_map(|host| [IpAddr::from(ipv4(host)), ipv6(host.into()).into()]);
     let mut last_use = Instant::now();
     for (networks, each) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
@@ -51,17 +46,12 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
             let host = hosts.find(|host| host.is_ipv4() == *is_ipv4).unwrap();
             rig.lab.add_external_host(host).unwrap();
             wait_for_meters(last_use);
-            let lost = flows_lost();
             rig.wait_for_lease(true);
             let times = rig
                 .lab
                 .connect_together(&networks, each, host, PING)
                 .unwrap();
             last_use = Instant::now();
-            if flows_lost() != lost {
-                // For a moment after `replace-flows`, the node works as without the agent.
-                continue;
-            }
             let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
             assert!(times.iter().all(is_in_time), "{host}: {times:?}");
             let requests = capture.count(|frame| is_request(frame, host));

@@ -102,8 +102,6 @@ fn after_a_restart_of_vswitchd_nothing_of_ours_comes_back_before_ovnkubes_flows(
 #[test]
 fn flows_flags_and_entry_of_ours_leave_a_bridge_that_loses_all_other_flows() {
     let rig = bare_rig(2);
-    // Without a flow of ovnkube-node, the flags are ours.
-    rig.remove_manager();
     let _agent = watching_agent(&rig);
     reset_flows(&rig);
     wait_for_waiting(&rig);

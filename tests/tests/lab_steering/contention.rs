@@ -14,13 +14,13 @@ use crate::{
 };
 
 /// Between two deletions.
-const DELETE_INTERVAL: Duration = Duration::from_millis(20);
-/// Contention is ten seconds in a row with more than five deletions each. A stall of any process starts the
-/// count again, so the test leaves time for many attempts.
+const DELETE_INTERVAL: Duration = Duration::from_millis(5);
+/// Contention is more than 20 repairs a second. A stall of any process starts the count again,
+/// so the test leaves time for many attempts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Deletes our flows until the sender is dropped. It speaks OpenFlow itself: a busy machine cannot start
-/// ovs-ofctl five times a second.
+/// ovs-ofctl that often.
 fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
     let cookie = Cookie(u64::from_str_radix(COOKIE.trim_start_matches("0x"), 16).unwrap());
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -40,7 +40,7 @@ fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
 }
 
 #[test]
-fn under_contention_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
+fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
     let (stop, stopped) = mpsc::channel::<()>();
@@ -63,11 +63,22 @@ fn under_contention_repairs_slow_down_losses_are_counted_and_quiet_ends_it() {
             (bridge(status, "br-ex")?["flows_lost"].as_u64()? > lost).then_some(())
         });
     });
-    let words = "more than five times a second";
-    assert_eq!(agent.log().matches(words).count(), 1, "said once");
+    assert!(agent.log().contains("more than 20 times a second"));
     assert!(agent.log().contains("WARN"));
     wait_complete(&rig, 1, &[1]);
     rig.wait_for_status("the end of the contention", |status| {
         (bridge(status, "br-ex")?["contended"] == false).then_some(())
     });
+    rig.wait_for_lease(true);
+    // The cap delays no later repair.
+    let warnings = || agent.log().matches("times a second").count();
+    let before = warnings();
+    (rig.lab
+        .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")]))
+    .unwrap();
+    wait_complete(&rig, 1, &[1]);
+    rig.wait_for_status("flows that do not last", |status| {
+        (status["lasting_flows"]["br-ex"] == "no").then_some(())
+    });
+    assert_eq!(warnings(), before);
 }

@@ -9,7 +9,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{STEER, bridge, eventually, packets},
-    seen::{bare_rig, complete, number, wait_complete, watching_agent},
+    seen::{ORDINARY, bare_rig, complete, number, wait_complete, watching_agent},
 };
 
 #[test]
@@ -70,8 +70,12 @@ fn a_network_that_joins_gets_no_flood_and_one_that_leaves_leaves_nothing() {
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab.remove_udn(1).unwrap();
     wait_complete(&rig, 1, &[2, 3]);
-    let state = std::fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();
-    assert!(!state.contains(&Network(1).patch_port()), "{state}");
+    eventually("a record without that port", || {
+        let state = std::fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();
+        (!state.contains(&Network(1).patch_port()))
+            .then_some(())
+            .ok_or(state)
+    });
 }
 
 #[test]
@@ -100,11 +104,12 @@ fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
 }
 
 #[test]
-fn a_node_at_rest_is_sent_no_flow_and_no_port_change() {
+fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     let rig = bare_rig(3);
-    let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
+    let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
     rig.wait_for_status("all in place", |status| {
-        (status["settled"] == true).then_some(())
+        (status["settled"] == true && bridge(status, "br-ex")?["checks"].as_u64()? > 2)
+            .then_some(())
     });
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab

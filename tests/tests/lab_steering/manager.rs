@@ -8,11 +8,11 @@ use neighsteer_tests::{
     lab::{Daemon, FlowSet, Lab},
 };
 
-use crate::seen::{bare_rig, number, wait_complete, watching_agent};
+use crate::seen::{
+    ORDINARY, OURS, bare_rig, number, wait_complete, watching_agent, watching_agent_with,
+};
 
 const ROUNDS: u32 = 12;
-/// Of our flows, and of those that they learn for some seconds if a router sends a request.
-const OURS: &str = "cookie=0x6e656967";
 /// Longer than a test: such a manager replaces the flows once.
 const NEVER: Duration = Duration::from_secs(3600);
 
@@ -23,7 +23,7 @@ fn flows_of_others(lab: &Lab) -> Vec<String> {
     flows
 }
 
-/// Replaces all flows, at least so many, every second.
+/// Replaces all flows, at least so many, every second, and deletes our ordinary ones each time.
 fn beside_a_manager(at_least: usize) {
     let rig = bare_rig(5);
     let flows = rig.lab.manager_flows(at_least).unwrap();
@@ -35,7 +35,7 @@ fn beside_a_manager(at_least: usize) {
     let theirs = flows_of_others(&rig.lab);
     assert!(theirs.len() >= at_least, "{}", theirs.len());
 
-    let _agent = watching_agent(&rig);
+    let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let added = number(&rig, "flows_added");
     let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
@@ -77,7 +77,7 @@ fn beside_a_manager_with_five_thousand_flows_ours_come_back_and_its_own_stay() {
 fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
     const ROUNDS: u64 = 5;
     let rig = bare_rig(2);
-    let _agent = watching_agent(&rig);
+    let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let flows = number(&rig, "flows");
     let first = number(&rig, "checks");
     for round in 1..=ROUNDS {

@@ -4,7 +4,7 @@ use crate::{
     rig::{Rig, STEER, TIMEOUT, bridge, eventually, gateway_reply, packets},
     seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
-use neighsteer_tests::lab::UPLINK_BRIDGE;
+use neighsteer_tests::lab::{FlowSet, UPLINK_BRIDGE};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
 #[test]
 fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
     let rig = bare_rig(3);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    rig.lab.clear_no_flood().unwrap();
     let mut agent = watching_agent(&rig);
     let flags = rig.lab.no_flood_ports().unwrap();
     assert_eq!(flags.len(), 3, "set by us: nobody else is there to do it");

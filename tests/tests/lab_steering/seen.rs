@@ -6,9 +6,19 @@ use neighsteer_tests::lab::{AgentProcess, Network};
 
 use crate::rig::{COOKIE, FLOWS, Rig, STEER, bridge, eventually};
 
+/// The start of all our cookies, also those of learnt flows and fallback flows.
+pub const OURS: &str = "cookie=0x6e656967";
+
 /// An agent that finds out by events alone: its periodic check comes after the test.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
-    let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
+    watching_agent_with(rig, &[])
+}
+
+/// The flag for flows that each `replace-flows` deletes, and that need no renewal.
+pub const ORDINARY: &str = "--no-lasting-flows";
+
+pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
+    let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
     rig.wait_for_status("a watched bridge that has all", |status| {
         let bridge = bridge(status, "br-ex")?;
         (status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0)
@@ -24,7 +34,10 @@ pub fn number(rig: &Rig, key: &str) -> u64 {
 
 /// Everything of ours on br-ex: flows for so many ingress ports, no-flood on exactly these networks' ports, static entry.
 pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), String> {
-    let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
+    let all = rig
+        .lab
+        .whole_flows("br-ex")
+        .map_err(|error| error.to_string())?;
     let ours: Vec<_> = all.iter().filter(|flow| flow.contains(COOKIE)).collect();
     let wanted: BTreeSet<String> = followers
         .iter()
@@ -56,7 +69,7 @@ pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
 pub fn wait_bare(rig: &Rig) {
     eventually("a bridge without anything of ours", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
-        let ours = all.iter().filter(|flow| flow.contains(COOKIE)).count();
+        let ours = all.iter().filter(|flow| flow.contains(OURS)).count();
         let no_flood = rig
             .lab
             .no_flood_ports()

@@ -128,9 +128,7 @@ fn many_networks_take_as_many_flows_and_resubmits_as_5_and_the_host_answers() {
             trace.lookups
         });
         host_answers(&rig.lab, &requests()[..2]);
-        // The two leases come a moment after the other flows.
-        let mut flows = rig.our_flows();
-        flows.retain(|flow| !flow.contains("hard_timeout"));
+        let flows = rig.our_flows();
         assert!(flows.len() > 3, "{flows:?}");
         (resubmits, flows.len())
     });

@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{COOKIE, Rig, STEER, bridge, eventually},
+    rig::{COOKIE, FLOWS, Rig, STEER, bridge, eventually},
     seen::bare_rig,
 };
 
@@ -34,7 +34,7 @@ fn steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     let flows = rig
         .lab
-        .flows(UPLINK_BRIDGE)
+        .whole_flows(UPLINK_BRIDGE)
         .map_err(|error| error.to_string())?;
     let output = format!("output:{number},");
     let ours = flows.iter().filter(|flow| flow.contains(COOKIE));
@@ -58,9 +58,10 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     rig.lab.remove_udn(2).unwrap();
     eventually("flows to the next source", || steered_to(&rig, Network(3)));
     let report = gaps.finish().unwrap();
-    assert_eq!(
-        report.replaced, 7,
-        "the five flows that output to it and the two for its requests, each once"
+    assert_eq!(report.gaps, 0, "flows are replaced without a gap");
+    rig.wait_for_status(
+        "five new flows that output to it, and two for its requests",
+        |status| (bridge(status, UPLINK_BRIDGE)?["flows_added"] == FLOWS + 7).then_some(()),
     );
     assert_eq!(source(&rig), Network(3).gateway_router());
 

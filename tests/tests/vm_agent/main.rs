@@ -13,7 +13,7 @@ use neighsteer_tests::{
     frames::Ndp,
     lab::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
-        Lab, NODE_IPV6, binary, wait_until,
+        Lab, NODE_IPV6, Network, Release, binary, wait_until,
     },
     rig::{COOKIE, Rig, STEER, TIMEOUT, eventually, packets_on},
     stream::in_a_stream,
@@ -116,6 +116,17 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     let (more, output) = in_a_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");
     wait_until_steered(lab, sent + more);
+}
+
+#[test]
+fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
+    if vm::is_elsewhere() {
+        return;
+    }
+    let builder = Lab::builder().release(Release::V1_3).pods([2, 3]);
+    let rig = Rig::on(builder.kernel_datapath().start().unwrap());
+    let _agent = agent(&rig, &[]);
+    rig.connect_under_churn(&[Network(2), Network(3)], 100);
 }
 
 /// An ovs-vswitchd that starts takes off the ingress qdisc of a former one, and the filter in it.

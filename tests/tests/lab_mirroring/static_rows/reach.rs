@@ -79,8 +79,7 @@ fn past_the_bound_a_router_resolves_nodes_itself_and_status_says_so() {
     assert!(why.contains("beyond the bound of 0"), "{why}");
     assert!(nodes.written().is_empty(), "{:?}", nodes.written());
     nodes.rig.lab.sync().unwrap();
-    // With this many UDNs, a reply that arrives while the flows are replaced exceeds the resubmit limit.
-    nodes.rig.wait_for_restored_flows();
+    nodes.rig.wait_for_lease(true);
     for address in all(&nodes) {
         nodes.rig.ping(POD, address);
     }

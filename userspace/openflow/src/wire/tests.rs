@@ -67,12 +67,12 @@ fn a_bundle_is_committed_as_ovs_ofctl_commits_it() {
 }
 
 #[test]
-fn a_flow_monitor_request_is_that_of_ovs_ofctl() {
+fn a_flow_monitor_request_is_that_of_ovs_ofctl_without_own_changes() {
     is_written(
         Request::FlowEvents(&[Match::default()]),
         Version::V1_3,
         "04120030 00000006 ffff 0000 00000000 4f4e4600 0000074e
-         00000000 003f 0004 ffffffff ff 000000 0001 0004 00000000",
+         00000000 001f 0004 ffffffff ff 000000 0001 0004 00000000",
     );
 }
 

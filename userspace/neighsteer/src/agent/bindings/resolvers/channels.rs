@@ -25,7 +25,7 @@ pub(super) struct Setup {
     pub(super) can_write: bool,
     pub(super) reporting: Option<Reporting>,
     /// How many flows the agent has added to the bridge so far. A change renews the leases at once, because they vanish
-    /// together with our flows, as at each `replace-flows`.
+    /// together with our flows.
     pub(super) flows_added: u64,
 }
 

@@ -26,7 +26,7 @@ use crate::{
 
 /// Pause between two audits. An audit with findings is repeated until they stay the same, at most `MAX_REPEATS` times.
 ///
-/// ovnkube-node removes our flows every 15 s, and a new network gets its flows a moment after its port.
+/// ovnkube-node may have just removed our flows, and a new network gets its flows a moment after its port.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 

@@ -16,6 +16,8 @@ Stop the agent first: it would restore everything.
 This command removes
 * flows with neighsteer's cookie and their meters, and the attached eBPF programs with their pins
 * no-flood flags and static FDB entries that the state file records as set by the agent, unless ovnkube-node sets them too
+* any no-flood flag that cuts a gateway router off from the floods of OVN-Kubernetes up to v1.3
+* a pause
 * northbound Static_MAC_Binding rows that neighsteer wrote. Other rows stay, and are listed with the commands that delete them
 * scan limits: northbound Copp and Meter rows of routers that scan, which get their former policy back
 

@@ -37,7 +37,7 @@ use crate::{
     },
 };
 
-/// How long the resolver's lease may be missing: each `replace-flows` deletes it, and the agent renews it twice a
+/// How long the resolver's lease may be missing: a `replace-flows` may delete it, and the agent renews it twice a
 /// second.
 const LEASE_GAP: Duration = Duration::from_millis(700);
 /// How long `why` waits, after the reply to its probe, for the `MAC_Binding` row to be written.

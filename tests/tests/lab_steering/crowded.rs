@@ -1,0 +1,115 @@
+//! The host and the source get every frame that they get without the agent.
+
+use neighsteer_tests::{
+    frames::{
+        arp_announcement, neighbor_advertisement, neighbor_solicitation, unsolicited_advertisement,
+        who_has,
+    },
+    lab::{
+        BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6,
+        Network, Release, Trace,
+    },
+    tools::stdout,
+};
+
+use crate::{
+    rig::{Rig, TIMEOUT, eventually, gateway_reply},
+    seen::watching_agent,
+};
+
+fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
+    frame.splice(12..12, [0x81, 0, 0, vlan]);
+    frame
+}
+
+/// The traces of each kind of frame from the uplink, untagged and in VLAN 200.
+fn traces(lab: &Lab) -> Vec<Trace> {
+    let frames = [
+        who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
+        arp_announcement(GATEWAY_MAC, GATEWAY_IPV4),
+        gateway_reply(),
+        neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, NODE_IPV6),
+        unsolicited_advertisement(GATEWAY_MAC, GATEWAY_IPV6),
+        neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
+    ];
+    let both = frames
+        .into_iter()
+        .flat_map(|frame| [tagged(frame.clone(), 200), frame]);
+    both.map(|frame| lab.trace(&lab.uplink(), &frame).unwrap())
+        .collect()
+}
+
+/// Whether the host gets the frame, and whether the source's pipeline runs to its end.
+fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
+    let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
+    let number = format!("in_port={},", lab.ofport(&peer).unwrap());
+    let mut pipelines = trace.raw.split("bridge(\"br-int\")").skip(1);
+    let source = pipelines.any(|pipeline| {
+        let first = pipeline.lines().nth(2).unwrap_or_default();
+        (first.contains(&peer) || first.contains(&number)) && !pipeline.contains("over 4096")
+    });
+    [
+        trace.outputs_to(BRIDGE),
+        source && trace.datapath_actions != "drop",
+    ]
+}
+
+#[test]
+fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_the_source() {
+    for vlan in [None, Some(200)] {
+        let mut rig = Rig::on(Lab::builder().release(Release::V1_1).start().unwrap());
+        rig.lab.crowd_localnet(300, vlan).unwrap();
+        // ovn-controller adds the port again, so that `NORMAL` comes to the source last.
+        let source = Network::DEFAULT.patch_port();
+        rig.lab.vsctl(["del-port", &source]).unwrap();
+        eventually("the source's new port", || rig.lab.ofport(&source));
+        rig.lab.sync().unwrap();
+        for release in Release::ALL {
+            rig.lab.set_release(release).unwrap();
+            let without = eventually(
+                "a flood beyond the limit, and flows for the source's port",
+                || {
+                    let traces = traces(&rig.lab);
+                    let is_crowded = traces.iter().any(|trace| trace.over_limit);
+                    let reaches_both = traces
+                        .iter()
+                        .any(|trace| receivers(&rig.lab, trace) == [true; 2]);
+                    let last = traces[5].raw.clone();
+                    (is_crowded && reaches_both).then_some(traces).ok_or(last)
+                },
+            );
+            let mut agent = watching_agent(&rig);
+            for (index, (without, with)) in without.iter().zip(traces(&rig.lab)).enumerate() {
+                let [without, with] = [without, &with].map(|trace| receivers(&rig.lab, trace));
+                assert!(
+                    with[0] >= without[0] && with[1] >= without[1],
+                    "{release}, {vlan:?}, frame {index}: {without:?}, {with:?}"
+                );
+            }
+            agent.terminate(TIMEOUT).unwrap();
+            stdout(&mut rig.command(&["cleanup"]));
+        }
+    }
+}
+
+#[test]
+fn on_a_gateway_vlan_the_host_gets_steered_frames_without_the_tag() {
+    for release in Release::ALL {
+        let rig = Rig::on(Lab::builder().release(release).vlan(100).start().unwrap());
+        let _agent = watching_agent(&rig);
+        let trace = (rig.lab)
+            .trace(&rig.lab.uplink(), &tagged(gateway_reply(), 100))
+            .unwrap();
+        assert_eq!(
+            (trace.priority(), trace.entered),
+            (Some(52), 1),
+            "{release}"
+        );
+        let actions = trace.datapath_actions.replace('"', "");
+        let is_untagged = actions.rfind("pop_vlan") > actions.rfind("push_vlan");
+        assert!(
+            is_untagged && actions.ends_with(BRIDGE),
+            "{release}: {actions}"
+        );
+    }
+}

@@ -1,0 +1,125 @@
+//! Our flows outlast ovnkube-node's `replace-flows`.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use neighsteer_tests::{
+    frames::Mac,
+    lab::{BRIDGE, BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Release},
+    redirects::Failovers,
+};
+use nix::sys::signal::Signal;
+
+use crate::{
+    rig::{FLOWS, Rig, TIMEOUT, eventually},
+    seen::{ORDINARY, OURS, number, wait_complete, watching_agent, watching_agent_with},
+};
+
+#[test]
+fn with_100_udns_no_first_connection_retries_under_churn_on_any_bridge_or_on_a_vlan() {
+    let labs = [
+        (Lab::builder(), &Release::ALL[..]),
+        (Lab::builder().vlan(100), &[Release::V1_3]),
+    ];
+    for (builder, releases) in labs {
+        let builder = builder.release(releases[0]).shuffle(false).udns(100);
+        let mut rig = Rig::on(builder.pods([99, 100]).start().unwrap());
+        for release in releases {
+            rig.lab.set_release(*release).unwrap();
+            rig.lab.clear_mac_bindings().unwrap();
+            let mut agent = rig.steering_agent();
+            rig.connect_under_churn(&[Network(99), Network(100)], 100);
+            agent.terminate(TIMEOUT).unwrap();
+        }
+    }
+}
+
+#[test]
+fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
+    for builder in [Lab::builder(), Lab::builder().vlan(100)] {
+        let rig = Rig::on(builder.release(Release::V1_3).start().unwrap());
+        let (lab, gateway) = (&rig.lab, IpAddr::from(GATEWAY_IPV4));
+        let replace = || {
+            lab.set_flows_with_service(&[[172, 18, 0, 50].into()])
+                .unwrap()
+        };
+        replace();
+        let wire = eventually("the gateway's rows", || {
+            lab.clear_mac_bindings()?;
+            Failovers::start(lab, None, &[(gateway, GATEWAY_MAC)])
+        });
+        let agent = watching_agent(&rig);
+        wire.stop_controller().unwrap();
+        let ours = || -> BTreeSet<String> {
+            let flows = lab.flows(BRIDGE).unwrap().into_iter();
+            flows
+                .filter(|flow| flow.starts_with(OURS) && !flow.contains(" table=52,"))
+                .collect()
+        };
+        // On a busy machine, a lease may expire within a trial.
+        eventually("a replacement that deletes nothing of ours", || {
+            wire.announce(&[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))])?;
+            let before = ours();
+            for part in [" table=53,", " table=54,", "priority=111,"] {
+                anyhow::ensure!(before.iter().any(|flow| flow.contains(part)), "no {part}");
+            }
+            agent.signal(Signal::SIGSTOP)?;
+            replace();
+            let lost = &before - &ours();
+            agent.signal(Signal::SIGCONT)?;
+            anyhow::ensure!(lost.is_empty(), "{lost:#?}");
+            Ok(())
+        });
+    }
+}
+
+/// Ordinary flows are also what 0.2.0 leaves.
+#[test]
+fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
+    let rig = Rig::on(Lab::builder().manager(false).start().unwrap());
+    for (flags, verdict, expiring) in [
+        (&[ORDINARY][..], "off", 0),
+        (&[], "yes", FLOWS),
+        (&[ORDINARY], "off", 0),
+    ] {
+        let mut agent = watching_agent_with(&rig, flags);
+        wait_complete(&rig, 1, &[1, 2, 3]);
+        let mut flows = rig.our_flows();
+        flows.retain(|flow| flow.contains(" hard_timeout=20,"));
+        assert_eq!(flows.len(), expiring, "{flows:#?}");
+        assert_eq!(rig.status()["lasting_flows"][BRIDGE], verdict);
+        assert_eq!(number(&rig, "flows_lost"), 0);
+        agent.terminate(TIMEOUT).unwrap();
+    }
+}
+
+#[test]
+fn the_agent_stands_down_for_ovnkubes_gate_although_its_flows_are_not_overwritten() {
+    let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
+    let _agent = watching_agent(&rig);
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
+    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
+    let flows = rig.lab.flows(BRIDGE).unwrap();
+    assert!(
+        !flows.iter().any(|flow| flow.starts_with(OURS)),
+        "{flows:#?}"
+    );
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_complete(&rig, 1, &[1, 2, 3]);
+}
+
+/// tc offloads no datapath flow that matches only a part of the PCP.
+#[test]
+fn datapath_flows_of_tagged_packets_match_the_whole_pcp() {
+    let rig = Rig::on(Lab::builder().vlan(100).start().unwrap());
+    let _agent = watching_agent(&rig);
+    let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
+    let packet = format!("in_port={uplink},dl_vlan=100,dl_dst={BRIDGE_MAC},tcp");
+    let trace = (rig.lab)
+        .appctl(Daemon::Vswitchd, &["ofproto/trace", BRIDGE, &packet])
+        .unwrap();
+    let megaflow = trace.lines().find(|line| line.starts_with("Megaflow:"));
+    assert!(
+        megaflow.unwrap().contains("dl_vlan=100,dl_vlan_pcp=0"),
+        "{trace}"
+    );
+}

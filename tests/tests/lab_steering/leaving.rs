@@ -1,0 +1,170 @@
+//! However the agent leaves, the node works as without it.
+
+use std::{net::IpAddr, time::Duration};
+
+use neighsteer::plan::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
+use neighsteer_tests::{
+    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    lab::{BRIDGE, Builder, Family, Lab, Network, Release, wait_until},
+    tools::stdout,
+};
+
+use crate::{
+    rig::{COOKIE, Rig, TIMEOUT, eventually, now_ms},
+    seen::{ORDINARY, wait_complete, watching_agent, watching_agent_with},
+};
+
+const UDNS: [Network; 2] = [Network(1), Network(2)];
+
+fn start(builder: Builder) -> Rig {
+    Rig::on(builder.udns(2).pods([1, 2]).start().unwrap())
+}
+
+/// Asserts that each UDN reaches a new neighbour by its first packet, and follows one announcement, in both families.
+fn works(rig: &Rig, after: &str) {
+    const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+    let lab = &rig.lab;
+    lab.sync_datapath().unwrap();
+    for family in Family::ALL {
+        let first = lab.first_connections(&UDNS, family, 2).unwrap();
+        assert_eq!(first.retried, [], "after {after}");
+    }
+    lab.clear_mac_bindings().unwrap();
+    for text in ["172.18.7.7", "fd00:18::7:7"] {
+        for network in lab.networks() {
+            (lab.insert_mac_binding(network, text, "02:aa:00:00:00:01", now_ms())).unwrap();
+        }
+        lab.sync().unwrap();
+        lab.sync_datapath().unwrap();
+        let address = text.parse().unwrap();
+        let frame = match address {
+            IpAddr::V4(ip) => arp_announcement(NEW, ip),
+            IpAddr::V6(ip) => unsolicited_advertisement(NEW, ip),
+        };
+        lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
+        eventually(format_args!("the failover of {text} after {after}"), || {
+            let rows = lab.mac_bindings(address).unwrap();
+            let moved = rows.iter().filter(|row| row.mac == NEW.to_string());
+            (moved.count() == 3)
+                .then_some(())
+                .ok_or(format!("{rows:?}"))
+        });
+    }
+}
+
+fn has_cookie(rig: &Rig, cookie: &str) -> bool {
+    let flows = rig.lab.flows(BRIDGE).unwrap();
+    flows.iter().any(|flow| flow.contains(cookie))
+}
+
+fn observe(rig: &Rig) {
+    let mut observer = rig.agent(&[]);
+    rig.wait_for_status("a pass", |status| (status["settled"] == true).then_some(()));
+    observer.terminate(TIMEOUT).unwrap();
+}
+
+fn leave_in_every_way(builder: Builder) {
+    let rig = start(builder);
+    let state = || {
+        let (flows, flags, _) = rig.lab.bridge_state().unwrap();
+        (flows, flags)
+    };
+    let first = state();
+    for way in ["pause", "steer=false", "cleanup", "stop", "kill"] {
+        // After the pause, this also shows that `cleanup` has ended it.
+        let mut agent = rig.steering_agent();
+        stdout(&mut rig.command(&["audit"]));
+        match way {
+            "pause" => drop(stdout(&mut rig.query(&["pause"]))),
+            "kill" => agent.kill().unwrap(),
+            _ => assert!(agent.terminate(TIMEOUT).unwrap().success()),
+        }
+        match way {
+            "steer=false" => observe(&rig),
+            "cleanup" => drop(stdout(&mut rig.command(&["cleanup"]))),
+            _ => {}
+        }
+        if let "stop" | "kill" = way {
+            let expired = wait_until(2 * TIMEOUT, "our flows to expire", || {
+                let steers =
+                    has_cookie(&rig, COOKIE) || has_cookie(&rig, &OVERRIDE_COOKIE.to_string());
+                (!steers).then_some(()).ok_or("some are left")
+            });
+            expired.unwrap();
+        } else {
+            assert_eq!(state(), first, "after {way}");
+        }
+        works(&rig, way);
+        if way == "pause" {
+            agent.terminate(TIMEOUT).unwrap();
+        }
+        stdout(&mut rig.command(&["cleanup"]));
+        assert_eq!(state(), first, "after {way} and cleanup");
+    }
+}
+
+#[test]
+fn after_each_way_of_leaving_udns_reach_new_neighbours_and_follow_failovers() {
+    let plain = Release::ALL.map(|release| (release.to_string(), Lab::builder().release(release)));
+    let tagged = [Release::V1_1, Release::V1_3].map(|release| {
+        (
+            format!("{release} on a VLAN"),
+            Lab::builder().release(release).vlan(100),
+        )
+    });
+    // The labs mostly wait for timeouts.
+    std::thread::scope(|scope| {
+        for (name, builder) in plain.into_iter().chain(tagged) {
+            let thread = std::thread::Builder::new().name(name);
+            thread
+                .spawn_scoped(scope, || leave_in_every_way(builder))
+                .unwrap();
+        }
+    });
+}
+
+#[test]
+fn the_flags_change_their_owner_when_ovnkube_is_upgraded_or_rolled_back() {
+    let mut rig = start(Lab::builder().release(Release::V1_3));
+    let _agent = watching_agent(&rig);
+    for (release, flags) in [(Release::Master, 2), (Release::V1_3, 0)] {
+        rig.lab.set_release(release).unwrap();
+        eventually("fallback flows only for our own flags", || {
+            let has_fallback = has_cookie(&rig, &FALLBACK_COOKIE.to_string());
+            (has_fallback == (flags == 0)).then_some(()).ok_or(release)
+        });
+        stdout(&mut rig.query(&["pause"]));
+        assert_eq!(rig.lab.no_flood_ports().unwrap().len(), flags, "{release}");
+        works(&rig, "pause");
+        stdout(&mut rig.query(&["resume"]));
+        wait_complete(&rig, 1, &[1, 2]);
+    }
+}
+
+/// 0.2.0 leaves such flags.
+#[test]
+fn unrecorded_flags_on_a_release_are_cleared_by_cleanup_and_by_steering_but_not_by_an_observer() {
+    let rig = start(Lab::builder().release(Release::V1_3));
+    let set_flags = || UDNS.map(|network| rig.lab.set_no_flood(network, true).unwrap());
+    let flags = || rig.lab.no_flood_ports().unwrap().len();
+    set_flags();
+    observe(&rig);
+    stdout(&mut rig.command(&["cleanup", "--dry-run"]));
+    assert_eq!(flags(), 2);
+    stdout(&mut rig.command(&["cleanup"]));
+    assert_eq!(flags(), 0);
+    set_flags();
+    let _agent = watching_agent(&rig);
+    stdout(&mut rig.query(&["pause"]));
+    assert_eq!(flags(), 0);
+}
+
+#[test]
+fn without_lasting_flows_a_release_gets_no_flags() {
+    let rig = start(Lab::builder().release(Release::V1_3).manager(false));
+    watching_agent(&rig).terminate(TIMEOUT).unwrap();
+    let _agent = watching_agent_with(&rig, &[ORDINARY]);
+    wait_complete(&rig, 1, &[]);
+    assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
+    works(&rig, "the start");
+}
