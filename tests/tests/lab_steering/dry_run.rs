@@ -2,6 +2,9 @@
 
 use serde_json::{Value, json};
 
+/// The flows that keep our flags harmless, with their overrides and the flow for the PCP.
+const FALLBACK_FLOWS: usize = 12;
+
 use crate::{
     rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
     seen::{bare_rig, wait_bare, wait_complete, watching_agent},
@@ -27,13 +30,16 @@ fn writes(bridge: &Value) -> [usize; 4] {
 fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
     let rig = bare_rig(2);
     rig.remove_manager();
-    assert_eq!(writes(&dry_run(&rig, &STEER)), [FLOWS, 0, 2, 1]);
+    assert_eq!(
+        writes(&dry_run(&rig, &STEER)),
+        [FLOWS + FALLBACK_FLOWS, 0, 2, 1]
+    );
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
     agent.terminate(TIMEOUT).unwrap();
     assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
     let off = dry_run(&rig, &[]);
-    assert_eq!(writes(&off), [0, FLOWS, 2, 1], "{off}");
+    assert_eq!(writes(&off), [0, FLOWS + FALLBACK_FLOWS, 2, 1], "{off}");
     wait_complete(&rig, 1, &[1, 2]);
 
     let _agent = rig.agent(&[]);

@@ -48,7 +48,6 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
             Failovers::start(lab, None, &[(gateway, GATEWAY_MAC)])
         });
         let agent = watching_agent(&rig);
-        wire.stop_controller().unwrap();
         let ours = || -> BTreeSet<String> {
             let flows = lab.flows(BRIDGE).unwrap().into_iter();
             flows
@@ -56,19 +55,24 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
                 .collect()
         };
         // On a busy machine, a lease may expire within a trial.
-        eventually("a replacement that deletes nothing of ours", || {
-            wire.announce(&[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))])?;
-            let before = ours();
-            for part in [" table=53,", " table=54,", "priority=111,"] {
-                anyhow::ensure!(before.iter().any(|flow| flow.contains(part)), "no {part}");
-            }
-            agent.signal(Signal::SIGSTOP)?;
-            replace();
-            let lost = &before - &ours();
-            agent.signal(Signal::SIGCONT)?;
-            anyhow::ensure!(lost.is_empty(), "{lost:#?}");
-            Ok(())
-        });
+        let outlast = |parts: &[&str], moved: &[_]| {
+            eventually("a replacement that deletes nothing of ours", || {
+                wire.announce(moved)?;
+                let before = ours();
+                for part in parts {
+                    anyhow::ensure!(before.iter().any(|flow| flow.contains(part)), "no {part}");
+                }
+                agent.signal(Signal::SIGSTOP)?;
+                replace();
+                let lost = &before - &ours();
+                agent.signal(Signal::SIGCONT)?;
+                anyhow::ensure!(lost.is_empty(), "{lost:#?}");
+                Ok(())
+            })
+        };
+        outlast(&[" table=54,", "priority=111,"], &[]);
+        wire.stop_controller().unwrap();
+        outlast(&[" table=53,"], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
     }
 }
 

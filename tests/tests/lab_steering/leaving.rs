@@ -31,7 +31,8 @@ fn works(rig: &Rig, after: &str) {
     }
     lab.clear_mac_bindings().unwrap();
     for text in ["172.18.7.7", "fd00:18::7:7"] {
-        for network in lab.networks() {
+        // The source comes last, because a running agent would copy its row.
+        for network in lab.udns().chain([Network::DEFAULT]) {
             (lab.insert_mac_binding(network, text, "02:aa:00:00:00:01", now_ms())).unwrap();
         }
         lab.sync().unwrap();

@@ -116,6 +116,7 @@ impl Bridge<'_> {
         let (ours, theirs) =
             tokio::try_join!(self.own_flows(), self.other_flows(&record, purpose))?;
         let has_own_flows = !ours.is_empty();
+        let all_planned = plan::diff(&[], &ours).delete;
         let installed = Vec::from_iter(ours.into_iter().chain(theirs));
         let manager = ManagerSigns::of(&installed);
         let mut plan = self.desired.plan.beside(&manager);
@@ -152,7 +153,7 @@ impl Bridge<'_> {
             plan = BridgePlan::empty(&plan.bridge);
             difference.services = ServiceFlows::default();
             difference.flows.add.clear();
-            difference.flows.delete = plan::diff(&[], &installed).delete;
+            difference.flows.delete = all_planned;
             difference.fallback = fallback_diff(&[], &installed);
         }
         difference.no_flood_ports = plan.no_flood.len();
