@@ -183,7 +183,7 @@ pub(super) fn check_steering(
         } else {
             "start the agent, then see `neighsteer status`"
         };
-        ("the bridge has no flow of ours".to_owned(), advice)
+        ("the bridge has no steering flow of ours".to_owned(), advice)
     } else if ours > 0 && foreign == 0 && !steering && expected.install == Install::Overlay {
         (
             format!(
