@@ -99,6 +99,14 @@ fn no_pod_reaches_less_after_the_agent_has_left() {
     show_no_difference(&histories.each_ref().map(String::as_str));
 }
 
+#[test]
+fn followers_learn_a_changed_mac_from_a_multicast_ns_for_the_node() {
+    show_no_difference(&[
+        "agent start; move a6 h1; ping a6 0-3; age a6 0; move a6 h2; send a6 h2 request-for-node; ping a6 1",
+        "agent start; move a6 h1; ping a6 0; move a6 h2; send a6 h2 request-for-node; ping a6 2",
+    ]);
+}
+
 fn show_no_difference(histories: &[&str]) {
     let campaign = Campaign {
         version: OvnVersion::newest(),

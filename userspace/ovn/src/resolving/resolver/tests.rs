@@ -285,7 +285,7 @@ fn a_late_packet_in_from_the_uplink_does_not_undo_what_the_program_has_reported(
 }
 
 #[test]
-fn a_multicast_ns_claims_its_sender_only_if_it_has_a_packet_in() {
+fn a_multicast_ns_for_another_host_claims_its_sender_only_if_it_has_a_packet_in() {
     let mut rig = rig();
     let [sender, target] = ["fd00::9", "fd00::1"].map(|ip| ip.parse().unwrap());
     let solicitation = rig.request_frame((sender, B), target);

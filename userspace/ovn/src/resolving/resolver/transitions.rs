@@ -248,7 +248,7 @@ impl Resolver {
     }
 
     /// Adds a sender's new MAC, seen by the eBPF program, to the report for the mirror if OVN would learn from `frame`.
-    /// Then also drops a cached reply with another MAC, unless `frame` is a multicast NS.
+    /// Then also drops a cached reply with another MAC, unless `frame` is a multicast NS for another host.
     pub fn mac_change(&mut self, frame: &[u8], now: Millis) {
         self.purge(now);
         if let Some(claim) =
@@ -268,8 +268,11 @@ impl Resolver {
         if !self.order.admit((ip, mac), origin, now) {
             return false;
         }
-        // Such an NS reaches no follower without steering, unless it is for a service: then it has a packet-in.
-        if origin == Origin::Program && claim.is_multicast_solicitation() {
+        // Without steering, followers learn from a multicast NS only if it is for the node (OVN-Kubernetes up to v1.3),
+        // or for a service: then it has a packet-in.
+        let is_for_node =
+            (claim.target()).is_some_and(|target| self.group.node_addresses.contains(&target));
+        if origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node {
             self.counters.unreported_claims += u64::from(!self.report.add_solicitor(ip, mac));
             return true;
         }
