@@ -41,15 +41,12 @@ impl ServiceScope {
     /// The scope of a group, whether or not it is steered.
     #[doc(hidden)]
     #[must_use]
-    pub const fn of(group: &BridgeGroup) -> Self {
+    pub fn of(group: &BridgeGroup) -> Self {
         Self {
             uplink: group.uplink.ofport,
             source: group.source.ofport,
             vlan: group.gateway_vlan,
-            localnet: match group.secondary.as_slice() {
-                [first, ..] => Some(first.ofport),
-                [] => None,
-            },
+            localnet: group.secondary.iter().map(|port| port.ofport).min(),
             ipv4: group.ipv4,
             ipv6: group.ipv6,
         }
