@@ -131,7 +131,7 @@ fn cleanup_forgets_what_was_changed_on_a_bridge_that_is_gone() {
     let state = std::fs::read(&file).unwrap();
     let state: serde_json::Value = serde_json::from_slice(&state).unwrap();
     assert_eq!(state["bridges"], serde_json::json!({}));
-    assert_eq!(state["paused"], true, "it is not for cleanup to resume");
+    assert_eq!(state["paused"], false, "cleanup ends a pause");
 }
 
 #[test]
@@ -188,7 +188,8 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
         .unwrap();
     assert_eq!(
         bridge["add_flows"].as_array().unwrap().len(),
-        FLOWS,
+        // The fallback flows, their overrides and the flow for the PCP.
+        FLOWS + 10,
         "{report}"
     );
     assert_eq!(bridge["no_flood"].as_array().unwrap().len(), 2, "{report}");

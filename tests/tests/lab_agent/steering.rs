@@ -75,7 +75,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
     });
     eventually("flows, flags and entry", || {
         // The bridge is not there at first.
-        let Ok(flows) = rig.lab.flows("br-ex") else {
+        let Ok(flows) = rig.lab.whole_flows("br-ex") else {
             return Err("no bridge".to_owned());
         };
         let Ok(flags) = rig.lab.no_flood_ports() else {

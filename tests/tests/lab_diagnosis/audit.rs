@@ -48,6 +48,7 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
 
 /// Lets an agent steer the bridge, and ends it: what it has set stays.
 fn steer(rig: &Rig) {
+    // Lasting flows would expire during the test.
     let mut agent = rig.agent(&STEER);
     eventually("an audit without a finding", || {
         let output = rig.run(&["audit"]);
@@ -356,7 +357,8 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str) {
     ]);
     assert_eq!(code, Some(0), "{announced}");
     assert_eq!(announced["classifier"]["decision"], "flood");
-    assert_eq!(routers(&announced), [source.as_str()]);
+    // As by master's own flow: once before the flood, which the localnet network could cut short.
+    assert_eq!(routers(&announced), [source.as_str(); 2]);
 
     let output = rig.run(&["trace", "--arp-reply", "--from", &from]);
     let text = String::from_utf8(output.stdout).unwrap();

@@ -154,7 +154,8 @@ fn no_recorded_node_has_a_finding_once_the_plan_is_applied() {
             let flags = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
             assert_eq!(flags.is_none(), group.source.network.is_none(), "{flags:?}");
 
-            let overlay = plan(group, gates, Install::Overlay);
+            let manager = crate::plan::ManagerSigns::of(&observed.flows);
+            let overlay = plan(group, gates, Install::Overlay).beside(&manager);
             let services = overlay.service_flows(&observed.flows);
             service_addresses.push(services.addresses);
             let ours = services.after(&overlay.flows).into_iter();

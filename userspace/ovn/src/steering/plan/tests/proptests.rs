@@ -161,11 +161,21 @@ proptest! {
                     Action::Controller { .. } => {
                         flow.actions.contains(&Action::Normal) || flow.matches == Lease::held(flow.matches.clone())
                     }
+                    Action::Other(text) if &**text == "clone(resubmit(,56),resubmit(,57))" => true,
                     Action::Other(_) => [RESOLVER_LEASE, BROADCAST_LEASE].map(Action::from).contains(action),
                     _ => false,
                 };
                 prop_assert!(known, "{}", flow);
             }
+        }
+    }
+
+    /// A resubmit after a flood that has reached the limit would drop the frame for all ports.
+    #[test]
+    fn nothing_but_outputs_follows_a_flood(group in any_group()) {
+        for flow in plan(&group, on(), Install::Complete).flows {
+            let flood = flow.actions.iter().skip_while(|action| !matches!(action, Action::Normal | Action::Flood));
+            prop_assert!(flood.skip(1).all(|action| matches!(action, Action::Output(_))), "{}", flow);
         }
     }
 
