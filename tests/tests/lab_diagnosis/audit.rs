@@ -49,7 +49,7 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
 /// Lets an agent steer the bridge, and ends it: what it has set stays.
 fn steer(rig: &Rig) {
     // Lasting flows would expire during the test.
-    let mut agent = rig.agent(&STEER);
+    let mut agent = rig.agent(&[STEER[0], STEER[1], "--no-lasting-flows"]);
     eventually("an audit without a finding", || {
         let output = rig.run(&["audit"]);
         match output.status.code() {
