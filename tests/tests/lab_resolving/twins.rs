@@ -107,6 +107,14 @@ fn followers_learn_a_changed_mac_from_a_multicast_ns_for_the_node() {
     ]);
 }
 
+#[test]
+fn beside_a_crowded_localnet_followers_get_announcements_after_the_agent_has_died() {
+    show_no_difference(&[
+        "crowd; agent start; move a6 h1; ping a6 0-3; agent kill; agent expire; move a6 h2; \
+         send a6 h2 announcement; ping a6 0-3",
+    ]);
+}
+
 fn show_no_difference(histories: &[&str]) {
     let campaign = Campaign {
         version: OvnVersion::newest(),

@@ -41,7 +41,7 @@ impl BridgePlan {
             // another order than `NORMAL`, the source may get the frame without us, and so must get it first.
             let has_other_order = is_tracked || manager.uses_no_flood();
             let source = scope.source.into();
-            if scope.localnet.is_some() && has_other_order && flow.matches.in_port != Some(source) {
+            if scope.has_localnet && has_other_order && flow.matches.in_port != Some(source) {
                 before_normal(flow, Action::Output(source));
             }
         }

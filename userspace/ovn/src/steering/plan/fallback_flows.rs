@@ -24,7 +24,7 @@ pub const FLOW_TIMEOUT: u16 = 20;
 /// The priority directly above the catch-all flows of tables 0 and 1.
 const ABOVE_CATCH_ALL: u16 = 1;
 
-/// The most followers that get a frame before `NORMAL`. At about 110 resubmits each, they leave enough for the source.
+/// The most followers that get a frame before `NORMAL`. At about 110 resubmits each, they stay below the limit.
 const MAX_BEFORE_NORMAL: usize = 30;
 
 /// The hard timeout of a lasting flow, in seconds; 0 for none.
@@ -154,14 +154,16 @@ impl BridgePlan {
 
     /// The actions that flood a frame as `NORMAL` does without our flags.
     ///
-    /// `NORMAL` takes the ports in the order in which they were added, as their numbers do. So followers that are older
-    /// than a localnet network come first: that network may use up the resubmits.
+    /// A localnet network may use up the resubmits in `NORMAL`, whose order of ports is unknown. So on a bridge with such a
+    /// network the routers come first, and the source may get the frame twice.
     fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
-        let older = scope
-            .localnet
-            .map_or(0, |port| self.no_flood.range(..port).count());
-        let mut actions: Vec<Action> = self.followers().collect();
-        actions.insert(older.min(MAX_BEFORE_NORMAL), Action::Normal);
+        let (mut actions, mut followers) = (Vec::new(), self.followers());
+        if scope.has_localnet {
+            actions.push(Action::Output(scope.source.into()));
+            actions.extend(followers.by_ref().take(MAX_BEFORE_NORMAL));
+        }
+        actions.push(Action::Normal);
+        actions.extend(followers);
         actions
     }
 

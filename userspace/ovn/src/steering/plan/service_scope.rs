@@ -31,8 +31,8 @@ pub struct ServiceScope {
     pub(super) uplink: OfPort,
     pub(super) source: OfPort,
     pub(super) vlan: Option<u16>,
-    /// The patch port with the lowest number among those of secondary localnet networks.
-    pub(super) localnet: Option<OfPort>,
+    /// Whether the bridge has a secondary localnet network.
+    pub(super) has_localnet: bool,
     pub(super) ipv4: bool,
     pub(super) ipv6: bool,
 }
@@ -41,12 +41,12 @@ impl ServiceScope {
     /// The scope of a group, whether or not it is steered.
     #[doc(hidden)]
     #[must_use]
-    pub fn of(group: &BridgeGroup) -> Self {
+    pub const fn of(group: &BridgeGroup) -> Self {
         Self {
             uplink: group.uplink.ofport,
             source: group.source.ofport,
             vlan: group.gateway_vlan,
-            localnet: group.secondary.iter().map(|port| port.ofport).min(),
+            has_localnet: !group.secondary.is_empty(),
             ipv4: group.ipv4,
             ipv6: group.ipv6,
         }
