@@ -177,7 +177,7 @@ fn flags_in_the_help() -> Vec<String> {
             };
             let mut words = entry.split(' ');
             let (name, kind) = (words.next().unwrap(), words.next().unwrap_or_default());
-            let (name, kind) = (name.trim_end_matches("[=<BOOL>]"), kind.strip_prefix('<'));
+            let (name, kind) = (name.split('[').next().unwrap(), kind.strip_prefix('<'));
             let values = kind.map(|it| {
                 let listed = Some(&*listed).filter(|listed| !listed.is_empty());
                 note("possible values")
