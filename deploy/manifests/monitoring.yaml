@@ -897,7 +897,7 @@ spec:
         severity: warning
     - alert: NeighsteerSilent
       annotations:
-        description: Without an agent, the fan-out of ARP and NDP is back within 15
+        description: Without an agent, the fan-out of ARP and NDP is back within 20
           s.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent
         summary: '{{ $labels.instance }}: the agent does not answer'
