@@ -79,6 +79,8 @@ fn start_agent(rig: &Rig) -> AgentProcess {
 
 fn measure(rig: &Rig, has_agent: bool) -> Costs {
     let lab = &rig.lab;
+    // ovn-controller was stopped in the run before, and still has that run's announcements to apply.
+    lab.sync().unwrap();
     // A router that learns the gateway meanwhile fails an insert.
     let failovers = wait_until(TIMEOUT, "the gateway's row on every router", || {
         lab.clear_mac_bindings()?;
@@ -150,7 +152,9 @@ fn broadcast_requests(lab: &Lab) -> u64 {
 
 /// The host sends Geneve packets to other nodes, while ovn-controller has not yet taken the gateway's new MAC.
 fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
-    let moved = [(GATEWAY_IPV4.into(), Mac([2, 0xaa, 0, 0, 0, 1]))];
+    // Each run has its own MAC, because rows that already have the MAC need no redirect.
+    let mac = Mac([2, 0xaa, 0, 0, 0, 1 + u8::from(has_agent)]);
+    let moved = [(GATEWAY_IPV4.into(), mac)];
     let socket = lab.node_netns().enter(|| UdpSocket::bind("0.0.0.0:0"));
     let socket = socket.unwrap().unwrap();
     let is_redirected = || !has_agent || !redirects::flows(lab).unwrap().is_empty();
