@@ -88,11 +88,11 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
 
     // Over today's flows, which stay; then without them.
     steer(&rig);
-    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port());
+    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 2);
     rig.lab.set_flows(FlowSet::Base).unwrap();
     assert_eq!(kinds(&findings(&rig)), ["not-steered", "follower-no-flood"]);
     steer(&rig);
-    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port());
+    steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 1);
     tampering_is_found(&rig);
     garbage_is_no_frame(&rig);
 
@@ -319,7 +319,8 @@ fn todays_flows_fan_out(rig: &Rig) {
     );
 }
 
-fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str) {
+/// The source gets `copies` of a broadcast: beside master's flows two, as from those flows themselves.
+fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usize) {
     let source = Network::DEFAULT.gateway_router();
     let from_v6 = format!("{GATEWAY_IPV6}/{GATEWAY_MAC}");
     for in_port in [rig.lab.uplink(), secondary.to_owned()] {
@@ -357,8 +358,7 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str) {
     ]);
     assert_eq!(code, Some(0), "{announced}");
     assert_eq!(announced["classifier"]["decision"], "flood");
-    // As by master's own flow: once before the flood, which the localnet network could cut short.
-    assert_eq!(routers(&announced), [source.as_str(); 2]);
+    assert_eq!(routers(&announced), vec![source.as_str(); copies]);
 
     let output = rig.run(&["trace", "--arp-reply", "--from", &from]);
     let text = String::from_utf8(output.stdout).unwrap();

@@ -44,8 +44,7 @@ pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     let cleaned = rig.run(&["cleanup"]);
     assert!(cleaned.status.success(), "{cleaned:?}");
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
-    let mut left = rig.lab.no_flood_ports().unwrap();
-    left.sort();
-    assert_eq!(left, no_flood, "the manager wants them too");
-    assert!(rig.lab.has_static_fdb_entry().unwrap(), "and this");
+    let left = rig.lab.no_flood_ports().unwrap();
+    assert_eq!(left, [""; 0], "no flow of this manager needs them");
+    assert!(rig.lab.has_static_fdb_entry().unwrap(), "it needs this");
 }
