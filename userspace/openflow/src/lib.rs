@@ -23,6 +23,8 @@ mod watch;
 pub mod wire;
 
 pub use changes::{FlowChanges, diff};
+#[doc(hidden)]
+pub use description::FlowCounter;
 pub use description::{Meter, PortDescription};
 pub use error::SwitchError;
 pub use event::{FlowEvent, FrameCopy, PortEvent};

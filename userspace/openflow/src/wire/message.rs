@@ -12,8 +12,8 @@ use super::{
     reader::{Reader, WireError},
 };
 use crate::{
-    Cookie, Flow, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port, PortDescription,
-    PortEvent, lasting::whole,
+    Cookie, Flow, FlowCounter, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port,
+    PortDescription, PortEvent, lasting::whole,
 };
 
 /// The length of the header in front of every message.
@@ -78,6 +78,14 @@ impl Received {
     /// # Errors
     /// If the message is malformed. The stream cannot be read any further.
     pub fn take(stream: &mut BytesMut) -> Result<Option<Self>, WireError> {
+        Self::take_counting(stream, None)
+    }
+
+    /// Like [`take`](Self::take). With `counters`, a flow dump is decoded into them, and its message is `Other`.
+    pub(crate) fn take_counting(
+        stream: &mut BytesMut,
+        counters: Option<&mut Vec<FlowCounter>>,
+    ) -> Result<Option<Self>, WireError> {
         let mut header = Reader::new("an OpenFlow message", stream);
         let malformed = header.error();
         let (Ok([version, kind]), Ok(length), Ok(xid)) =
@@ -111,7 +119,14 @@ impl Received {
             (Version::V1_0, MULTIPART_REPLY_1_0) | (Version::V1_3, MULTIPART_REPLY_1_3) => {
                 let list = body.u16()?;
                 more = body.u16()? & 1 == 1;
-                part(version, list, body)?
+                match counters {
+                    Some(counters) if (version, list) == (Version::V1_3, FLOWS) => {
+                        body.skip(4)?;
+                        counters.extend(body.all(flow_counter)?);
+                        Message::Other
+                    }
+                    _ => part(version, list, body)?,
+                }
             }
             (Version::V1_0, PORT_STATUS) => port_status(body)?,
             (Version::V1_0, PACKET_IN) => frame(body)?,
@@ -207,6 +222,22 @@ fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
         }),
         packets,
         bytes,
+    })
+}
+
+/// Decodes the fixed part of one flow's statistics.
+fn flow_counter(reader: &mut Reader<'_>) -> Result<FlowCounter, WireError> {
+    let length = reader.u16()?;
+    let mut reader = reader.inner("a flow stats entry", length, 2)?;
+    // Table and padding.
+    reader.skip(2)?;
+    let seconds = reader.u32()?;
+    // Nanoseconds, priority, timeouts, flags and padding.
+    reader.skip(4 + 2 + 6 + 4)?;
+    Ok(FlowCounter {
+        seconds,
+        cookie: Cookie(reader.u64()?),
+        packets: reader.u64()?,
     })
 }
 

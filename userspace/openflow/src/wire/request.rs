@@ -78,6 +78,8 @@ pub(crate) enum Request<'a> {
     Flows(Option<Cookie>),
     /// List the flows with this match or a narrower one (1.3).
     FlowsMatching(&'a Match),
+    /// List the flows of one table (1.3).
+    FlowsOfTable(u8),
     /// List the flows with one of these matches or a narrower one, then report other connections' updates (1.3).
     FlowEvents(&'a [Match]),
     /// Start a flow monitor: list this table's flows, then report each addition, deletion and modification (1.3).
@@ -119,12 +121,13 @@ fn put_header(to: &mut BytesMut, version: Version, kind: u8, xid: u32) {
 }
 
 fn put_flow_list(
+    table: u8,
     cookie: Option<Cookie>,
     matches: &Match,
     to: &mut BytesMut,
 ) -> Result<(), Unwritable> {
     put_multipart(to, FLOWS);
-    to.put_u8(ALL_TABLES);
+    to.put_u8(table);
     to.put_bytes(0, 3);
     to.put_u32(ANY);
     to.put_u32(ANY);
@@ -176,6 +179,7 @@ impl Request<'_> {
             | (
                 Self::Flows(_)
                 | Self::FlowsMatching(_)
+                | Self::FlowsOfTable(_)
                 | Self::FlowEvents(_)
                 | Self::TableEvents(_)
                 | Self::Meters
@@ -267,8 +271,9 @@ impl Request<'_> {
                 to.put_u16(0);
                 to.put_u32(meter);
             }
-            Self::Flows(cookie) => put_flow_list(cookie, &Match::default(), to)?,
-            Self::FlowsMatching(matches) => put_flow_list(None, matches, to)?,
+            Self::Flows(cookie) => put_flow_list(ALL_TABLES, cookie, &Match::default(), to)?,
+            Self::FlowsMatching(matches) => put_flow_list(ALL_TABLES, None, matches, to)?,
+            Self::FlowsOfTable(table) => put_flow_list(table, None, &Match::default(), to)?,
             Self::FlowEvents(matches) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
