@@ -142,7 +142,9 @@ impl NodeCheck {
             if bridge.waits_for_manager {
                 warn("the agent would wait for the flows of ovnkube-node");
             }
-            if bridge.neighbours_left_out > 0 {
+            // A full budget of `auto` is normal on a large segment.
+            let has_budget = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
+            if bridge.neighbours_left_out > 0 && !has_budget {
                 let neighbours = count(bridge.neighbours_left_out, "neighbour");
                 warn(&format!(
                     "{neighbours} would not be mirrored: see --mirror-neighbours"

@@ -71,6 +71,26 @@ impl Neighbour {
         }
     }
 
+    /// The node's ARP request or NS for `ip`, as a frame to `mac` alone; `None` if the node has no address of that family.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
+        let request = Self {
+            message: match ip {
+                IpAddr::V4(_) => Message::ArpRequest,
+                IpAddr::V6(_) => Message::NeighborSolicitation,
+            },
+            mac: group.bridge_mac,
+            ip: group.own_address(ip)?,
+            node_mac: group.bridge_mac,
+            to: ip,
+            vlan: group.gateway_vlan,
+        };
+        let mut frame = request.to_frame().ok()?;
+        *frame.first_chunk_mut()? = mac.0;
+        Some(frame)
+    }
+
     /// The Ethernet frame, without padding and frame check sequence.
     ///
     /// # Errors

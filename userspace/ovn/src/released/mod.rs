@@ -1,7 +1,9 @@
 //! The paths under which earlier releases exported items that have moved since, and the items that the agent no longer
 //! uses.
 
+mod mirror_mode;
 pub mod relay;
+mod request_drops;
 pub(crate) mod why;
 
 pub(crate) mod root {
@@ -110,6 +112,7 @@ pub(crate) mod incidents {
 }
 
 pub(crate) mod mirror {
+    pub use super::{mirror_mode::AUTO_MAX_ROWS, request_drops::RequestDrops};
     pub use crate::{
         base::time::{Millis, Now},
         mirroring::writer::{BatchId, Errors, Failure, FailureKind},

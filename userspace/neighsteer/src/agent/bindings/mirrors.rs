@@ -10,9 +10,10 @@ use crate::{
     },
     ids::Mac,
     mirror::{
-        BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason, RowWrite,
-        Settings, Status, TABLE,
+        BindingFlows, BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason,
+        RowWrite, Settings, Status, TABLE,
     },
+    openflow::Cookie,
     ovsdb::{Change, Client, Lock, LockState},
     time::Now,
 };
@@ -103,8 +104,7 @@ impl Mirrors {
         }
     }
 
-    /// Sets, by bridge, what decides between the modes `all` and `asked`: `--mirror`, OVN's version, whether packet-ins
-    /// work, and whether OVN's meter drops ARP requests.
+    /// Sets, by bridge, the value of `--mirror` and whether packet-ins work.
     pub(crate) fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
         self.modes = modes;
         self.apply_modes();
@@ -125,6 +125,36 @@ impl Mirrors {
             resolved.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
         });
         resolved.collect()
+    }
+
+    /// The old MACs that are due to be probed, each with its bridge and address.
+    pub(crate) fn take_probes(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
+        let now = self.clock.now();
+        let probes = self.set.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
+            let probes = mirror.take_probes(now).into_iter();
+            probes.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
+        });
+        probes.collect()
+    }
+
+    /// When a mirror needs the next reading of OVN's flow counters.
+    pub(crate) fn next_reading(&self) -> Option<Instant> {
+        let next = self.set.mirrors.values().filter_map(Mirror::next_reading);
+        Some(self.clock.instant(next.min().filter(|_| self.can_write())?))
+    }
+
+    /// Records that a reading starts, and returns the cookies of some rows.
+    pub(crate) fn start_reading(&mut self) -> Vec<Cookie> {
+        let (mirrors, now) = (self.set.mirrors.values_mut(), self.clock.now());
+        mirrors
+            .flat_map(|mirror| mirror.start_reading(now))
+            .collect()
+    }
+
+    pub(crate) fn apply_reading(&mut self, flows: &BindingFlows) {
+        for mirror in self.set.mirrors.values_mut() {
+            mirror.apply_reading(flows, self.clock.now());
+        }
     }
 
     fn apply_groups(&mut self) {

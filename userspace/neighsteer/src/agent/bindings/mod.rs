@@ -1,5 +1,6 @@
 //! Gives followers their MAC bindings: mirrored rows, replies to their requests and static rows of node IPs.
 
+pub(crate) mod flow_counters;
 pub mod mirrors;
 pub mod node_ips;
 pub(crate) mod node_probes;

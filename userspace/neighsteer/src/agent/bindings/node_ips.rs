@@ -70,13 +70,13 @@ pub struct NodeBindings {
     survey: JoinSet<Option<Inherited>>,
 }
 
-/// The nodes' addresses on a bridge that its mirror does not copy to all followers.
+/// The addresses on a bridge that its mirror does not copy to all followers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIps {
     /// The addresses that the mirror leaves alone: this node's, and those for which every follower
     /// has a static row or gets one soon.
     pub not_mirrored: BTreeSet<IpAddr>,
-    /// The nodes' addresses that routers resolve themselves.
+    /// The addresses that routers resolve on demand, because they are beyond the mirror's budget.
     pub asked: BTreeSet<IpAddr>,
 }
 
@@ -303,7 +303,7 @@ impl NodeBindings {
         }
         NodeIps {
             not_mirrored,
-            asked: bindings.asked(*strategy),
+            ..NodeIps::default()
         }
     }
 

@@ -19,7 +19,7 @@ use crate::{
         tasks::{if_any, pass_on_panic},
     },
     datapath::read::{answered, now_ns},
-    frames::{Message, Neighbour},
+    frames::Neighbour,
     ids::{Mac, OfPort},
     openflow::Switch,
     statics::{Failovers, Probe, Step, WantedBindings},
@@ -118,37 +118,26 @@ struct Wire {
     /// The VLAN of the replies on these interfaces.
     vlan: u16,
     bpffs: PathBuf,
-    request: Neighbour,
+    request: Vec<u8>,
 }
 
 impl Wire {
     /// The way to probe `ip` on a group's bridge; `None` if this node has no address of that IP
     /// family.
     fn of(group: &BridgeGroup, ip: IpAddr, bpffs: PathBuf) -> Option<Self> {
-        let request = Neighbour {
-            message: match ip {
-                IpAddr::V4(_) => Message::ArpRequest,
-                IpAddr::V6(_) => Message::NeighborSolicitation,
-            },
-            mac: group.bridge_mac,
-            ip: group.own_address(ip)?,
-            node_mac: group.bridge_mac,
-            to: ip,
-            vlan: group.gateway_vlan,
-        };
         Some(Self {
             uplink: group.uplink.ofport,
             interfaces: group.counted_interfaces().cloned().collect(),
             vlan: group.wire_vlan().unwrap_or_default(),
             bpffs,
-            request,
+            request: Neighbour::probe(group, ip, Mac::BROADCAST)?,
         })
     }
 
     /// Runs the rounds of a probe. Returns the MAC that has the address, or `None` if none has
     /// answered.
     async fn run(self: Arc<Self>, switch: &Switch, probe: &Probe) -> anyhow::Result<Option<Mac>> {
-        let (request, since) = (self.request.to_frame()?, now_ns());
+        let (request, since) = (&self.request, now_ns());
         let unicast =
             |to: Mac| Vec::from_iter(to.0.into_iter().chain(request.iter().copied().skip(6)));
         // Nothing is sent if no reply could be seen.

@@ -47,7 +47,12 @@ impl Driver {
             Command::Nodes => {
                 let groups = self.model.topology().groups.iter();
                 let known = groups.filter_map(|group| {
-                    Some((&group.bridge, self.nodes.as_ref()?.node_ips(&group.bridge)))
+                    let mut ips = self.nodes.as_ref()?.node_ips(&group.bridge);
+                    let mirror =
+                        (self.mirrors.as_ref()).and_then(|all| all.of_bridge(&group.bridge));
+                    ips.asked
+                        .extend(mirror.iter().flat_map(|mirror| mirror.beyond_budget()));
+                    Some((&group.bridge, ips))
                 });
                 serde_json::to_value(BTreeMap::from_iter(known))?
             }

@@ -25,18 +25,18 @@ use tokio::{
 use super::{
     api::{socket::Control, status::DatabaseStatus},
     bindings::{
-        mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
-        scan_limits::Scans,
+        flow_counters::FlowCounters, mirrors::Mirrors, node_ips::NodeBindings,
+        redirector::Redirector, resolvers::Resolvers, scan_limits::Scans,
     },
     config::AgentConfig,
     db::connect::Databases,
     dpu::representors::HostSide,
     ebpf::attach::Attachments,
     model::Model,
-    monitor::Neighbours,
+    monitor::{Neighbours, switch::integration_bridge},
     process::{lock, watchdog::Activity},
     state::StateFile,
-    steering::{Statuses, lasting::Losses},
+    steering::{Managers, Statuses, lasting::Losses},
 };
 use crate::{
     agent::{model::Desired, tasks::if_any},
@@ -62,6 +62,7 @@ struct Driver {
     links: Option<LinkWatch>,
     /// `None` if `disable-udn-arp-ndp-flood` is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
+    flow_counters: FlowCounters,
     /// The bindings for node IPs. `None` if the agent started with none of these: steering enabled, a source of Node
     /// objects, `--keep-rows`, static rows of an earlier run.
     nodes: Option<NodeBindings>,
@@ -76,6 +77,7 @@ struct Driver {
     attachments: Attachments,
     desired: watch::Sender<Arc<Desired>>,
     steering: watch::Receiver<Statuses>,
+    managers: watch::Receiver<Managers>,
     losses: Losses,
     statuses: BTreeMap<&'static str, DatabaseStatus>,
     /// The groups as they were last logged.
@@ -98,7 +100,12 @@ impl Driver {
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
             let rows_due = (self.nodes.as_ref()).and_then(|nodes| nodes.rows.next_deadline());
-            let due = mirrors_due.into_iter().chain(rows_due).min();
+            let reading_due =
+                (self.mirrors.as_ref()).and_then(|all| self.flow_counters.next_deadline(all));
+            let due = [mirrors_due, rows_due, reading_due]
+                .into_iter()
+                .flatten()
+                .min();
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
@@ -109,6 +116,10 @@ impl Driver {
                 // Unread updates of a database merge into one event, so the branches below get their turn.
                 event = self.databases.next() => {
                     let (database, event) = event?;
+                    // A frame's report must come before the row that the source has learnt from that frame.
+                    if let Some(report) = self.resolvers.try_next() {
+                        self.resolver_event(report);
+                    }
                     self.event(database, event);
                     self.update_redirects(None);
                 }
@@ -117,6 +128,11 @@ impl Driver {
                 done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
                     if let Some(mirrors) = &mut self.mirrors {
                         mirrors.settle(done);
+                    }
+                }
+                flows = self.flow_counters.finished() => {
+                    if let Some((mirrors, flows)) = self.mirrors.as_mut().zip(flows) {
+                        mirrors.apply_reading(&flows);
                     }
                 }
                 are_nodes_new = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if are_nodes_new? {
@@ -160,6 +176,8 @@ impl Driver {
         self.update_resolvers();
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.pump();
+            self.flow_counters
+                .pump(mirrors, || integration_bridge(self.model.rows()));
         }
         if (self.nodes.as_mut()).is_some_and(NodeBindings::follow_rows) {
             self.reconcile();

@@ -12,7 +12,7 @@ use crate::{
 
 impl Driver {
     /// Looks for incidents, and posts them as Kubernetes events. Passes MACs seen by eBPF to the node probes and
-    /// mirrors, and reconciles if OVN's meter starts or stops dropping ARP requests.
+    /// mirrors.
     pub(super) fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
         self.neighbours.redirects = self.redirector.status();
@@ -54,9 +54,6 @@ impl Driver {
         if update.has_new_counters {
             self.check_node_macs();
             self.claim_counted();
-        }
-        if update.have_drops_changed {
-            self.reconcile();
         }
     }
 }

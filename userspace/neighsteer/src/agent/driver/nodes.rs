@@ -70,10 +70,7 @@ pub(super) fn members(
     let nodes = nodes.map(|nodes| nodes.node_ips(&group.bridge));
     let nodes = nodes.unwrap_or_default();
     let node_ips = &nodes.not_mirrored | &config.node_addresses;
-    GroupMembers {
-        nodes: Arc::new(nodes.asked),
-        ..GroupMembers::of(group, Arc::new(node_ips))
-    }
+    GroupMembers::of(group, Arc::new(node_ips))
 }
 
 /// Looks for the static rows of earlier runs, including those at deleted ports. A failed read is logged, and gives an

@@ -91,7 +91,7 @@ impl Driver {
                 setting: self.config.mirror_to,
                 ovn_version: northd_version(self.model.rows()).cloned(),
                 has_packet_ins: self.resolvers.is_connected(&group.bridge),
-                drops_requests: self.neighbours.drops_requests,
+                drops_requests: false,
             };
             (Arc::clone(&group.bridge), mode)
         });

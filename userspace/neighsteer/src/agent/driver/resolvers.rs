@@ -16,7 +16,10 @@ impl Driver {
         match event {
             ResolverEvent::Connection => self.reconcile(),
             ResolverEvent::Report(bridge, report) => {
-                let announcements = report.announcements();
+                self.mirror_report(&bridge, &report);
+                let mirror = (self.mirrors.as_ref()).and_then(|all| all.of_bridge(&bridge));
+                let mut announcements = report.announcements();
+                announcements.retain(|frame| mirror.is_none_or(|mirror| !mirror.rejects(frame)));
                 if !announcements.is_empty() {
                     self.update_redirects(Some((&bridge, &announcements)));
                 }
@@ -25,7 +28,6 @@ impl Driver {
                         nodes.probes.claim(&bridge, ip, mac);
                     }
                 }
-                self.mirror_report(&bridge, &report);
             }
         }
     }
@@ -66,11 +68,16 @@ impl Driver {
         }
     }
 
-    /// Passes the resolvers the sources' new bindings that followers wait for, and updates the resolvers' leases.
+    /// Passes the resolvers the sources' new bindings that followers wait for and the probes that are due, and updates
+    /// the resolvers' leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             (self.resolvers).row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
+        for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_probes) {
+            self.resolvers.probe(&bridge, ip, mac);
+        }
+        self.resolvers.set_managers(&self.managers.borrow());
         let steering = self.steering.borrow();
         self.resolvers.update_leases(
             self.mirrors.as_ref().is_some_and(Mirrors::can_write),

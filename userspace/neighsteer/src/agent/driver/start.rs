@@ -17,8 +17,8 @@ use crate::{
             status::DatabaseStatus,
         },
         bindings::{
-            mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
-            scan_limits::Scans,
+            flow_counters::FlowCounters, mirrors::Mirrors, node_ips::NodeBindings,
+            redirector::Redirector, resolvers::Resolvers, scan_limits::Scans,
         },
         clock::Clock,
         config::AgentConfig,
@@ -33,7 +33,7 @@ use crate::{
         monitor::Neighbours,
         process::{systemd, task_thread::TaskThread},
         state::StateFile,
-        steering::{Statuses, Steering, lasting::Losses, reconcile::refuse_managed},
+        steering::{Managers, Statuses, Steering, lasting::Losses, reconcile::refuse_managed},
     },
     redirect::Routing,
     sources,
@@ -121,7 +121,8 @@ pub(crate) async fn run_with(
     };
     // No query or database update may delay the repair of a flow.
     let thread = TaskThread::start("steering").context("cannot start the steering thread")?;
-    let steering_failed = thread.supervise(task.run());
+    let (signs, managers) = watch::channel(Managers::new());
+    let steering_failed = thread.supervise(task.run_and_report(signs));
 
     let mirrors = if config.gates.steering() {
         let client = databases.southbound.client.clone();
@@ -146,6 +147,7 @@ pub(crate) async fn run_with(
     };
     let statuses = followed.map(|followed| (followed.database.name(), connected.clone()));
     let mut driver = Driver {
+        flow_counters: FlowCounters::new(config.switch()),
         scans: Scans::start(&config, &databases.chassis),
         config,
         databases,
@@ -163,6 +165,7 @@ pub(crate) async fn run_with(
         attachments,
         desired,
         steering,
+        managers,
         losses: Losses::default(),
         statuses: statuses.into(),
         sources: Sources::new(),

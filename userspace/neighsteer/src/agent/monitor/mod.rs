@@ -10,7 +10,7 @@ pub(crate) mod resubmits;
 mod samples;
 mod services;
 mod southbound;
-mod switch;
+pub(super) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -40,7 +40,6 @@ use crate::{
         AgentMode, Bindings, BlindSpot, Diagnosis, Evidence, Finding, Incident, Incidents,
         Inspection, Listed, MeterHistory, Record, RowCounts, VlanAddress,
     },
-    mirror::RequestDrops,
     ovsdb::{Event, Remote, TlsFiles},
     plan::ServiceScope,
     redirect::{self, Routing},
@@ -75,8 +74,6 @@ pub(super) struct Update {
     pub has_new_counters: bool,
     /// The incidents that have started or ended, except those that the log's rate limit suppressed.
     pub incidents: Vec<Incident>,
-    /// Whether [`Neighbours::drops_requests`] has changed.
-    pub have_drops_changed: bool,
 }
 
 /// All that the agent knows of a neighbour.
@@ -110,9 +107,6 @@ pub struct Neighbours {
     dropped: Option<Dropped>,
     meters: MeterHistory,
     overflows: kernel::Overflows,
-    request_drops: RequestDrops,
-    /// Whether OVN's `arp-resolve` meter has dropped requests in two readings in a row within the last minute.
-    pub(super) drops_requests: bool,
     /// When ovs-vswitchd last answered.
     switch_answered: Millis,
     /// When the last stall of the agent or of ovs-vswitchd was noticed; the agent's start if there was none.
@@ -143,8 +137,6 @@ impl Neighbours {
             dropped: None,
             meters: MeterHistory::default(),
             overflows: kernel::Overflows::default(),
-            request_drops: RequestDrops::default(),
-            drops_requests: false,
             switch_answered: now,
             stalled: now,
             bridges: BTreeMap::new(),
@@ -177,7 +169,6 @@ impl Neighbours {
         mode_of: impl Fn(&str) -> AgentMode,
     ) -> Update {
         let mut update = Update::default();
-        let dropped_requests = self.drops_requests;
         match self.pending.take() {
             Some(Pending::Poll(PollResult::Due)) => {
                 self.start_reads(known.topology, rows, mode_of);
@@ -197,7 +188,6 @@ impl Neighbours {
             }
             None => {}
         }
-        update.have_drops_changed = dropped_requests != self.drops_requests;
         update
     }
 
@@ -283,9 +273,6 @@ impl Neighbours {
                 bridge.services = Arc::new(addresses);
             }
         }
-        self.drops_requests = self
-            .request_drops
-            .read(stats.drops.iter().map(|drops| &*drops.meter), now);
         if stats.dropped.is_some() {
             self.meters.read(&stats.drops, &stats.rates, now);
             self.dropped = stats.dropped;

@@ -41,7 +41,7 @@ pub struct SwitchStats {
 }
 
 /// The bridge that ovn-controller writes flows to.
-pub(super) fn integration_bridge(rows: &Rows) -> Arc<str> {
+pub(crate) fn integration_bridge(rows: &Rows) -> Arc<str> {
     let mut roots = rows.open_vswitch.values();
     let named = roots.find_map(|row| row.external_ids.get("ovn-bridge"));
     named

@@ -15,7 +15,10 @@ mod watches;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::{
+    sync::watch,
+    task::{AbortHandle, JoinSet},
+};
 
 pub use record::BridgeSteering;
 
@@ -23,12 +26,18 @@ pub use crate::released::steering::*;
 
 use self::task::BridgeTask;
 use super::state::BridgeState;
+pub(crate) use shared::Managers;
 pub use shared::{Statuses, Steering};
 
 impl Steering {
     /// Runs one task for each bridge in `desired`. Returns when the sender of `desired` is dropped,
     /// or a bridge's task ends unexpectedly.
     pub async fn run(self) {
+        self.run_and_report(watch::Sender::default()).await;
+    }
+
+    /// Like [`run`](Self::run), and publishes what each comparison finds out about ovnkube-node.
+    pub(crate) async fn run_and_report(self, managers: watch::Sender<Managers>) {
         let steering = Arc::new(self);
         let mut desired = steering.desired.clone();
         let mut tasks = JoinSet::new();
@@ -37,6 +46,7 @@ impl Steering {
             let wanted = Arc::clone(&desired.borrow_and_update());
             for (bridge, task) in handles.extract_if(.., |name, _| !wanted.contains_key(name)) {
                 task.abort();
+                managers.send_modify(|managers| drop(managers.remove(&bridge)));
                 steering.statuses.send_modify(|statuses| {
                     statuses.remove(&bridge);
                 });
@@ -45,7 +55,11 @@ impl Steering {
             }
             for bridge in wanted.keys() {
                 handles.entry(Arc::clone(bridge)).or_insert_with(|| {
-                    let task = BridgeTask::new(Arc::clone(&steering), Arc::clone(bridge));
+                    let task = BridgeTask::new(
+                        Arc::clone(&steering),
+                        Arc::clone(bridge),
+                        managers.clone(),
+                    );
                     tasks.spawn(task.run())
                 });
             }

@@ -8,10 +8,14 @@ use super::record::BridgeSteering;
 use crate::{
     agent::{model::Desired, state::StateFile},
     openflow::Switch,
+    plan::ManagerSigns,
 };
 
 /// The steering status of every bridge, by name.
 pub type Statuses = BTreeMap<Arc<str>, BridgeSteering>;
+
+/// How the ovnkube-node of every bridge handles ARP and NDP, by the bridge's name.
+pub(crate) type Managers = BTreeMap<Arc<str>, ManagerSigns>;
 
 /// Keeps each bridge's flows, no-flood flags and static FDB entry as planned, with one task for each bridge.
 #[derive(Debug)]

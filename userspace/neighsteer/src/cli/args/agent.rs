@@ -163,8 +163,8 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub struct MirrorArgs {
-    /// all: every follower gets every neighbour. asked: a follower gets next hops, and resolves other neighbours
-    /// when it needs them. auto: all, unless OVN probes unused rows or there would be more than 5,000 rows
+    /// auto: every follower gets the neighbours that fit a budget of rows, first those that pods use. all: every
+    /// follower gets every neighbour. asked: a follower gets next hops, and resolves other neighbours when it needs them
     #[arg(
         long = "mirror",
         value_enum,
@@ -201,8 +201,8 @@ pub struct MirrorArgs {
         value_parser = Ranged::<usize>::new().range(1..=100_000)
     )]
     mirror_rows: usize,
-    /// The maximum number of neighbours that are mirrored on a bridge. Next hops do not count [default: 4000, or
-    /// fewer with many followers: at most 250,000 rows in all]
+    /// The maximum number of neighbours that are mirrored on a bridge. Next hops do not count. With --mirror auto,
+    /// neighbours that pods use may double it [default: what fits 25,000 rows, or 250,000 with --mirror all; at most 4000]
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_NEIGHBOURS",

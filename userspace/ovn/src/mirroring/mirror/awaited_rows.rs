@@ -92,8 +92,15 @@ impl Requests {
 
     /// Whether any router waits for a neighbour.
     pub(super) fn wait_for(&self, ip: IpAddr, now: Millis) -> bool {
-        let mut waiting = self.waiting.range(all(ip));
-        waiting.any(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
+        self.routers(ip, now) > 0
+    }
+
+    /// How many routers wait for a neighbour.
+    pub(super) fn routers(&self, ip: IpAddr, now: Millis) -> usize {
+        let waiting = self.waiting.range(all(ip));
+        waiting
+            .filter(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
+            .count()
     }
 
     /// Records that a router has its row. Returns the time since its first request in ms, if it was

@@ -69,7 +69,7 @@ pub struct GroupMembers {
     pub on_link: Arc<OnLink>,
     /// The addresses that are never mirrored: this node's own, and those of nodes with static bindings.
     pub node_ips: Arc<BTreeSet<IpAddr>>,
-    /// Addresses of nodes without static bindings, which routers resolve themselves.
+    /// Addresses that are not copied, because routers resolve them on demand. Their rows are still corrected.
     pub nodes: Arc<BTreeSet<IpAddr>>,
     /// Which followers get rows.
     pub recipients: Recipients,

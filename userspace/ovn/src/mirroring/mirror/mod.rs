@@ -27,15 +27,17 @@ mod members;
 mod mirror_settings;
 mod mirror_status;
 mod mode;
+mod old_mac_probes;
 mod pace;
 mod queue;
 mod reasons;
 mod regrouping;
 mod repair_holds;
-mod request_drops;
 mod router_rows;
 mod row_key;
+mod row_usage;
 mod server_clock;
+mod unused_copies;
 
 #[cfg(test)]
 mod proptests;
@@ -54,11 +56,12 @@ pub use machine::MirrorSet;
 pub use members::{GroupMembers, Member, Recipients};
 pub use mirror_settings::Settings;
 pub use mirror_status::Status;
-pub use mode::{AUTO_MAX_ROWS, MirrorTo, Mode, ModeStatus};
+pub use mode::{MirrorTo, Mode, ModeStatus};
 pub use queue::QueueDepth;
 pub use reasons::{Reason, Skip};
-pub use request_drops::RequestDrops;
 pub(crate) use router_rows::RouterRows;
+#[doc(hidden)]
+pub use row_usage::BindingFlows;
 pub use server_clock::{ClockState, ServerClock};
 
 pub use crate::released::mirror::*;

@@ -19,7 +19,7 @@ pub(super) enum Cause {
     NewBinding,
     /// The neighbour's MAC has changed.
     MacChange,
-    /// The group has new followers, or the mode has changed to `all`.
+    /// The group has new followers, or the neighbour has got a place in a full budget.
     Backfill,
     /// A row is missing or wrong.
     Repair,
@@ -178,6 +178,12 @@ impl Queue {
     /// The neighbour at the front of a lane.
     pub(super) fn first(&self, lane: Lane) -> Option<IpAddr> {
         self.lanes.get(&lane)?.values().next().copied()
+    }
+
+    /// The first neighbour of a lane among those with the highest rank.
+    pub(super) fn best<R: Ord>(&self, lane: Lane, rank: impl Fn(IpAddr) -> R) -> Option<IpAddr> {
+        let waiting = self.lanes.get(&lane)?.values().copied();
+        waiting.rev().max_by_key(|ip| rank(*ip))
     }
 
     /// The neighbour at the end of a lane.

@@ -13,13 +13,13 @@ pub enum Reason {
     /// The neighbour has a new MAC, according to the source's row or an ARP or NDP frame.
     MacChange,
     /// The timestamp is renewed: a follower's row would expire before the source's, or the source's row is much older
-    /// than one that a follower uses.
+    /// than one that a follower uses, or OVN would probe an unused copy.
     Refresh,
     /// The row was missing, and no more specific reason applies.
     Fill,
     /// The row went away while the source's stays.
     PutBack,
-    /// The row was missing when the follower joined, the agent started, or the mode changed to `all`.
+    /// The row was missing when the follower joined, the agent started, or the neighbour got a place in a full budget.
     Backfill,
     /// The follower's row had another MAC than the source's.
     Correction,

@@ -67,6 +67,11 @@ impl Announcement {
         self.frame.form == Form::Reply && !self.frame.destination.is_multicast()
     }
 
+    /// Whether the frame is a unicast NS.
+    pub(crate) fn is_unicast_solicitation(&self) -> bool {
+        self.frame.form == Form::Solicitation && !self.frame.destination.is_multicast()
+    }
+
     /// Whether the frame is a multicast NS.
     pub(crate) fn is_multicast_solicitation(&self) -> bool {
         self.frame.form == Form::Solicitation && self.frame.destination.is_multicast()

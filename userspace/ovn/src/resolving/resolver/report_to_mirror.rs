@@ -25,13 +25,18 @@ pub struct Report {
     /// The senders of multicast NS that came after their entry in `claims`, if any. Only the source
     /// may have learnt from these frames.
     solicitors: BTreeMap<IpAddr, Mac>,
+    /// The senders of requests that came after their entry in `claims`, and that reach no follower without steering.
+    strays: BTreeMap<IpAddr, Mac>,
 }
 
 impl Report {
     /// Whether there is nothing to report.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.requests.is_empty() && self.claims.is_empty() && self.solicitors.is_empty()
+        self.requests.is_empty()
+            && self.claims.is_empty()
+            && self.solicitors.is_empty()
+            && self.strays.is_empty()
     }
 
     /// Adds a follower's request. Returns `false`, and adds nothing, if the port has `MAX_REQUESTS_PER_PORT` other
@@ -53,6 +58,7 @@ impl Report {
         if has_room {
             self.claims.insert(ip, claim);
             self.solicitors.remove(&ip);
+            self.strays.remove(&ip);
         }
         has_room
     }
@@ -62,6 +68,15 @@ impl Report {
         let has_room = self.solicitors.len() < MAX_CLAIMS;
         if has_room {
             self.solicitors.insert(ip, mac);
+        }
+        has_room
+    }
+
+    /// Like [`add_solicitor`](Self::add_solicitor), for a request that reaches no follower without steering.
+    pub(super) fn add_stray(&mut self, ip: IpAddr, mac: Mac) -> bool {
+        let has_room = self.strays.len() < MAX_CLAIMS;
+        if has_room {
+            self.strays.insert(ip, mac);
         }
         has_room
     }
@@ -77,7 +92,8 @@ impl Report {
     pub fn unsolicited(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let claims = self.claims.values();
         let claims = claims.filter(|claim| !claim.is_unicast_reply());
-        claims.map(Announcement::sender)
+        let strays = self.strays.iter().map(|(ip, mac)| (*ip, *mac));
+        claims.map(Announcement::sender).chain(strays)
     }
 
     /// Passes the report to the bridge's mirror and, if scans are limited, its requests to
@@ -89,25 +105,39 @@ impl Report {
         mut scanners: Option<&mut Scanners>,
         now: Now,
     ) -> Vec<(IpAddr, Mac)> {
-        for (ip, mac) in self.claims.values().map(Announcement::sender) {
-            mirror.claim(ip, mac, now.at, now);
+        let requests = group.followers.iter().flat_map(|router| {
+            let targets = self.requests.get(&router.ofport).into_iter().flatten();
+            targets.map(move |(ip, is_probe)| (router, *ip, *is_probe))
+        });
+        let requests = Vec::from_iter(requests);
+        for (router, ip, _) in &requests {
+            mirror.expect_replies(&router.external_port, *ip, now);
+        }
+        for claim in self.claims.values() {
+            let (ip, mac) = claim.sender();
+            if claim.is_unicast_reply() {
+                mirror.claim_or_probe(ip, mac, true, now);
+            } else {
+                mirror.claim(ip, mac, now.at, now);
+            }
+        }
+        for (ip, mac) in &self.strays {
+            mirror.claim_or_probe(*ip, *mac, false, now);
         }
         for (ip, mac) in &self.solicitors {
             mirror.let_source_learn(*ip, *mac);
         }
         let mut known = Vec::new();
-        for router in &group.followers {
-            for (&ip, &is_probe) in self.requests.get(&router.ofport).into_iter().flatten() {
-                // A next hop that is down is not a tenant's fault.
-                if let Some(scanners) = &mut scanners
-                    && !is_probe
-                    && !group.on_link.is_next_hop(ip)
-                {
-                    scanners.request(&router.name, ip);
-                }
-                let mac = mirror.request(&router.external_port, ip, is_probe, now);
-                known.extend(mac.map(|mac| (ip, mac)));
+        for (router, ip, is_probe) in requests {
+            // A next hop that is down is not a tenant's fault.
+            if let Some(scanners) = &mut scanners
+                && !is_probe
+                && !group.on_link.is_next_hop(ip)
+            {
+                scanners.request(&router.name, ip);
             }
+            let mac = mirror.request(&router.external_port, ip, is_probe, now);
+            known.extend(mac.map(|mac| (ip, mac)));
         }
         known
     }

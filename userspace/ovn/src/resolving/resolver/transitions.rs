@@ -101,6 +101,8 @@ enum Served {
 pub struct Resolver {
     group: Arc<BridgeGroup>,
     gateway: Gateway,
+    /// Whether ovnkube-node keeps requests for the node, and all floods, from the followers (after v1.3).
+    filters_requests: bool,
     pending: Pending,
     fresh: BTreeMap<IpAddr, Fresh>,
     order: Order,
@@ -119,6 +121,7 @@ impl Resolver {
         Self {
             gateway: Gateway::of(&group),
             group,
+            filters_requests: false,
             pending: Pending::default(),
             fresh: BTreeMap::new(),
             order: Order::default(),
@@ -138,6 +141,12 @@ impl Resolver {
         }
         self.gateway = Gateway::of(&group);
         self.group = group;
+    }
+
+    /// Sets whether requests for the node would reach only the source without steering.
+    #[doc(hidden)]
+    pub const fn set_filters_requests(&mut self, filters_requests: bool) {
+        self.filters_requests = filters_requests;
     }
 
     /// Serves a follower's ARP request or NS that only the agent got: returns a cached reply, or the request to send.
@@ -268,18 +277,27 @@ impl Resolver {
         if !self.order.admit((ip, mac), origin, now) {
             return false;
         }
-        // Without steering, followers learn from a multicast NS only if it is for the node (OVN-Kubernetes up to v1.3),
-        // or for a service: then it has a packet-in.
         let is_for_node =
             (claim.target()).is_some_and(|target| self.group.node_addresses.contains(&target));
-        if origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node {
+        // A multicast NS for a service has a packet-in, and reaches all routers without steering.
+        let is_for_other_host =
+            origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node;
+        if is_for_other_host && !self.filters_requests {
             self.counters.unreported_claims += u64::from(!self.report.add_solicitor(ip, mac));
             return true;
         }
         if self.fresh.get(&ip).is_some_and(|fresh| fresh.mac != mac) {
             self.fresh.remove(&ip);
         }
-        self.counters.unreported_claims += u64::from(!self.report.add_claim(claim));
+        // Every release of ovnkube-node sends a unicast NS to the host alone.
+        let is_stray = claim.is_unicast_solicitation()
+            || self.filters_requests && (is_for_node || is_for_other_host);
+        let has_room = if is_stray {
+            self.report.add_stray(ip, mac)
+        } else {
+            self.report.add_claim(claim)
+        };
+        self.counters.unreported_claims += u64::from(!has_room);
         true
     }
 

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use neighsteer_common::backoff::Backoff;
-use neighsteer_ovn::resolver::{PacketOut, Resolver, RowEvent};
+use neighsteer_ovn::resolver::{PacketOut, Resolver};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until},
@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     Status,
-    channels::{Bridge, ResolverEvent, Setup},
+    channels::{Bridge, FromMirror, ResolverEvent, Setup},
     leases::{Holder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
     mac_change_reader::Reader,
 };
@@ -56,7 +56,7 @@ pub(super) struct Task {
     broadcast_lease: Holder,
     mac_changes: Reader,
     setup: watch::Receiver<Setup>,
-    row_events: mpsc::Receiver<RowEvent>,
+    from_mirror: mpsc::Receiver<FromMirror>,
     events: mpsc::Sender<ResolverEvent>,
     status: watch::Sender<Status>,
 }
@@ -65,7 +65,7 @@ impl Task {
     pub(super) fn new(
         switch: &Switch,
         bridge: &Bridge,
-        row_events: mpsc::Receiver<RowEvent>,
+        from_mirror: mpsc::Receiver<FromMirror>,
         events: mpsc::Sender<ResolverEvent>,
     ) -> Self {
         let group = Arc::clone(&bridge.setup.borrow().group);
@@ -78,7 +78,7 @@ impl Task {
             resolver: Resolver::new(group),
             mac_changes: Reader::default(),
             setup: bridge.setup.subscribe(),
-            row_events,
+            from_mirror,
             events,
             status: bridge.status.clone(),
         }
@@ -155,7 +155,10 @@ impl Task {
                     self.take_mac_changes(&changes);
                     Vec::new()
                 }
-                Some(event) = self.row_events.recv() => self.resolver.row_event(event, self.clock.now().at),
+                Some(event) = self.from_mirror.recv() => match event {
+                    FromMirror::Row(event) => self.resolver.row_event(event, self.clock.now().at),
+                    FromMirror::Probe(probe) => vec![probe],
+                },
                 () = if_any(resend_at.map(sleep_until)) => self.resolver.resend(self.clock.now().at),
                 Ok(permit) = self.events.clone().reserve_owned(), if self.resolver.has_report() => {
                     let report = self.resolver.take_report();
@@ -223,6 +226,7 @@ impl Task {
     fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
+        self.resolver.set_filters_requests(setup.filters_requests);
         self.mac_changes.follow(setup.reporting.as_ref());
         let can_serve =
             setup.can_write && is_keeping_up(connection) && self.flooding_port().is_none();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use neighsteer_ovn::resolver::{Report, RowEvent};
+use neighsteer_ovn::resolver::{PacketOut, Report, RowEvent};
 use tokio::sync::{mpsc, watch};
 
 use super::resolver_status::Status;
@@ -23,16 +23,25 @@ pub(super) struct Setup {
     pub(super) group: Arc<BridgeGroup>,
     /// Whether the mirror has its connection and its lock.
     pub(super) can_write: bool,
+    /// Whether requests for the node would reach only the source without steering.
+    pub(super) filters_requests: bool,
     pub(super) reporting: Option<Reporting>,
     /// How many flows the agent has added to the bridge so far. A change renews the leases at once, because they vanish
     /// together with our flows.
     pub(super) flows_added: u64,
 }
 
+/// What a bridge's mirror sends to its resolver.
+#[derive(Debug)]
+pub(super) enum FromMirror {
+    Row(RowEvent),
+    Probe(PacketOut),
+}
+
 #[derive(Debug)]
 pub(super) struct Bridge {
     /// Dropping this sender ends the bridge's task.
     pub(super) setup: watch::Sender<Setup>,
-    pub(super) row_events: mpsc::Sender<RowEvent>,
+    pub(super) from_mirror: mpsc::Sender<FromMirror>,
     pub(super) status: watch::Sender<Status>,
 }

@@ -9,9 +9,9 @@ mod leases;
 mod mac_change_reader;
 mod resolver_status;
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, net::IpAddr, sync::Arc, time::Duration};
 
-use neighsteer_ovn::resolver::RowEvent;
+use neighsteer_ovn::resolver::{PacketOut, RowEvent};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -20,16 +20,22 @@ use tokio::{
 
 use self::{
     bridge_task::Task,
-    channels::{Bridge, Setup},
+    channels::{Bridge, FromMirror, Setup},
 };
 pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
 use crate::{
-    agent::{ebpf::attach::Reporting, process::task_thread::TaskThread, tasks::pass_on_panic},
+    agent::{
+        ebpf::attach::Reporting, process::task_thread::TaskThread, steering::Managers,
+        tasks::pass_on_panic,
+    },
+    frames::Neighbour,
+    ids::Mac,
     openflow::Switch,
+    plan::ManagerSigns,
     topology::BridgeGroup,
 };
 
-/// The most `MAC_Binding` events that are queued for one bridge's resolver; further ones are dropped.
+/// The most `MAC_Binding` events and probes that are queued for one bridge's resolver; further ones are dropped.
 const MAX_ROW_EVENTS: usize = 4_096;
 /// How long a bridge may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -79,15 +85,16 @@ impl Resolvers {
     }
 
     fn spawn(&mut self, group: &BridgeGroup) -> Bridge {
-        let (row_events, receiver) = mpsc::channel(MAX_ROW_EVENTS);
+        let (from_mirror, receiver) = mpsc::channel(MAX_ROW_EVENTS);
         let bridge = Bridge {
             setup: watch::Sender::new(Setup {
                 group: Arc::new(group.clone()),
                 can_write: false,
+                filters_requests: false,
                 reporting: None,
                 flows_added: 0,
             }),
-            row_events,
+            from_mirror,
             status: watch::Sender::default(),
         };
         let task = Task::new(&self.switch, &bridge, receiver, self.sender.clone());
@@ -120,12 +127,49 @@ impl Resolvers {
         for (_, bridge) in
             bridges.filter(|(name, _)| bridge.is_none_or(|wanted| wanted == &***name))
         {
-            if bridge.row_events.try_send(event).is_err() {
+            if bridge.from_mirror.try_send(FromMirror::Row(event)).is_err() {
                 bridge
                     .status
                     .send_modify(|status| status.dropped_row_events += 1);
             }
         }
+    }
+
+    /// Sends a unicast ARP request or NS for `ip` to `mac`, as the source would. A full queue drops and counts it.
+    pub(crate) fn probe(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<()> {
+        let bridge = self.bridges.get(bridge)?;
+        let group = Arc::clone(&bridge.setup.borrow().group);
+        let probe = PacketOut::Request(
+            group.source.ofport,
+            Neighbour::probe(&group, ip, mac)?.into(),
+        );
+        if bridge
+            .from_mirror
+            .try_send(FromMirror::Probe(probe))
+            .is_err()
+        {
+            bridge
+                .status
+                .send_modify(|status| status.dropped_packet_outs += 1);
+        }
+        Some(())
+    }
+
+    /// Updates which requests would reach the followers without steering.
+    pub(crate) fn set_managers(&self, managers: &Managers) {
+        for (name, bridge) in &self.bridges {
+            let filters = !managers
+                .get(name)
+                .is_some_and(ManagerSigns::relies_on_floods);
+            bridge.setup.send_if_modified(|setup| {
+                std::mem::replace(&mut setup.filters_requests, filters) != filters
+            });
+        }
+    }
+
+    /// Like [`next`](Self::next), without waiting.
+    pub(crate) fn try_next(&mut self) -> Option<ResolverEvent> {
+        self.events.try_recv().ok()
     }
 
     /// False only if the bridge's resolver has had no OpenFlow connection for `OUTAGE`; true if it has no resolver.

@@ -9,12 +9,15 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 
 use super::{
     BridgeSteering,
     damage::{self, Damage},
-    shared::Steering,
+    shared::{Managers, Steering},
     watches::Watches,
 };
 use crate::{
@@ -49,6 +52,7 @@ pub(super) struct BridgeTask {
     record: BridgeSteering,
     /// What the last comparison found out about ovnkube-node.
     manager: ManagerSigns,
+    managers: watch::Sender<Managers>,
     /// How long the last comparison took.
     comparison_time: Duration,
     /// The damage that is not repaired yet.
@@ -72,7 +76,11 @@ pub(super) struct BridgeTask {
 }
 
 impl BridgeTask {
-    pub(super) fn new(steering: Arc<Steering>, bridge: Arc<str>) -> Self {
+    pub(super) fn new(
+        steering: Arc<Steering>,
+        bridge: Arc<str>,
+        managers: watch::Sender<Managers>,
+    ) -> Self {
         Self {
             desired: DesiredBridge::default(),
             wanted: BTreeMap::new(),
@@ -82,6 +90,7 @@ impl BridgeTask {
                 ..BridgeSteering::default()
             },
             manager: ManagerSigns::default(),
+            managers,
             comparison_time: Duration::ZERO,
             damage: Damage::default(),
             repairs: WriteRate::new(REPAIR_INTERVAL, REPAIR_BURST),
@@ -180,6 +189,9 @@ impl BridgeTask {
         let wanted = difference.wanted.iter();
         self.wanted = wanted.map(|flow| (flow.key(), flow.clone())).collect();
         self.manager = difference.manager.clone();
+        self.managers.send_modify(|managers| {
+            managers.insert(Arc::clone(&name), self.manager.clone());
+        });
         self.withdrawn = difference.withdraws();
         let has_flows = !self.withdrawn && !self.wanted.is_empty();
         if !has_flows {

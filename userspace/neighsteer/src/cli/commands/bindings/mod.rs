@@ -31,7 +31,7 @@ use crate::{
         client::source::Source,
         output::{Finding, Output},
     },
-    mirror::{BindingRow, GroupMembers, RowState, Settings},
+    mirror::{BindingRow, GroupMembers, RowState},
     plan::is_steering,
 };
 
@@ -196,7 +196,14 @@ async fn read(
         let is_default = group.source.network.is_none();
         let others = OtherSources::of(&others, &rows).for_the_default_router(is_default);
         let members = members.get(bridge)?;
-        let mut report = report(bridge, members, &rows, &others, &Settings::default(), now);
+        let mut report = report(
+            bridge,
+            members,
+            &rows,
+            &others,
+            &agent.settings(bridge),
+            now,
+        );
         report.left_out = agent.waiting(bridge);
         Some(report)
     });

@@ -55,6 +55,19 @@ impl NotMirrored {
         }
     }
 
+    /// The settings by which a bridge's rows are judged. While refreshes wait for the agent's pace, a row is stale only
+    /// after the longest cooldown.
+    pub(super) fn settings(&self, bridge: &str) -> mirror::Settings {
+        let is_refreshing = self
+            .mirrors
+            .get(bridge)
+            .is_some_and(|mirror| mirror.queued.refresh > 0);
+        mirror::Settings {
+            cooldown_ms: is_refreshing.then_some(u64::MAX),
+            ..mirror::Settings::default()
+        }
+    }
+
     /// How many neighbours of a bridge are not mirrored because there are too many.
     pub(super) fn waiting(&self, bridge: &str) -> u64 {
         self.mirrors

@@ -22,7 +22,7 @@ pub(super) struct Tally {
     pub(super) missing: usize,
     /// Absent rows that are not written, because the source's row is about to expire.
     pub(super) expiring: usize,
-    /// Absent rows that are not written, because the follower has not requested the neighbour (mode `asked`).
+    /// Absent rows that are not written, because the follower resolves the neighbour on demand.
     pub(super) unasked: usize,
     /// Rows with another MAC than the source's, or with an invalid one.
     pub(super) wrong: usize,
@@ -129,8 +129,8 @@ pub struct BindingsReport {
     pub(super) total: Tally,
     /// How many rows, the source's and the followers', were learned on another bridge.
     pub(super) learned_elsewhere: usize,
-    /// How many neighbours the running agent does not mirror because there are too many. Their rows count as
-    /// missing.
+    /// How many neighbours the running agent does not mirror because there are too many. With `--mirror all`, their
+    /// rows count as missing.
     pub(super) left_out: u64,
 }
 

@@ -89,7 +89,14 @@ fn reported_of(
         wall_ms: WALL,
     };
     let others = OtherSources::of(others, &rows);
-    report("breth0", members, &rows, &others, &Settings::default(), now)
+    report(
+        "breth0",
+        members,
+        &rows,
+        &others,
+        &crate::mirror::Settings::default(),
+        now,
+    )
 }
 
 fn printed(report: BindingsReport) -> (String, bool) {

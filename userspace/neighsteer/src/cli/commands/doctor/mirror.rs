@@ -5,13 +5,16 @@ use std::sync::Arc;
 use super::report::Report;
 use crate::{
     agent::{AgentConfig, chain, clock::Clock, model::Model},
-    cli::{client::live, commands::agent::dry_run},
-    mirror::{GroupMembers, MirrorTo, Mode},
+    cli::{
+        client::live,
+        commands::{agent::dry_run, status::describe_mode},
+    },
+    mirror::{GroupMembers, Mode},
 };
 
 pub(super) fn check_release(report: &mut Report, mode: &Mode) {
     if let Some(found) = mode.untested() {
-        let advice = "upgrade neighsteer, or try it on one node first; keep --mirror auto, which is `asked` on this OVN";
+        let advice = "upgrade neighsteer, or try it on one node first";
         report.warn("OVN", found, advice);
     }
 }
@@ -28,13 +31,7 @@ pub(super) async fn check(report: &mut Report, config: &AgentConfig, model: &Mod
         };
         let (mode, now) = (dry_run::mode(config, model), Clock::start().now());
         let (_, status) = dry_run::mirrored(members, Some(mode), rows, config.mirror, now);
-        let Some(mode) = status.mode else { continue };
-        match (mode.warning, mode.in_use) {
-            (Some(warning), _) => report.warn(check, warning, "use --mirror auto"),
-            (None, MirrorTo::Asked) => {
-                report.ok(check, format!("mode asked, because {}", mode.why));
-            }
-            (None, _) => report.ok(check, format!("mode all, because {}", mode.why)),
-        }
+        let Some(mode) = &status.mode else { continue };
+        report.ok(check, describe_mode(mode, &status));
     }
 }

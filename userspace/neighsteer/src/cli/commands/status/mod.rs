@@ -203,13 +203,24 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     lines
 }
 
-fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
-    let mut lines = Vec::new();
-    if let Some(mode) = &mirror.mode {
+/// One line on which neighbours the followers get.
+pub(super) fn describe_mode(mode: &mirror::ModeStatus, mirror: &mirror::Status) -> String {
+    if (mode.setting, mode.in_use) != (mirror::MirrorTo::Auto, mirror::MirrorTo::All) {
         let name = mode.in_use.to_possible_value();
         let name = name.as_ref().map_or("", |value| value.get_name());
-        lines.push(format!("mode {name}, because {}", mode.why));
+        return format!("mode {name}, because {}", mode.why);
     }
+    let budget = count(mirror.most_neighbours, "neighbour");
+    match mirror.left_out {
+        0 => format!("mode auto: every follower gets every neighbour, within a budget of {budget}"),
+        others => format!(
+            "mode auto: the budget of {budget} is full, so followers resolve {others} more on demand"
+        ),
+    }
+}
+
+fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
+    let mut lines = Vec::from_iter(mirror.mode.iter().map(|mode| describe_mode(mode, mirror)));
     lines.push(format!(
         "{} has {} for {}; together they have {}",
         mirror.source.as_deref().unwrap_or("the source"),

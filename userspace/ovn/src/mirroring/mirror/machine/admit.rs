@@ -1,14 +1,14 @@
 //! Chooses the neighbours to mirror, and reports next hops that get another MAC.
 
-use std::net::IpAddr;
+use std::{cmp::Reverse, net::IpAddr};
 
 use super::Mirror;
 use crate::{
     base::time::Now,
     ids::Mac,
     mirroring::mirror::{
+        admission::Demand,
         mac_flaps::{Moving, NextHopMoved},
-        members::Member,
         queue::Cause,
         reasons::Skip,
         row_key::Slot,
@@ -29,7 +29,7 @@ impl Mirror {
         std::mem::take(&mut self.next_hop_moves)
     }
 
-    /// Admits a neighbour for mirroring if the neighbour limit allows, and re-evaluates the mode `auto`.
+    /// Admits a neighbour for mirroring if the neighbour limit allows.
     ///
     /// Returns `false` only if it is never mirrored. One over the limit gives `true`: its rows are still corrected.
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, now: Now) -> bool {
@@ -47,19 +47,46 @@ impl Mirror {
             let rows = u64::try_from(rows).unwrap_or(u64::MAX);
             self.counters.skips.count(skip, rows);
         }
-        self.choose_recipients();
         refused.is_none()
+    }
+
+    /// Records that pods use a neighbour. It may get a place although the budget is full, and its copies go first.
+    pub(super) fn demand(&mut self, ip: IpAddr, demand: Demand, now: Now) {
+        if self.has_budget() && (self.admission).demand(ip, demand, now.at.after(self.life(ip))) {
+            self.queue.push(ip, Cause::Backfill, Slot::FIRST);
+        }
+    }
+
+    /// Records the demand of the followers that resolve a neighbour now, or have resolved it.
+    pub(super) fn demand_by_requests(&mut self, ip: IpAddr, now: Now) {
+        let resolved = if self.admission.has(ip) {
+            0
+        } else {
+            (self.table.others(ip).count()).saturating_sub(self.copies.count(ip))
+        };
+        if let Some(demand) = Demand::of(resolved + self.requests.routers(ip, now.at), 0) {
+            self.demand(ip, demand, now);
+            if self.has_budget() && !self.admission.has(ip) {
+                self.usage.read_often(now.at);
+            }
+        }
+    }
+
+    /// The neighbours that followers resolve on demand, because the budget of `--mirror auto` is full.
+    #[doc(hidden)]
+    pub fn beyond_budget(&self) -> impl Iterator<Item = IpAddr> {
+        self.admission.left_out().filter(|_| self.has_budget())
     }
 
     /// Lets a neighbour stop counting against the mirror's limit after one age threshold, because the source has lost
     /// its row or it is no longer mirrored.
     pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
-        let until = now.at.after(life(self.group.members.source.as_ref(), ip));
+        let until = now.at.after(self.life(ip));
         self.admission.forget(ip, until);
     }
 
-    /// Updates the admission of all neighbours from the source's rows. Those that followers already
-    /// have rows for come first.
+    /// Updates the admission of all neighbours from the source's rows. Those for which the most
+    /// followers already have rows come first.
     pub(super) fn admit_all(&mut self, now: Now) {
         let admitted: Vec<IpAddr> = self.admission.ips().collect();
         for ip in admitted {
@@ -68,7 +95,7 @@ impl Mirror {
             }
         }
         let mut ips: Vec<IpAddr> = self.table.ips().collect();
-        ips.sort_by_key(|ip| self.table.others(*ip).next().is_none());
+        ips.sort_by_cached_key(|ip| Reverse(self.table.others(*ip).count()));
         for ip in ips {
             if let Some(source_binding) = self.table.source_binding(ip) {
                 self.admit(ip, source_binding.mac, now);
@@ -76,7 +103,7 @@ impl Mirror {
         }
     }
 
-    /// Admits waiting neighbours in place of expired ones, queues their rows, and re-evaluates the mode `auto`.
+    /// Admits waiting neighbours in place of expired ones, and queues their rows.
     pub(super) fn admit_waiting(&mut self, now: Now) {
         let on_link = &self.group.members.on_link;
         for ip in self
@@ -85,7 +112,6 @@ impl Mirror {
         {
             self.queue.push(ip, Cause::Repair, Slot::FIRST);
         }
-        self.choose_recipients();
     }
 
     /// Records a neighbour's change from `macs[0]` to `macs[1]`. That of a next hop is queued for
@@ -107,10 +133,11 @@ impl Mirror {
     pub fn moving(&self, now: Now) -> Vec<Moving> {
         self.moves.moving(now.at).take(MAX_LISTED_MOVERS).collect()
     }
-}
 
-/// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is none.
-fn life(source: Option<&Member>, ip: IpAddr) -> u64 {
-    let age = source.and_then(|source| source.age_ms(ip));
-    age.unwrap_or(LIFE_WITHOUT_AGING_MS)
+    /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is none.
+    pub(super) fn life(&self, ip: IpAddr) -> u64 {
+        let source = self.group.members.source.as_ref();
+        let age = source.and_then(|source| source.age_ms(ip));
+        age.unwrap_or(LIFE_WITHOUT_AGING_MS)
+    }
 }

@@ -20,7 +20,7 @@ use crate::{
 pub(super) struct View {
     pub(super) source_binding: SourceBinding,
     /// Whether the source has a row. If not, the MAC is from an ARP or NDP frame: rows are corrected, but not inserted.
-    has_source_row: bool,
+    pub(super) has_source_row: bool,
     pub(super) source_age: Option<u64>,
     pub(super) times: Times,
 }
@@ -89,6 +89,9 @@ impl Mirror {
             let wait = due.map(|due| due.saturating_sub(view.times.latest));
             let wait = wait.map(|ms| at.after(u64::try_from(ms).unwrap_or(0)));
             return Judgement::Rest(skip, wait);
+        }
+        if matches!(need, Need::Correct(_)) && self.probes.is_open(key.ip) {
+            return Judgement::Rest(Skip::HeldBack, None);
         }
         let moving = match need {
             Need::Correct(_) => self.moves.holds_back(key.ip, view.source_binding.mac, at),

@@ -35,10 +35,25 @@ impl Mirror {
         let until = self.requests.request(key, now.at)?;
         // Past its deadline, an unanswered request delays no writes.
         if now.at < until {
-            self.pace.request(now.at);
+            self.pace.request(self.group.followers.len(), now.at);
             self.wakes.no_later(ip, until);
         }
+        if is_new && known.is_some() {
+            self.demand_by_requests(ip, now);
+        }
         known.filter(|_| is_new)
+    }
+
+    /// Notes a follower's broadcast request for a neighbour that the source knows. Without steering, the follower would
+    /// have had a row, so no router would have seen the replies. That does not hold if its row was deleted.
+    pub(crate) fn expect_replies(&mut self, port: &str, ip: IpAddr, now: Now) {
+        if let Some(key) = self.table.slot_of(port).map(|slot| Key { ip, slot })
+            && self.table.source_binding(ip).is_some()
+            && !self.table.has(key)
+            && !self.holds.is_lost(key)
+        {
+            self.probes.expect_replies(ip, now.at);
+        }
     }
 
     /// Takes up to 64 neighbours that got a new binding or MAC at the source while a follower waited for them.

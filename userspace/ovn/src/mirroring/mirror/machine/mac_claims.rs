@@ -12,9 +12,11 @@ use crate::{
     mirroring::mirror::{
         binding_row::SourceBinding,
         members::Member,
+        old_mac_probes::Step,
         queue::Cause,
         row_key::{Key, Slot},
     },
+    model::gateway::announcement::Announcement,
 };
 
 /// For how long OVN may still write the MAC of an earlier frame into the source's row, ms.
@@ -31,23 +33,22 @@ impl Mirror {
         {
             return;
         }
-        let before = self.binding(ip);
-        let old = match (former, &before) {
-            (Some(former), _) => Some(former.mac),
-            (None, Some(before)) => Some(before.mac),
-            (None, None) => self.table.others(ip).flatten().find(|old| *old != mac),
+        let claim = Claim {
+            mac,
+            at,
+            later: None,
         };
-        let Some(old) = old.filter(|old| *old != mac) else {
+        if self.probes.settle(ip, mac, now.at) {
+            // The source may have learnt the other MAC meanwhile.
+            self.claims.insert(ip, claim);
+            self.holds.release(ip);
+            return self.queue.push(ip, Cause::MacChange, Slot::FIRST);
+        }
+        let before = self.binding(ip);
+        let Some(old) = self.other_mac(ip, mac) else {
             return;
         };
-        self.claims.insert(
-            ip,
-            Claim {
-                mac,
-                at,
-                later: None,
-            },
-        );
+        self.claims.insert(ip, claim);
         if before.is_some() {
             self.source_changed(ip, before, now);
         } else {
@@ -55,6 +56,65 @@ impl Mirror {
             self.holds.release(ip);
         }
         self.queue.push(ip, Cause::MacChange, Slot::FIRST);
+    }
+
+    /// The MAC that the rows for `ip` have or are about to get, unless that is `mac`.
+    fn other_mac(&self, ip: IpAddr, mac: Mac) -> Option<Mac> {
+        let claimed = self.claims.get(&ip).map(|claim| claim.mac);
+        let old = claimed
+            .or_else(|| Some(self.table.source_binding(ip)?.mac))
+            .or_else(|| self.table.others(ip).flatten().find(|old| *old != mac));
+        old.filter(|old| *old != mac)
+    }
+
+    /// Like [`claim`](Self::claim), for a unicast reply, or for a request that reaches no follower without steering. If
+    /// the frame alone must not move rows, they keep their MAC as long as that answers a probe.
+    pub(crate) fn claim_or_probe(&mut self, ip: IpAddr, mac: Mac, is_reply: bool, now: Now) {
+        let members = &self.group.members;
+        // Only the agent sets a mode, and sends probes.
+        if self.mode.is_some()
+            && self.ever_synced
+            && (!is_reply || self.probes.expects_reply(ip, now.at))
+            && let Some(old) = self.other_mac(ip, mac)
+            && members
+                .refuse(ip, mac)
+                .or(members.refuse(ip, old))
+                .is_none()
+            && self.probes.start(ip, [old, mac], is_reply, now.at)
+        {
+            self.claims.insert(
+                ip,
+                Claim {
+                    mac: old,
+                    at: now.at,
+                    later: None,
+                },
+            );
+        } else {
+            self.claim(ip, mac, now.at, now);
+        }
+    }
+
+    /// The MACs that are due to get a unicast ARP request or NS, each with its address. Also moves the rows of the
+    /// addresses whose old MAC has not answered.
+    #[doc(hidden)]
+    pub fn take_probes(&mut self, now: Now) -> Vec<(IpAddr, Mac)> {
+        let mut probes = Vec::new();
+        while let Some((ip, step)) = self.probes.pop(now.at) {
+            match step {
+                Step::Send(old) => probes.push((ip, old)),
+                Step::Move(new) => self.claim(ip, new, now.at, now),
+            }
+        }
+        probes
+    }
+
+    /// Whether a probe keeps the sender's MAC out of the rows. Such a frame must start no redirect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejects(&self, frame: &Announcement) -> bool {
+        let (ip, mac) = frame.sender();
+        self.probes.rejected(ip) == Some(mac)
     }
 
     /// Records the sender of a multicast NS, if an earlier frame has claimed `ip`. If OVN then writes `mac` into the
@@ -83,6 +143,8 @@ impl Mirror {
             // A newer row or claim may come from a frame on a port that no program counts.
             if let Some((mac, at)) = counted(ip).max_by_key(|(_, at)| *at)
                 && now.wall_ms_of(at) > stamped
+                && !self.probes.is_open(ip)
+                && self.probes.rejected(ip) != Some(mac)
             {
                 self.claim(ip, mac, at, now);
             }
@@ -112,10 +174,12 @@ impl Mirror {
     /// Compares a new MAC in the source's row with the one that a frame has claimed. If they differ, queues a
     /// correction if OVN may have written an earlier frame's MAC late, and else drops the claim.
     pub(super) fn source_learns(&mut self, ip: IpAddr, mac: Option<Mac>, now: Millis) {
+        let is_rejected = mac.is_some() && self.probes.rejected(ip) == mac;
         match self.claims.get(&ip) {
-            Some(claim) if Some(claim.mac) == mac => {}
+            Some(claim) if Some(claim.mac) == mac || self.probes.is_open(ip) => {}
             Some(claim)
-                if now.since(claim.at) < LATE_WRITE_MS && (mac.is_none() || claim.later != mac) =>
+                if (is_rejected || now.since(claim.at) < LATE_WRITE_MS)
+                    && (mac.is_none() || claim.later != mac) =>
             {
                 self.queue.push(ip, Cause::MacChange, Slot::FIRST);
             }
@@ -126,11 +190,14 @@ impl Mirror {
 
     /// Forgets the claims whose MAC all rows have, once no late write is expected.
     pub(super) fn purge_claims(&mut self, now: Millis) {
+        self.probes.purge(now);
         let (table, group) = (&self.table, &self.group);
         let is_member = |slot| group.source == Some(slot) || group.followers.contains_key(&slot);
         self.claims.retain(|ip, claim| {
             let is_old = |(slot, mac)| is_member(slot) && mac != Some(claim.mac);
-            now.since(claim.at) < LATE_WRITE_MS || table.rows_for(*ip).any(is_old)
+            now.since(claim.at) < LATE_WRITE_MS
+                || self.probes.rejected(*ip).is_some()
+                || table.rows_for(*ip).any(is_old)
         });
     }
 }

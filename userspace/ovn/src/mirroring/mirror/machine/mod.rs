@@ -8,6 +8,7 @@ mod by_router;
 mod choose_recipients;
 mod commit_or_refusal;
 mod evaluate;
+mod flow_counters;
 mod follower_requests;
 #[cfg(test)]
 mod inspect;
@@ -31,13 +32,16 @@ use super::{
     mirror_settings::Settings,
     mirror_status::Status,
     mode::Mode,
+    old_mac_probes::OldMacProbes,
     pace::Pace,
     queue::{Cause, Lane, Queue, QueueDepth, Turns},
     reasons::Reason,
     regrouping::Group,
     repair_holds::Holds,
     row_key::Key,
+    row_usage::Usage,
     server_clock::ServerClock,
+    unused_copies::UnusedCopies,
 };
 use crate::{
     base::time::{Millis, Now},
@@ -68,6 +72,9 @@ pub struct Mirror {
     clock: ServerClock,
     admission: Admission,
     claims: BTreeMap<IpAddr, Claim>,
+    probes: OldMacProbes,
+    usage: Usage,
+    copies: UnusedCopies,
     moves: Moves,
     next_hop_moves: Vec<NextHopMoved>,
     requests: Requests,
@@ -131,8 +138,18 @@ impl Mirror {
         if self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves() {
             ready = ready.max(self.pace.until());
         }
-        let ready = (self.waits() && self.has_room()).then_some(ready);
-        let timers = [self.wakes.next(), self.writer.next(), ready];
+        let restamps = self
+            .copies
+            .next()
+            .map(|at| at.max(ready).max(self.pace.until()));
+        let ready = self.waits().then_some(ready).into_iter().chain(restamps);
+        let ready = ready.min().filter(|_| self.has_room());
+        let timers = [
+            self.wakes.next(),
+            self.writer.next(),
+            self.probes.next(),
+            ready,
+        ];
         timers.into_iter().flatten().chain([self.compare_at]).min()
     }
 

@@ -8,8 +8,10 @@ use crate::{
     mirroring::mirror::{
         binding_write::{Batch, RowOperation, RowWrite},
         decide::Need,
+        mirror_settings::BUDGET_ROWS,
         queue::{Cause, Lane},
         row_key::{Key, Slot},
+        row_usage::READINGS,
     },
 };
 
@@ -28,6 +30,8 @@ const SUSPECT_ROWS: usize = 40;
 struct Taken {
     rows: Vec<(Key, RowOperation)>,
     urgent: bool,
+    /// Whether the rows count against the pace.
+    is_paced: bool,
     /// How many rows were evaluated for this transaction.
     evaluated: usize,
 }
@@ -47,6 +51,16 @@ impl Mirror {
             if !self.take_next(now, &mut taken) {
                 break;
             }
+        }
+        if taken.is_paced && self.mode.is_some() && self.settings.spread_ms > 0 {
+            let writes = taken.rows.iter().map(|(_, row)| &row.write);
+            let inserts = writes
+                .filter(|write| matches!(write, RowWrite::Insert { .. }))
+                .count();
+            // Beyond the default budget, the usual pace could not refresh all rows in time.
+            let speed = self.table.len() / BUDGET_ROWS;
+            self.pace
+                .wrote(inserts, taken.rows.len() - inserts, speed, now.at);
         }
         taken.rows.extend(self.refresh_source(now));
         self.writer
@@ -116,13 +130,21 @@ impl Mirror {
         let urgent = self.queue.len(Lane::Urgent) > 0;
         let has_suspects = !self.suspects.is_empty();
         let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
-        let others = others.any(|lane| self.queue.len(lane) > 0) || has_suspects;
+        let others = others.any(|lane| self.queue.len(lane) > 0)
+            || has_suspects
+            || self.copies.next().is_some_and(|at| at <= now.at);
         if self.turns.is_urgent_next(urgent, others) {
             self.take_lane(Lane::Urgent, now, taken);
             return true;
         }
         if self.pace.holds_back(now.at) {
             return false;
+        }
+        taken.is_paced = true;
+        // Renewals have a deadline. As they go first, the mirror makes no more copies than it can renew.
+        taken.rows = self.take_restamps(now);
+        if !taken.rows.is_empty() {
+            return true;
         }
         // Suspects take turns with the lanes, and go on if those are empty.
         self.last_was_suspect = has_suspects && !self.last_was_suspect;
@@ -143,7 +165,7 @@ impl Mirror {
     }
 
     /// Fills `taken` with the writes for the neighbours in a lane, oldest first. If the urgent lane is long, its newest
-    /// neighbours get half of the transaction.
+    /// neighbours get half of the transaction. A backfill starts with next hops and the neighbours that pods use.
     fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
@@ -155,6 +177,11 @@ impl Mirror {
             {
                 self.take_neighbour(ip, max / 2, now, taken);
             }
+        }
+        if lane == Lane::Backfill
+            && let Some(ip) = self.queue.best(lane, |ip| self.admission.rank(ip))
+        {
+            self.take_neighbour(ip, max, now, taken);
         }
         while taken.has_room(max)
             && let Some(ip) = self.queue.first(lane)
@@ -236,6 +263,12 @@ impl Mirror {
         };
         let reason = self.reason(key, cause, need, view.times.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
+        if need == Need::Insert {
+            let now = view.times.now;
+            let age = u64::try_from(now.wall_ms.saturating_sub(timestamp)).unwrap_or(0);
+            let wait = (self.life(key.ip) / READINGS).saturating_sub(age);
+            self.usage.read_by(now.at.after(wait));
+        }
         // If the transaction is refused, due refreshes stay spread.
         if matches!(cause, Cause::Start(_) | Cause::Resume(_)) {
             self.parked.insert(key, cause);

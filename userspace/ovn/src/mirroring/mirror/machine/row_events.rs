@@ -41,7 +41,6 @@ impl Mirror {
         let source = self.group.members.source.as_ref();
         self.table.source = self.group.source.zip(source.map(|source| source.datapath));
         self.table.tidy(|slot| self.group.has(slot));
-        self.admission.max = self.settings.neighbours(self.group.followers.len());
         self.choose_recipients();
         if !self.ever_synced {
             return;
@@ -54,6 +53,7 @@ impl Mirror {
             self.push_all(Cause::Backfill, *first);
         }
         if let Some(first) = change.aged.iter().min() {
+            self.usage.read_by(now.at);
             self.push_all(Cause::Settle, *first);
         }
         for ip in change.nodes {
@@ -197,6 +197,7 @@ impl Mirror {
         }
         if before.is_none() {
             self.requests.came_up(ip, now.at);
+            self.demand_by_requests(ip, now);
         }
         let is_new = before
             .as_ref()

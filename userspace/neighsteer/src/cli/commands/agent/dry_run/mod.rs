@@ -168,11 +168,8 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         }
         let nodes = report.nodes.as_ref();
         let ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
-        let (not_mirrored, asked) = ips.unwrap_or_default();
-        let members = GroupMembers {
-            nodes: Arc::new(asked),
-            ..GroupMembers::of(group, Arc::new(&config.node_addresses | &not_mirrored))
-        };
+        let not_mirrored = &config.node_addresses | &ips.unwrap_or_default();
+        let members = GroupMembers::of(group, Arc::new(not_mirrored));
         let rows = live::binding_rows(&config.connection, &model, [&members]).await?;
         let mode = Some(mode(config, &model));
         let now = Clock::start().now();
@@ -213,8 +210,7 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
     Ok(missing.into_iter().collect())
 }
 
-/// The inputs from which an agent with these settings chooses the mirror mode (`all` or `asked`). Assumes that
-/// packet-ins work, and that OVN's `arp-resolve` meter drops no requests.
+/// The mirror's mode for an agent with these settings, if packet-ins work.
 pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,
@@ -296,7 +292,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             let left_out = bridge.neighbours_left_out;
             writeln!(
                 output,
-                "{name}: {left_out} neighbours are not mirrored, there are too many (--mirror-neighbours)"
+                "{name}: {left_out} neighbours are beyond the mirror's limit, so routers resolve them on demand (--mirror-neighbours)"
             )?;
         }
     }

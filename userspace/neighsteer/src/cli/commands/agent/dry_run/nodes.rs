@@ -143,10 +143,10 @@ pub(super) async fn plan(
 }
 
 impl PlannedNodes {
-    /// Two sets of a bridge's node IPs: those that are not mirrored, and those that each router resolves itself.
-    pub(super) fn node_ips(&self, bridge: &str) -> Option<(BTreeSet<IpAddr>, BTreeSet<IpAddr>)> {
+    /// The node IPs of a bridge that are not mirrored.
+    pub(super) fn node_ips(&self, bridge: &str) -> Option<BTreeSet<IpAddr>> {
         let (wanted, strategy) = (self.wanted.as_ref()?.bridges.get(bridge)?, self.strategy?);
-        Some((wanted.not_mirrored(strategy), wanted.asked(strategy)))
+        Some(wanted.not_mirrored(strategy))
     }
 
     /// The lines of the text output.

@@ -115,3 +115,56 @@ fn the_source_may_learn_from_an_ns_right_after_a_claim() {
     bench.settle();
     assert_eq!(bench.macs(), [Some(MAC_C); 3]);
 }
+
+/// Rows with `MAC_A`, and a frame with `MAC_B` that only the source would have seen.
+fn doubted(is_reply: bool) -> Bench {
+    let mut bench = Bench::auto(members("source", &["one", "two"]), None);
+    let ip = IP.parse().unwrap();
+    bench.learn("source", IP, MAC_A);
+    bench.mirror.expect_replies("two", ip, bench.now);
+    bench.settle();
+    bench.mirror.claim_or_probe(ip, MAC_B, is_reply, bench.now);
+    assert_eq!(bench.mirror.take_probes(bench.now), [(ip, MAC_A)]);
+    bench
+}
+
+#[test]
+fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_learns() {
+    for (is_reply, late_ms) in [(false, 0), (true, 0), (false, 20_000)] {
+        let mut bench = doubted(is_reply);
+        bench.claim(MAC_A);
+        bench.pass(late_ms);
+        bench.learn("source", IP, MAC_B);
+        assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
+        bench.pass(1_000);
+        assert_eq!(bench.mirror.take_probes(bench.now), []);
+        assert_eq!(bench.macs(), [Some(MAC_A); 3]);
+    }
+}
+
+#[test]
+fn the_followers_move_after_three_unanswered_probes_and_the_source_does_not_wait() {
+    let mut bench = doubted(false);
+    bench.learn("source", IP, MAC_B);
+    for probes in [1, 1, 0] {
+        assert_eq!(bench.settle(), []);
+        bench.pass(80);
+        assert_eq!(bench.mirror.next_deadline(), Some(bench.now.at));
+        assert_eq!(bench.mirror.take_probes(bench.now).len(), probes);
+    }
+    bench.settle();
+    assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+}
+
+#[test]
+fn an_announcement_waits_for_no_probe() {
+    for has_old_mac_answered in [false, true] {
+        let mut bench = doubted(false);
+        if has_old_mac_answered {
+            bench.claim(MAC_A);
+        }
+        bench.claim(MAC_B);
+        bench.settle();
+        assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+    }
+}

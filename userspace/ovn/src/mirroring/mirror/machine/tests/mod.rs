@@ -2,12 +2,14 @@
 
 mod aging;
 mod bridges;
+mod budget;
 mod claims;
 mod learning;
 mod members;
 mod neighbours;
 mod requests;
 mod transactions;
+mod unused_copies;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -16,10 +18,14 @@ use crate::{
     fixtures::everywhere,
     ids::Mac,
     mirroring::{
-        mirror::{Batch, BindingRow, GroupMembers, Member, Recipients, RowWrite, Skip},
+        mirror::{
+            Batch, BindingFlows, BindingRow, GroupMembers, Member, MirrorTo, Recipients, RowWrite,
+            Skip, row_usage::cookie,
+        },
         writer::{Failure, FailureKind},
     },
     model::topology::AgeThreshold,
+    openflow::FlowCounter,
     ovsdb::Uuid,
 };
 
@@ -66,6 +72,8 @@ struct Bench {
     now: Now,
     rows: Vec<BindingRow>,
     next: u128,
+    /// OVN's flow for each row, as of the last `second`.
+    flows: BTreeMap<Uuid, FlowCounter>,
 }
 
 impl Bench {
@@ -78,6 +86,7 @@ impl Bench {
             },
             rows: Vec::new(),
             next: 1,
+            flows: BTreeMap::new(),
         };
         bench.mirror.set_group(members, bench.now);
         bench
@@ -87,6 +96,55 @@ impl Bench {
         let mut bench = Self::new(members);
         bench.mirror.synced(bench.now);
         bench
+    }
+
+    /// A mirror with `--mirror auto`.
+    fn auto(members: GroupMembers, neighbours: Option<usize>) -> Self {
+        let mut bench = Self::synced(members);
+        bench.mirror.settings.neighbours = neighbours;
+        bench.mirror.set_mode(Mode {
+            setting: MirrorTo::Auto,
+            ovn_version: None,
+            has_packet_ins: true,
+            drops_requests: false,
+        });
+        bench
+    }
+
+    /// Lets a second pass, in which OVN adds flows and expires rows. Returns how many rows the mirror writes.
+    fn second(&mut self) -> usize {
+        self.pass(1_000);
+        for row in self.rows.clone() {
+            let new = FlowCounter {
+                cookie: cookie(row.uuid),
+                seconds: 0,
+                packets: 0,
+            };
+            self.flows.entry(row.uuid).or_insert(new).seconds += 1;
+            if self.now.wall_ms - row.timestamp >= 300_000 {
+                self.delete(&row.port, &row.ip_text);
+            }
+        }
+        if self
+            .mirror
+            .next_reading()
+            .is_some_and(|at| at <= self.now.at)
+        {
+            self.mirror.start_reading(self.now);
+            let flows = BindingFlows::new(&Vec::from_iter(self.flows.values().copied()));
+            self.mirror.apply_reading(&flows, self.now);
+        }
+        self.settle().iter().map(|(_, rows)| rows).sum()
+    }
+
+    fn seconds(&mut self, seconds: usize) -> usize {
+        (0..seconds).map(|_| self.second()).sum()
+    }
+
+    /// A router sends packets by its row.
+    fn send(&mut self, port: &str, ip: &str, packets: u64) {
+        let row = self.row(port, ip).unwrap().uuid;
+        self.flows.get_mut(&row).unwrap().packets += packets;
     }
 
     fn pass(&mut self, ms: u64) {
@@ -100,7 +158,7 @@ impl Bench {
             .iter()
             .position(|row| &*row.port == port && &*row.ip_text == ip);
         let row = BindingRow {
-            uuid: known.map_or(uuid(self.next), |index| self.rows[index].uuid),
+            uuid: known.map_or(uuid(self.next << 96), |index| self.rows[index].uuid),
             port: port.into(),
             datapath: datapath(port),
             ip: ip.parse().unwrap(),

@@ -1,10 +1,7 @@
 //! Routers that send requests for a neighbour, and others beside them.
 
 use super::*;
-use crate::{
-    mirroring::mirror::{AUTO_MAX_ROWS, MirrorTo},
-    model::topology::OnLink,
-};
+use crate::model::topology::OnLink;
 
 const IP: &str = "192.0.2.1";
 
@@ -30,12 +27,12 @@ fn made_by_ovn(bench: &mut Bench, port: &str) {
 fn a_router_with_a_pending_request_is_left_alone_and_the_others_follow_when_it_has_its_row() {
     let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
     request(&mut bench, "b", IP);
-    bench.pass(30);
+    bench.pass(5);
     bench.learn("src", IP, MAC_A);
     assert_eq!(bench.settle(), []);
     made_by_ovn(&mut bench, "b");
     let wait = bench.mirror.next_deadline().unwrap().since(bench.now.at);
-    assert_eq!(wait, 70);
+    assert_eq!(wait, 15);
     bench.pass(wait);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
     assert_eq!(bench.mirror.counters.answer.count(), 1);
@@ -205,37 +202,6 @@ fn a_router_that_has_reached_a_neighbour_gets_no_row_for_another() {
     bench.learn("src", "192.0.2.3", MAC_B);
     bench.pass(60_000);
     assert_eq!(bench.settle(), []);
-}
-
-#[test]
-fn auto_ends_to_mirror_to_all_at_its_bound_and_begins_again_at_half_of_it() {
-    let names: Vec<_> = (0..500).map(|number| format!("r{number}")).collect();
-    let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let mut bench = with_recipients(Recipients::Askers, &names);
-    bench.mirror.set_mode(Mode {
-        setting: MirrorTo::Auto,
-        ovn_version: Some("26.09.0".into()),
-        has_packet_ins: true,
-        drops_requests: false,
-    });
-    let in_use = |bench: &Bench| bench.mirror.status(bench.now).mode.unwrap().in_use;
-    let ips: Vec<_> = (1..=12).map(|number| format!("192.0.2.{number}")).collect();
-    let mut written = 0;
-    for ip in &ips {
-        bench.learn("src", ip, MAC_A);
-        written += bench.settle().iter().map(|(_, rows)| rows).sum::<usize>();
-    }
-    assert_eq!((written, in_use(&bench)), (AUTO_MAX_ROWS, MirrorTo::Asked));
-    for (left, mode) in [(6, MirrorTo::Asked), (5, MirrorTo::All)] {
-        for ip in ips.iter().skip(left) {
-            if bench.row("src", ip).is_some() {
-                bench.delete("src", ip);
-            }
-        }
-        bench.pass(300_000);
-        bench.settle();
-        assert_eq!(in_use(&bench), mode);
-    }
 }
 
 #[test]
