@@ -144,7 +144,7 @@ impl Node {
         steers: bool,
         check: impl Fn(&lab::Lab, &Value) -> Result<()>,
     ) -> Result<()> {
-        let status = wait_until(TIMEOUT, "the agent to be ready", || {
+        wait_until(TIMEOUT, "the agent to be ready", || {
             if let Err(error) = self.check_agent() {
                 return Ok(Err(error));
             }
@@ -159,12 +159,9 @@ impl Node {
             };
             ensure!(is_ready, "{status}");
             check(&self.lab, &status)?;
-            Ok(Ok(status))
+            Ok(Ok(()))
         })??;
-        if steers {
-            let in_use = &status["mirror"][BRIDGE]["mode"]["in_use"];
-            self.on_demand = self.mode == Mode::Asked || in_use == "asked";
-        }
+        self.on_demand |= steers && self.mode == Mode::Asked;
         Ok(())
     }
 

@@ -161,7 +161,7 @@ impl Campaign {
         let (without, records) = records.split_first().context("no record")?;
         let mut outcomes = Vec::new();
         for ((node, with), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
-            let first = Play::new(history, without, with, node);
+            let first = Play::new(history, without, with);
             let mut twins = Twins([&mut *plain, node]);
             let finding = match twins.confirm(&first)? {
                 Some((difference, play)) => Some(twins.shorten(difference, play, self.shrink)?),
@@ -194,7 +194,7 @@ struct Play {
 }
 
 impl Play {
-    fn new(history: &History, without: &Record, with: &Record, node: &Node) -> Self {
+    fn new(history: &History, without: &Record, with: &Record) -> Self {
         let mut table = String::new();
         let seen = without.steps.iter().zip(&with.steps);
         for (number, (step, (without, with))) in (1..).zip(history.steps.iter().zip(seen)) {
@@ -210,7 +210,7 @@ impl Play {
             history: history.clone(),
             without: without.clone(),
             with: with.clone(),
-            verdict: judge(history, without, with, node.setting()),
+            verdict: judge(history, without, with),
             table,
         }
     }
@@ -222,7 +222,7 @@ struct Twins<'a>([&'a mut Node; 2]);
 impl Twins<'_> {
     fn play(&mut self, history: &History) -> Result<Play> {
         let records = at_once(&mut self.0, |node| node.play(history))?;
-        Ok(Play::new(history, &records[0], &records[1], self.0[1]))
+        Ok(Play::new(history, &records[0], &records[1]))
     }
 
     /// The first of a play's differences that shows again often enough, and the last play that showed it.
@@ -230,7 +230,6 @@ impl Twins<'_> {
     /// Which packets OVN's meters drop is chance without the agent too. So a rerun with the agent must be worse than every
     /// play without it.
     fn confirm(&mut self, first: &Play) -> Result<Option<(Difference, Play)>> {
-        let setting = self.0[1].setting();
         let mut suspects = Vec::from_iter(&first.verdict.differences);
         let (mut plain, mut reruns) = (vec![first.without.clone()], Vec::<Play>::new());
         for left in (0..RERUNS).rev() {
@@ -243,7 +242,7 @@ impl Twins<'_> {
             let shows = |play: &Play, suspect: &Difference| {
                 let mut verdicts = plain
                     .iter()
-                    .map(|without| judge(&play.history, without, &play.with, setting));
+                    .map(|without| judge(&play.history, without, &play.with));
                 verdicts.all(|verdict| {
                     verdict
                         .differences

@@ -61,7 +61,10 @@ impl Faults {
                 );
             }
             Step::Share(address, owner) if is_pair(&self.hosts, address, owner) => {}
-            Step::Share(address, _) | Step::Dispute(address, ..) => {
+            Step::Share(address, _)
+            | Step::Dispute(address, ..)
+            | Step::Stray(address, ..)
+            | Step::Proxy(address, _) => {
                 self.inject(true, address, Fault::TwoOwners);
                 self.inject(true, address, Fault::OldMac);
             }

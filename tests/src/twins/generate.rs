@@ -4,8 +4,8 @@ use clap::ValueEnum as _;
 use fastrand::Rng;
 
 use super::history::{
-    Address, Agent, AgentStep, Form, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS, MacKind,
-    Networks, Owner, Reply, Step, USUAL_THRESHOLD, USUAL_UDNS,
+    Address, Agent, AgentStep, BUFFERED, Form, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS,
+    MacKind, Networks, Owner, Reply, Step, USUAL_THRESHOLD, USUAL_UDNS,
 };
 use super::hosts::Hosts;
 
@@ -195,7 +195,7 @@ impl Writer {
 
     fn ping_from(&mut self, address: Address, networks: Networks) {
         let fitting =
-            (1..=MAX_CONNECTIONS).rfind(|each| usize::from(*each) * networks.len() <= MAX_TOGETHER);
+            (1..=BUFFERED).rfind(|each| usize::from(*each) * networks.len() <= MAX_TOGETHER);
         let most = fitting.unwrap_or(1);
         let each = self.one_of(&[1, 1, most.min(2), most]);
         self.push(Step::Ping(address, networks, each));
@@ -332,7 +332,7 @@ impl Writer {
         let Some(owner) = self.hosts.owners(address).first().copied() else {
             return self.arrive(address);
         };
-        match self.rng.u8(..100) {
+        match self.rng.u8(..124) {
             0..13 => self.ping(address),
             13..20 => self.churn(address),
             // Hundreds of floods a second through the crowd would take a whole processor.
@@ -364,8 +364,40 @@ impl Writer {
                 self.push(Step::Send(address, host, Form::Probe));
             }
             90..93 => self.push(Step::ReplaceFlows),
-            _ => self.end_agent(),
+            93..100 => self.end_agent(),
+            100..112 => self.pool(address),
+            112..119 => self.stray(address, owner),
+            _ => self.proxy(address, owner),
         }
+    }
+
+    /// One network uses a neighbour, and then a pod opens a pool of connections to it.
+    fn pool(&mut self, address: Address) {
+        let (first, second) = (self.rng.u8(..=self.udns), self.rng.u8(1..=self.udns));
+        self.push(Step::Ping(address, [first].into(), 1));
+        self.push(Step::Ping(address, [second].into(), MAX_CONNECTIONS));
+    }
+
+    /// Another host sends the node a request with this address as the sender.
+    fn stray(&mut self, address: Address, owner: Owner) {
+        self.ping(address);
+        let host = self.other_host(address);
+        let form = self.one_of(&[Form::RequestForNode, Form::UnicastRequest]);
+        self.push(Step::Stray(address, host, form));
+        self.ping(address);
+        self.push(Step::Send(address, owner.host, Form::Announcement));
+    }
+
+    /// A firewall begins to reply for an address that one network uses, and another network sends its first packet.
+    fn proxy(&mut self, address: Address, owner: Owner) {
+        let (first, second) = (self.rng.u8(..=self.udns), self.rng.u8(1..=self.udns));
+        let firewall = self.other_host(address);
+        self.ping_from(address, [first].into());
+        self.push(Step::Proxy(address, firewall));
+        self.ping_from(address, [second].into());
+        self.ping_from(address, [first, second].into());
+        self.push(Step::Leave(address, firewall));
+        self.push(Step::Send(address, owner.host, Form::Announcement));
     }
 
     fn arrive(&mut self, address: Address) {
@@ -467,7 +499,7 @@ mod tests {
         let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
                      virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
                      noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
-                     x2,x4,1-20";
+                     x2,x4,x20,1-20,stray a,stray gateway,proxy";
         let words = steps.split(',').map(str::to_owned);
         let forms = Form::value_variants().iter().map(word);
         let addresses = Address::value_variants().iter().map(word);

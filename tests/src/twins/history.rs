@@ -9,8 +9,10 @@ use clap::ValueEnum;
 pub(super) const USUAL_UDNS: u8 = 3;
 /// The most UDNs of a history: the meter still lets one fanned-out frame pass.
 pub(super) const MAX_UDNS: u8 = 20;
-/// The most connections of a pod to one address: OVN buffers four packets for a neighbour.
-pub(super) const MAX_CONNECTIONS: u8 = 4;
+/// The packets that OVN buffers for a neighbour.
+pub(super) const BUFFERED: u8 = 4;
+/// The most connections of a pod to one address, as in a database client's pool.
+pub(super) const MAX_CONNECTIONS: u8 = 20;
 /// The addresses of a block.
 pub(super) const BLOCK: u16 = 256;
 /// The distance between the addresses of a block that pods send to.
@@ -92,10 +94,14 @@ pub(super) enum Step {
     Share(Address, Owner),
     /// A host becomes one more owner of an address, and the owners reply to broadcast requests in turn, as with GLBP.
     Balance(Address, Host),
-    /// A host gives up an address.
+    /// A host replies to broadcast requests for an address after the owner, and drops its packets, as a firewall with proxy ARP may.
+    Proxy(Address, Host),
+    /// A host gives up an address, as its owner or its proxy.
     Leave(Address, Host),
     /// A host sends one frame. Only probes come from a host that does not own the address.
     Send(Address, Host, Form),
+    /// A host sends one frame with an address that it does not own as the sender.
+    Stray(Address, Host, Form),
     /// Another host and the owner announce the address in turn for some seconds, the owner last.
     Dispute(Address, Host, u8),
     /// Pods send an echo request on so many connections each at the same moment, and retry each second as ping(8) does.
@@ -131,6 +137,8 @@ impl Step {
             | Self::Connect(address, ..)
             | Self::Drain(address)
             | Self::Send(address, ..)
+            | Self::Stray(address, ..)
+            | Self::Proxy(address, _)
             | Self::Dispute(address, ..)
             | Self::Ping(address, ..)
             | Self::Learn(address, _)

@@ -40,6 +40,7 @@ pub(super) struct Hosts {
     owners: BTreeMap<Address, Vec<Owner>>,
     /// The addresses whose owners reply in turn, and how many broadcast requests they have got.
     turns: BTreeMap<Address, usize>,
+    proxies: BTreeMap<Address, Host>,
     fabric: bool,
 }
 
@@ -58,6 +59,7 @@ impl Hosts {
         Self {
             owners: owned.collect(),
             turns: BTreeMap::new(),
+            proxies: BTreeMap::new(),
             fabric: history.fabric,
         }
     }
@@ -96,6 +98,11 @@ impl Hosts {
         owners
     }
 
+    /// The host that also replies to requests for an address, and takes none of its packets. A fabric hides it.
+    pub(super) fn proxy(&self, address: Address) -> Option<Host> {
+        self.proxies.get(&address).copied().filter(|_| !self.fabric)
+    }
+
     /// The visible owner that takes a packet for the address which is sent to this MAC.
     pub(super) fn receiver(&self, address: Address, destination: Mac) -> Option<Owner> {
         let mut owners = self
@@ -115,12 +122,15 @@ impl Hosts {
                 self.apply(&Step::Share(address, Owner::plain(host)));
                 self.turns.insert(address, 0);
             }
+            Step::Proxy(address, host) => drop(self.proxies.insert(address, host)),
             Step::Drain(address) => drop(self.owners.remove(&address)),
             Step::Share(address, owner) => {
                 self.apply(&Step::Leave(address, owner.host));
                 self.owners.entry(address).or_default().push(owner);
             }
             Step::Leave(address, host) => {
+                self.proxies
+                    .retain(|proxied, proxy| (*proxied, *proxy) != (address, host));
                 self.turns.remove(&address);
                 let owners = self.owners.entry(address).or_default();
                 owners.retain(|owner| owner.host != host);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::{Address, Agent, Form, History, Reply, Step};
+use super::history::{Address, Agent, BUFFERED, Form, History, Reply, Step};
 use super::hosts::Hosts;
 use super::record::Seen;
 use crate::frames::Mac;
@@ -30,10 +30,9 @@ pub enum Limit {
     /// An address has moved without a frame that corrects the rows, and a router has an old MAC that it would not have
     /// without the agent: in a copy of the source's row, in a static row, or by chance from the reply of a second owner.
     SilentMove,
-    /// With `asked`, a follower sends one request for a neighbour whose reply the fan-out would have brought it.
+    /// With `--mirror asked`, a follower resolves a neighbour whose reply the fan-out would have brought it. That takes
+    /// a request, which a proxy may answer, and connections beyond OVN's buffer need a retry.
     OnDemand,
-    /// With `--mirror all`, an OVN that probes unused rows probes each copy.
-    ProbesOfUnusedRows,
     /// Another MAC has claimed a node's address. Static rows follow only after probes which the old MAC leaves
     /// unanswered: these are requests, and they take time.
     NodeProbes,
@@ -70,6 +69,10 @@ pub(super) struct Past {
     unannounced: BTreeSet<Address>,
     /// The MAC of a stale copy that has kept a follower from sending a request, whose reply would have corrected all.
     copied: BTreeMap<Address, Mac>,
+    /// The MAC of the last stray frame or proxy since an address has moved.
+    false_macs: BTreeMap<Address, Mac>,
+    /// Followers that have sent a request only because of a limit, and so got a proxy's reply.
+    proxied: BTreeMap<(Address, u8), Limit>,
     /// Followers that have sent a request for an address.
     resolvers: BTreeSet<(Address, u8)>,
     /// Nodes' addresses that have had another owner or claimant.
@@ -101,11 +104,17 @@ impl Past {
                     | Step::Balance(..)
                     | Step::Leave(..)
                     | Step::Dispute(..)
+                    | Step::Stray(..)
+                    | Step::Proxy(..)
             )
         {
             return;
         }
-        if let Step::Move(address, _) | Step::Share(address, _) | Step::Dispute(address, ..) = *step
+        if let Step::Move(address, _)
+        | Step::Share(address, _)
+        | Step::Dispute(address, ..)
+        | Step::Stray(address, ..)
+        | Step::Proxy(address, _) = *step
             && address.is_peer()
         {
             self.contested.insert(address);
@@ -117,7 +126,14 @@ impl Past {
                     self.unsteered.clear();
                 }
             }
-            Step::Move(address, _) | Step::Leave(address, _) => {
+            Step::Stray(address, host, _) | Step::Proxy(address, host) => {
+                self.false_macs.insert(address, host.mac());
+            }
+            Step::Move(address, _) => {
+                self.false_macs.remove(&address);
+                self.unannounced.insert(address);
+            }
+            Step::Leave(address, _) => {
                 self.unannounced.insert(address);
             }
             Step::Share(address, _) if self.hosts.owners(address).len() > 1 => {
@@ -139,12 +155,29 @@ impl Past {
                 // A copy may outlive the source's row.
                 let mut copies = copies
                     .filter_map(|network| with.rows.get(network))
+                    .filter(|mac| self.false_macs.get(&address) != Some(*mac))
                     .filter(|mac| source.is_none_or(|source| source == *mac));
                 if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, **mac)) {
                     self.copied.insert(address, *mac);
                 }
             }
             _ => {}
+        }
+        self.proxied
+            .retain(|(address, _), _| self.hosts.proxy(*address).is_some());
+        if let Some(address) = step.address()
+            && self.hosts.proxy(address).is_some()
+        {
+            for &network in with.echoes.keys() {
+                let limit = self.explains_requests(&Moment {
+                    address,
+                    network,
+                    without,
+                    with,
+                });
+                self.proxied
+                    .extend(limit.map(|limit| ((address, network), limit)));
+            }
         }
         let followers = with.echoes.keys().filter(|network| **network != SOURCE);
         for network in followers.filter(|network| !with.rows.contains_key(network)) {
@@ -198,6 +231,16 @@ impl Past {
             return Some(Limit::SilentMove);
         }
         let reply = moment.with.all_replied(moment.network);
+        let is_pool =
+            reply.is_some() && moment.with.first_replies(moment.network).len() > BUFFERED.into();
+        let proxied = self.proxied.get(&(address, moment.network)).copied();
+        if let Some(limit) = self
+            .explains_requests(moment)
+            .filter(|_| is_pool)
+            .or(proxied)
+        {
+            return Some(limit);
+        }
         if has_static_rows && self.contested.contains(&address) {
             // The record has no static rows. While the agent is dead, none follows a claim.
             if self.unsteered.contains(&address) || self.agent != Agent::Running {

@@ -29,7 +29,7 @@ pub use self::command::Options;
 pub use self::diagnoses::{Diagnoses, diagnose};
 pub use self::generate::generate;
 pub use self::history::History;
-pub use self::judge::{Difference, Kind, Setting, Verdict, judge};
+pub use self::judge::{Difference, Kind, Verdict, judge};
 pub use self::limits::Limit;
 pub use self::node::{Mode, Node};
 pub use self::record::Record;

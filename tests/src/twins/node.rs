@@ -14,7 +14,6 @@ use super::history::{
     Address, Agent, Form, History, Host, Networks, Owner, Step, USUAL_THRESHOLD, USUAL_UDNS,
 };
 use super::hosts::Hosts;
-use super::judge::Setting;
 use super::load::Threads;
 use super::meter::Bucket;
 use super::packets::Numbering;
@@ -47,7 +46,7 @@ const CROWD: u16 = 300;
 /// What runs on a lab: the agent with a value of `--mirror`, or nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Mode {
-    /// The agent chooses
+    /// The default: every follower gets the rows that fit the budget
     Auto,
     /// Every follower gets every row
     All,
@@ -76,7 +75,6 @@ pub struct Node {
     /// Whether an agent of this history has run beside the fan-out.
     pub(super) has_observed: bool,
     churn: Option<Manager>,
-    setting: Setting,
     threshold: u32,
     pub(super) agent: Option<AgentProcess>,
     /// When the last agent was killed, if none has started since.
@@ -130,10 +128,6 @@ impl Node {
             phase: Agent::Absent,
             has_observed: false,
             churn: None,
-            setting: Setting {
-                probes_unused_rows: probes_unused_rows(&lab.versions()?.ovn),
-                mirrors_all: mode == Mode::All,
-            },
             threshold: USUAL_THRESHOLD,
             agent: None,
             killed: None,
@@ -214,12 +208,6 @@ impl Node {
             .filter_map(|line| line.strip_prefix("0: packet_count:"));
         let drops = bands.map(|band| band.split(' ').next().unwrap_or_default().parse::<u64>());
         Ok(drops.sum::<Result<_, _>>()?)
-    }
-
-    /// What the judge has to know of this lab.
-    #[must_use]
-    pub fn setting(&self) -> Setting {
-        self.setting
     }
 
     /// Plays a history from the start.
@@ -310,7 +298,11 @@ impl Node {
             seen.rows.extend(rows.get(&key).map(|mac| (network, *mac)));
         }
         match *step {
-            Step::Move(..) | Step::Share(..) | Step::Balance(..) | Step::Leave(..) => {
+            Step::Move(..)
+            | Step::Share(..)
+            | Step::Balance(..)
+            | Step::Proxy(..)
+            | Step::Leave(..) => {
                 self.wire.state().hosts.apply(step);
                 return Ok(seen);
             }
@@ -329,6 +321,10 @@ impl Node {
                 (self.lab).connect_together(&networks, 1, numbering.destination(address), time)?;
             }
             Step::Send(address, host, form) => self.send(address, host, form)?,
+            Step::Stray(address, host, form) => {
+                let sender = self.wire.state().hosts.visible(Owner::plain(host));
+                self.wire.send(&numbering.unasked(address, sender, form))?;
+            }
             Step::Dispute(address, host, seconds) => self.dispute(address, host, seconds)?,
             Step::Noise(rate) => self.wire.state().noise = Noise::at(rate),
             Step::Ping(address, ref networks, each) => {
@@ -508,13 +504,4 @@ fn ports(networks: &Networks) -> impl Iterator<Item = String> {
     networks
         .iter()
         .map(|network| Network((*network).into()).external_port())
-}
-
-/// Whether an ovn-controller takes a row that no packet has used for active, by its version.
-fn probes_unused_rows(version: &str) -> bool {
-    let numbers = version
-        .split('.')
-        .map_while(|number| number.parse::<u32>().ok());
-    let numbers: Vec<_> = numbers.collect();
-    (vec![25, 3, 2]..vec![26, 9]).contains(&numbers)
 }

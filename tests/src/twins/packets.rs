@@ -131,15 +131,22 @@ impl Numbering {
             let owners = hosts.take_request(address, to).into_iter();
             owners.filter_map(move |owner| reply(address, owner, sender, target))
         });
-        Some(Reaction::Request(address, replies.collect()))
+        let replies = replies.collect();
+        let late = address.and_then(|address| {
+            let proxy = hosts
+                .proxy(address)
+                .filter(|proxy| to.is_multicast() || to == proxy.mac())?;
+            reply(address, Owner::plain(proxy), sender, target)
+        });
+        Some(Reaction::Request(address, replies, late))
     }
 }
 
 /// What a frame of the node was, and the frames that answer it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reaction {
-    /// An ARP request or NS, for an address of the history or another.
-    Request(Option<Address>, Vec<Vec<u8>>),
+    /// An ARP request or NS, for an address of the history or another; the owners' replies, and a proxy's.
+    Request(Option<Address>, Vec<Vec<u8>>, Option<Vec<u8>>),
     Echo(Vec<u8>),
 }
 
@@ -318,7 +325,7 @@ mod tests {
             (Host(1).mac(), vec![reply]),
             (Host(2).mac(), vec![]),
         ] {
-            let wanted = Reaction::Request(Some(Address::Gateway4), replies);
+            let wanted = Reaction::Request(Some(Address::Gateway4), replies, None);
             assert_eq!(react(&request.frame(to).to_bytes()), Some(wanted));
         }
     }
@@ -346,7 +353,7 @@ mod tests {
         let reply = arp_reply(fabric, vacant, BRIDGE_MAC, NODE_IPV4);
         assert_eq!(
             NUMBERING.react(&mut hosts, &who_has(BRIDGE_MAC, NODE_IPV4, vacant)),
-            Some(Reaction::Request(Some(Address::A4), vec![reply]))
+            Some(Reaction::Request(Some(Address::A4), vec![reply], None))
         );
         assert!(hosts.accepts(Address::Peer4, fabric));
         assert!(!hosts.accepts(Address::Peer4, Host(2).mac()));
@@ -360,7 +367,7 @@ mod tests {
         let request = who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4);
         for host in [2, 1, 2].map(Host) {
             let reply = arp_reply(host.mac(), GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
-            let wanted = Reaction::Request(Some(Address::Gateway4), vec![reply]);
+            let wanted = Reaction::Request(Some(Address::Gateway4), vec![reply], None);
             assert_eq!(NUMBERING.react(&mut hosts, &request), Some(wanted));
             assert!(hosts.accepts(Address::Gateway4, host.mac()));
         }
@@ -378,7 +385,7 @@ mod tests {
     #[test]
     fn a_request_for_any_address_counts_and_an_announcement_of_the_node_does_not() {
         let stray = who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED);
-        assert_eq!(react(&stray), Some(Reaction::Request(None, vec![])));
+        assert_eq!(react(&stray), Some(Reaction::Request(None, vec![], None)));
         assert_eq!(react(&arp_announcement(BRIDGE_MAC, NODE_IPV4)), None);
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Seen {
     pub(super) has_replied: bool,
     /// How long the lab's threads waited for a processor during the echoes, in sum.
     pub(super) stall: Duration,
-    /// Whether the agent had chosen `asked`, or was told to.
+    /// Whether an agent has steered with `--mirror asked`.
     pub(super) on_demand: bool,
     /// Whether the lease of a killed agent may still have lasted when the echoes began.
     pub(super) is_lease_left: bool,

@@ -65,6 +65,8 @@ impl fmt::Display for Step {
             Self::Move(address, owner) => write!(f, "move {address} {owner}"),
             Self::Share(address, owner) => write!(f, "share {address} {owner}"),
             Self::Balance(address, host) => write!(f, "balance {address} {host}"),
+            Self::Proxy(address, host) => write!(f, "proxy {address} {host}"),
+            Self::Stray(address, host, form) => write!(f, "stray {address} {host} {}", word(form)),
             Self::Drain(address) => write!(f, "drain {address}"),
             Self::Connect(address, networks, seconds) => {
                 write!(f, "connect {address} {} {seconds}", list(networks))
@@ -151,6 +153,8 @@ impl Words<'_> {
             "move" => Step::Move(self.variant()?, self.owner()?),
             "share" => Step::Share(self.variant()?, self.owner()?),
             "balance" => Step::Balance(self.variant()?, self.host()?),
+            "proxy" => Step::Proxy(self.variant()?, self.host()?),
+            "stray" => Step::Stray(self.variant()?, self.host()?, self.variant()?),
             "drain" => Step::Drain(self.variant()?),
             "connect" => {
                 Step::Connect(self.variant()?, self.networks(udns)?, self.next()?.parse()?)
@@ -239,7 +243,7 @@ mod tests {
         for (text, reason) in [
             ("ping a4 4", "the networks are 0 to 3"),
             ("ping a4 1-9", "the networks are 0 to 3"),
-            ("ping a4 1 x5", "`x5` is none of x1 to x4"),
+            ("ping a4 1 x21", "`x21` is none of x1 to x20"),
             ("udns 20", "it must stand before all steps"),
             ("ping c4 1", "`c4` is none of a4, b4"),
             ("leave a4 h9", "`h9` is none of h1 to h4"),

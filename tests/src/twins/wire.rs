@@ -26,6 +26,8 @@ use crate::vm;
 /// How long a host takes to reply to a request. Routers that resolve an address together have all sent theirs by then,
 /// so the number of requests does not depend on a race.
 const LATENCY: Duration = Duration::from_millis(10);
+/// The same for a proxy. OVN has applied the owner's reply by then.
+const PROXY_LATENCY: Duration = Duration::from_millis(60);
 /// How often the thread looks whether it is to end.
 const IDLE: Duration = Duration::from_millis(100);
 /// The same while there is noise, which is sent in between.
@@ -197,10 +199,12 @@ impl Shared {
             let mut state = self.state();
             let numbering = state.numbering;
             match numbering.react(&mut state.hosts, &buffer[..length]) {
-                Some(Reaction::Request(target, frames)) => {
+                Some(Reaction::Request(target, frames, late)) => {
                     *state.requests.entry(target).or_default() += 1;
                     let due = Instant::now() + LATENCY;
                     replies.extend(frames.into_iter().map(|frame| (due, frame)));
+                    replies.extend(late.map(|frame| (Instant::now() + PROXY_LATENCY, frame)));
+                    replies.make_contiguous().sort_by_key(|(due, _)| *due);
                 }
                 Some(Reaction::Echo(frame)) => {
                     drop(state);

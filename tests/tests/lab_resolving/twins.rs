@@ -71,6 +71,14 @@ fn no_connection_waits_longer_when_many_start_together() {
 }
 
 #[test]
+fn no_pod_reaches_less_with_a_pool_a_second_responder_or_a_stray_request() {
+    show_no_difference(&[
+        "agent start; move a4 h1; ping a4 1; ping a4 2 x20; move a6 h1; ping a6 1; proxy a6 h3; ping a6 2; ping a6 0-3; \
+         ping gateway4 1; stray gateway4 h3 request-for-node; ping gateway4 1-3",
+    ]);
+}
+
+#[test]
 fn no_pod_reaches_less_when_a_block_moves_on_a_noisy_wire_or_behind_a_fabric() {
     show_no_difference(&[
         "agent start; move block4 h1; learn block4 0,1; move block4 h2; send block4 h2 announcement; ping block4 0,1",
@@ -144,7 +152,7 @@ fn a_lab_that_misses_an_announcement_is_told_from_one_that_gets_it() {
     let usual = node.play(&announced).unwrap();
     // A probe has no sender address to learn.
     let missed = node.play(&history("probe")).unwrap();
-    let verdict = judge(&announced, &usual, &missed, node.setting());
+    let verdict = judge(&announced, &usual, &missed);
     let kinds: Vec<_> = verdict
         .differences
         .iter()

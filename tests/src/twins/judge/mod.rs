@@ -15,15 +15,6 @@ const MAX_STALL: Duration = Duration::from_millis(400);
 /// Echo requests of a `talk` that may be lost or late: as many as fit into [`NOTICEABLE`].
 const TALK_TOLERANCE: usize = 2;
 
-/// What the judge has to know of the labs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Setting {
-    /// Whether this OVN probes rows that no packet has used.
-    pub probes_unused_rows: bool,
-    /// Whether the agent was told to mirror all rows, whatever that costs.
-    pub mirrors_all: bool,
-}
-
 /// How the node did worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -68,7 +59,7 @@ pub struct Verdict {
 
 /// Compares what a history did without the agent and with it.
 #[must_use]
-pub fn judge(history: &History, without: &Record, with: &Record, setting: Setting) -> Verdict {
+pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut verdict = Verdict::default();
     let mut past = Past::before(history);
     let mut counts: BTreeMap<Option<Address>, Requests> = BTreeMap::new();
@@ -129,7 +120,7 @@ pub fn judge(history: &History, without: &Record, with: &Record, setting: Settin
         }
     }
     for (address, count) in counts {
-        verdict.count(history, setting, address, &count);
+        verdict.count(history, address, &count);
     }
     verdict
 }
@@ -152,13 +143,7 @@ impl Verdict {
         }
     }
 
-    fn count(
-        &mut self,
-        history: &History,
-        setting: Setting,
-        address: Option<Address>,
-        count: &Requests,
-    ) {
+    fn count(&mut self, history: &History, address: Option<Address>, count: &Requests) {
         // The number of OVN's probes depends on the phase of its timers, which the labs do not share.
         let tolerance = if history.has_timers() {
             count.without / 2 + 4
@@ -172,8 +157,6 @@ impl Verdict {
         if more <= count.explained.values().sum() {
             let used = count.explained.iter().filter(|(_, most)| **most > 0);
             self.limits.extend(used.map(|(limit, _)| *limit));
-        } else if history.has_timers() && setting.probes_unused_rows && setting.mirrors_all {
-            self.limits.insert(Limit::ProbesOfUnusedRows);
         } else {
             let target =
                 address.map_or("other addresses".to_owned(), |address| address.to_string());

@@ -9,7 +9,6 @@ struct Twins {
     history: History,
     without: Record,
     with: Record,
-    setting: Setting,
 }
 
 impl Twins {
@@ -22,7 +21,6 @@ impl Twins {
             history,
             without: record.clone(),
             with: record,
-            setting: Setting::default(),
         }
     }
 
@@ -78,7 +76,7 @@ impl Twins {
     }
 
     fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {
-        let verdict = judge(&self.history, &self.without, &self.with, self.setting);
+        let verdict = judge(&self.history, &self.without, &self.with);
         let kinds = verdict.differences.iter().map(|difference| difference.kind);
         (kinds.collect(), verdict.limits.into_iter().collect())
     }
@@ -161,18 +159,28 @@ fn one_request_more_is_a_difference_unless_ovn_probes_rows_on_a_timer() {
 }
 
 #[test]
-fn probes_of_unused_rows_are_a_limit_only_if_all_rows_were_demanded_on_such_an_ovn() {
-    for (probes_unused_rows, mirrors_all, wanted) in [
-        (true, true, limited(Limit::ProbesOfUnusedRows)),
-        (true, false, differs(Kind::Requests)),
-        (false, true, differs(Kind::Requests)),
-    ] {
-        let mut idle = Twins::of("threshold 5; agent start; wait 7").requests([10, 40]);
-        idle.setting = Setting {
-            probes_unused_rows,
-            mirrors_all,
-        };
-        assert_eq!(idle.verdict(), wanted);
+fn only_with_asked_may_a_pool_wait_for_a_neighbour_that_the_node_knows() {
+    let pool = |size, last| {
+        let twins = (1..size).fold(ping(), |twins, _| twins.connection([Some(5), Some(30)]));
+        twins.connection([Some(5), last]).rows([[1, 1], [1, 0]])
+    };
+    assert_eq!(pool(5, Some(1005)).verdict(), differs(Kind::Reach));
+    assert_eq!(
+        pool(5, Some(1005)).on_demand().verdict(),
+        limited(Limit::OnDemand)
+    );
+    assert_eq!(pool(5, NEVER).on_demand().verdict(), differs(Kind::Reach));
+    assert_eq!(
+        pool(4, Some(1005)).on_demand().verdict(),
+        differs(Kind::Reach)
+    );
+}
+
+#[test]
+fn the_mac_of_a_stray_request_or_a_proxy_is_no_silent_move() {
+    for step in ["stray a4 h1 request-for-node", "proxy a4 h1"] {
+        let twins = stale(&format!("agent start; move a4 h2; {step}; ping a4 1"));
+        assert_eq!(twins.rows([[1, 0], [1, 1]]).verdict(), differs(Kind::Reach));
     }
 }
 
@@ -305,7 +313,7 @@ fn a_missed_failover_is_excused_only_while_the_flows_of_a_dead_agent_last() {
         let twins = Twins::of(&text)
             .rows([[2, 2], [2, 1]])
             .echo([Some(1), NEVER]);
-        let verdict = judge(&twins.history, &twins.without, &twins.with, twins.setting);
+        let verdict = judge(&twins.history, &twins.without, &twins.with);
         assert_eq!(verdict.differences.len(), differences, "{leave}");
     }
 }
