@@ -31,6 +31,7 @@ pub mod performance;
 pub mod plugin;
 pub mod redirects;
 pub mod report;
+pub mod responder;
 pub mod rig;
 pub mod seed;
 pub mod soak;

@@ -35,21 +35,37 @@ impl Lab {
         host: IpAddr,
         timeout: Duration,
     ) -> Result<Vec<Option<Duration>>> {
-        let family = match host {
-            IpAddr::V4(_) => AddressFamily::Inet,
-            IpAddr::V6(_) => AddressFamily::Inet6,
-        };
+        let pairs = networks
+            .repeat(each)
+            .into_iter()
+            .map(|network| (network, host));
+        self.connect_pairs(&Vec::from_iter(pairs), timeout)
+    }
+
+    /// The same with one connection for each pair of a network and a host. The shortest time is first.
+    ///
+    /// # Errors
+    /// When a network has no pod.
+    pub fn connect_pairs(
+        &self,
+        pairs: &[(Network, IpAddr)],
+        timeout: Duration,
+    ) -> Result<Vec<Option<Duration>>> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let mut waiting: Vec<OwnedFd> = Vec::new();
-        for network in networks.repeat(each) {
+        for &(network, host) in pairs {
+            let family = match host {
+                IpAddr::V4(_) => AddressFamily::Inet,
+                IpAddr::V6(_) => AddressFamily::Inet6,
+            };
             let opened = self
                 .pod_netns(network)
                 .enter(|| socket(family, SockType::Stream, flags, None))?;
             waiting.push(opened.map_err(LabError::errno("open", "a TCP socket"))?);
         }
-        let address = SockaddrStorage::from(SocketAddr::new(host, CLOSED_PORT));
         let (start, count) = (Instant::now(), waiting.len());
-        for socket in &waiting {
+        for (socket, &(_, host)) in waiting.iter().zip(pairs) {
+            let address = SockaddrStorage::from(SocketAddr::new(host, CLOSED_PORT));
             match connect(socket.as_raw_fd(), &address) {
                 // In the kernel's datapath the reset can arrive before the call returns.
                 Ok(()) | Err(Errno::EINPROGRESS | Errno::ECONNREFUSED) => {}
@@ -65,7 +81,7 @@ impl Lab {
             let mut polled = Vec::from_iter(polled);
             match poll(&mut polled, PollTimeout::from(POLL)) {
                 Ok(_) | Err(Errno::EINTR) => {}
-                Err(error) => return Err(LabError::errno("wait for", host)(error)),
+                Err(error) => return Err(LabError::errno("wait for", "TCP connections")(error)),
             }
             let time = start.elapsed();
             let mut ended =

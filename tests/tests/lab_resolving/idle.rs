@@ -1,111 +1,179 @@
-//! Idle networks add nothing to the wire, on an OVN that probes rows which no packet uses.
+//! Copies that no packet uses add nothing to the wire, and OVN's ageing works as without the agent.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{
+    env,
+    net::IpAddr,
+    thread,
+    time::{Duration, Instant},
+};
 
 use neighsteer_tests::{
     frames::who_has,
-    lab::{BRIDGE_MAC, Capture, FlowSet, GATEWAY_MAC, Lab, NODE_IPV4, OvnVersion, wait_until},
+    lab::{
+        AgentProcess, EXTERNAL_INTERFACE, Family, GATEWAY_MAC, Lab, NODE_IPV4, Network, OvnVersion,
+        wait_until,
+    },
+    responder::reply,
+    tools::stdout,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::rig::{Rig, STEER, eventually};
+use crate::{
+    known_neighbours::{add_host, used_hosts, wait_for_copies},
+    rig::{Rig, STEER, is_request},
+};
 
-const AGE: u32 = 16;
-/// Rows live for one threshold of probes, and one or two more.
-const LIFE: Duration = Duration::from_secs(6 * AGE as u64);
+/// The flags of the agent; `None` is a node without one.
+const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 
-/// 20 idle networks, and 50 hosts that answer.
-fn rig() -> Rig {
-    let builder = Lab::builder().version(OvnVersion::newest());
-    let rig = Rig::build(builder.age_threshold(AGE), 20, &[]);
-    for host in hosts() {
-        rig.lab.add_external_host(host.into()).unwrap();
-    }
-    rig
+/// The routers' age threshold. A real node has 300 s.
+fn threshold() -> Duration {
+    let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(16, |text| text.parse().unwrap());
+    Duration::from_secs(seconds)
 }
 
-fn hosts() -> impl Iterator<Item = Ipv4Addr> {
-    (1..=50).map(|host| Ipv4Addr::new(172, 18, 60, host))
+/// These tests mostly wait, so their labs run side by side.
+fn at_once<I: Send, T: Send, const N: usize>(
+    items: [I; N],
+    work: impl Fn(I) -> T + Sync,
+) -> [T; N] {
+    thread::scope(|scope| {
+        let threads = items.map(|item| scope.spawn(|| work(item)));
+        threads.map(|thread| thread.join().unwrap())
+    })
 }
 
-/// Each host sends one request for the node's address, below the rate of OVN's meter.
-fn come(rig: &Rig) -> Capture {
-    let capture = rig.lab.capture_outside().unwrap();
-    let requests: Vec<_> = hosts()
-        .map(|host| who_has(GATEWAY_MAC, host, NODE_IPV4))
-        .collect();
+/// Measures on each release in each mode, once all labs are up.
+fn measure<T: Send>(udns: u16, work: impl Fn(&Rig, bool) -> T + Sync) -> [(OvnVersion, [T; 3]); 2] {
+    let versions = [OvnVersion::V25_03, OvnVersion::newest()];
+    let nodes =
+        versions.map(|version| (version, at_once(MODES, |mode| start(version, udns, mode))));
+    at_once(nodes.each_ref(), |(version, nodes)| {
+        (
+            *version,
+            at_once(nodes.each_ref(), |(agent, rig)| work(rig, agent.is_some())),
+        )
+    })
+}
+
+fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<AgentProcess>, Rig) {
+    let builder = Lab::builder().version(version).udns(udns).pods([1]);
+    let age = threshold().as_secs().try_into().unwrap();
+    let rig = Rig::on(builder.age_threshold(age).start().unwrap());
+    let agent = mode.map(|mode| rig.steering_agent_with(&[&STEER, mode].concat()));
+    (agent, rig)
+}
+
+/// Ten hosts of each family send one frame. Returns the node's ARP requests and NS for them in three thresholds.
+fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
+    let families = Family::ALL
+        .map(|family| Vec::from_iter((1..=10).map(|number| add_host(rig, family, number))));
+    let hosts = families.concat();
+    let frames = Vec::from_iter(hosts.iter().map(|host| match *host {
+        IpAddr::V4(host) => who_has(GATEWAY_MAC, host, NODE_IPV4),
+        // OVN makes no row from an NS.
+        IpAddr::V6(_) => reply(GATEWAY_MAC, *host),
+    }));
+    let (capture, start) = (rig.lab.capture_outside().unwrap(), Instant::now());
     rig.lab
-        .send_from_outside(&requests, Duration::from_millis(50))
+        .send_from_outside(&frames, Duration::from_millis(50))
         .unwrap();
-    capture
-}
-
-fn requests(capture: &Capture) -> usize {
-    capture.count(|frame| {
-        let is_request = frame[12..14] == [8, 6] && frame[21] == 1;
-        is_request && frame[6..12] == BRIDGE_MAC.0 && frame[38..41] == [172, 18, 60]
-    })
+    if has_agent {
+        wait_for_copies(rig, &hosts);
+    }
+    // The window of the measurement.
+    thread::sleep((3 * threshold()).saturating_sub(start.elapsed()));
+    if has_agent {
+        let (incidents, _) = rig.query_json(&["incidents", "--all"]);
+        assert_eq!([&incidents["open"], &incidents["over"]], [&json!([]); 2]);
+    }
+    families.map(|hosts| capture.count(|frame| hosts.iter().any(|host| is_request(frame, *host))))
 }
 
 #[test]
-fn with_default_settings_the_node_sends_no_more_requests_than_without_the_agent() {
-    let (with, without) = (rig(), rig());
-    without.lab.set_flows(FlowSet::Legacy).unwrap();
-    let _agent = with.steering_agent();
-    let captures = [come(&with), come(&without)];
-    let mut max_rows = 0;
-    wait_until(LIFE, "the end of all rows", || {
-        let rows = with.lab.all_mac_bindings().unwrap();
-        let rows = rows
+fn the_node_sends_no_more_requests_than_without_the_agent() {
+    let counts = measure(20, idle_requests);
+    println!("ARP requests and NS with {MODES:?}: {counts:?}");
+    for (version, [without, with @ ..]) in counts {
+        let is_quiet = with
             .iter()
-            .filter(|row| row.ip.starts_with("172.18.60."))
-            .count();
-        max_rows = max_rows.max(rows);
-        (max_rows > 0 && rows == 0).then_some(()).ok_or(rows)
-    })
-    .unwrap();
-    let sent = requests(&captures[0]);
-    eventually(format_args!("{sent} requests without the agent"), || {
-        let legacy = requests(&captures[1]);
-        (legacy >= sent).then_some(()).ok_or(legacy)
-    });
-    let state = with.lab.state_directory().display().to_string();
-    let incidents = [
-        "incidents",
-        "--all",
-        "--output",
-        "json",
-        "--state-dir",
-        &state,
+            .all(|with| with[0] <= without[0] && with[1] <= without[1]);
+        assert!(
+            is_quiet,
+            "OVN {version}: {with:?}, and {without:?} without the agent"
+        );
+    }
+}
+
+/// In each family, one host dies and one changes its MAC. Returns the times until no router has a row for the dead hosts,
+/// and until a pod that keeps sending reaches the others.
+fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
+    let (dead, moved) = (used_hosts(rig, 1), used_hosts(rig, 2));
+    let hosts = [dead[0], dead[1], moved[0], moved[1]];
+    wait_for_copies(rig, &hosts);
+    for host in dead {
+        rig.lab.remove_external_host(host).unwrap();
+    }
+    let new_mac = [
+        "link",
+        "set",
+        EXTERNAL_INTERFACE,
+        "address",
+        "02:aa:00:00:00:02",
     ];
-    let incidents = with.lab.neighsteer(&incidents).unwrap().output().unwrap();
-    let incidents: Value = serde_json::from_slice(&incidents.stdout).unwrap();
-    let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
-    assert_eq!(incidents, none);
+    stdout(rig.lab.external_netns().command("ip").args(new_mac));
+    let start = Instant::now();
+    at_once(hosts, |host| {
+        wait_until(
+            6 * threshold(),
+            format_args!("the old MAC of {host} to go"),
+            || {
+                let has_recovered = if dead.contains(&host) {
+                    rig.lab.mac_bindings(host).unwrap().is_empty()
+                } else {
+                    rig.lab
+                        .ping(Network(1), host, Duration::from_secs(1))
+                        .unwrap()
+                        .is_some()
+                };
+                has_recovered
+                    .then(|| start.elapsed())
+                    .ok_or("a router has it")
+            },
+        )
+        .unwrap()
+    })
 }
 
 #[test]
-fn status_and_doctor_say_which_mode_is_in_use_and_warn_of_probes() {
-    let version = OvnVersion::newest();
-    let rig = Rig::build(Lab::builder().version(version), 3, &[]);
-    let probes = version < OvnVersion::V26_09;
-    for (setting, in_use) in [
-        ("auto", if probes { "asked" } else { "all" }),
-        ("all", "all"),
-    ] {
-        let flags = [STEER[0], STEER[1], "--mirror", setting];
+fn a_dead_neighbour_expires_and_a_silent_move_is_found_about_as_soon_as_without_the_agent() {
+    let times = measure(3, recovery_times);
+    println!("dead and moved hosts with {MODES:?}: {times:.1?}");
+    // ovn-controller looks at rows every 3/16 of the threshold, and the labs do not share the phase.
+    let tolerance = threshold() / 2;
+    for (version, [without, with @ ..]) in times {
+        let mut pairs = with.iter().flat_map(|with| with.iter().zip(without));
+        let is_in_time = pairs.all(|(with, without)| *with <= without + tolerance);
+        assert!(
+            is_in_time,
+            "OVN {version}: {with:.1?}, and {without:.1?} without the agent"
+        );
+    }
+}
+
+#[test]
+fn status_and_doctor_report_the_default_as_all_and_warn_of_no_probes() {
+    let rig = Rig::build(Lab::builder().version(OvnVersion::newest()), 3, &[]);
+    for setting in MODES.into_iter().flatten() {
+        let flags = [&STEER, setting].concat();
         let _agent = rig.steering_agent_with(&flags);
+        assert_eq!(rig.status()["mirror"]["br-ex"]["mode"]["in_use"], "all");
         let status = rig.query(&["status"]).output().unwrap().stdout;
         let doctor = rig.run(&[&["doctor"], &flags[..]].concat()).stdout;
-        for (text, line) in [
-            (status, "mirror br-ex: mode"),
-            (doctor, "mirror on br-ex: mode"),
-        ] {
+        for (text, line) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
             let text = String::from_utf8(text).unwrap();
-            let warns = text.contains("expect up to 15 ARP requests");
-            assert_eq!(warns, probes && setting == "all", "{text}");
             assert!(
-                warns || text.contains(&format!("{line} {in_use}, because ")),
+                text.contains(line) && !text.contains("expect up to"),
                 "{text}"
             );
         }

@@ -2,6 +2,7 @@
 
 mod corrections;
 mod idle;
+mod known_neighbours;
 mod redirects;
 mod relay;
 mod resolver;
@@ -25,6 +26,10 @@ macro_rules! on_both_versions {
 }
 
 on_both_versions! {
+    known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_controller,
+    known_neighbours_need_no_retry_from_24_networks_at_once,
+    known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too,
+    known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead,
     connections_that_start_together_wait_for_no_retry_and_cause_one_request,
     a_scan_causes_no_revalidation_for_each_address,
     followers_resolve_without_a_working_agent_beside_a_manager,

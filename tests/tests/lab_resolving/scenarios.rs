@@ -13,7 +13,9 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::rig::{Rig, STEER, eventually};
-pub use crate::{corrections::*, redirects::*, relay::*, resolver::*, scans::*, versions::*};
+pub use crate::{
+    corrections::*, known_neighbours::*, redirects::*, relay::*, resolver::*, scans::*, versions::*,
+};
 
 pub const ASKED: [&str; 4] = [STEER[0], STEER[1], "--mirror", "asked"];
 

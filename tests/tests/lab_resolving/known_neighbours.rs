@@ -1,0 +1,259 @@
+//! A neighbour that the node knows is known to every network, and a row that works keeps its MAC.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    thread,
+    time::Duration,
+};
+
+use neighsteer_tests::{
+    frames::{Arp, Mac, neighbor_solicitation, unicast_solicitation, who_has},
+    lab::{
+        BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, Family, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
+        Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, Release, TCP_RETRY,
+    },
+    responder::{reply, with_responders},
+    tools::stdout,
+};
+use nix::sys::signal::Signal;
+
+use crate::rig::{PING, Rig, STEER, eventually};
+
+const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
+/// The MAC of the firewall, or of a stray request.
+const OTHER: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
+/// After this time, the resolver no longer answers with an earlier reply. Nothing shows that moment.
+const REPLY_REUSE: Duration = Duration::from_secs(6);
+/// Between ARP frames that OVN's meter is to let pass.
+const METERED_PACE: Duration = Duration::from_millis(50);
+
+/// A node with the fan-out, and with pods in its first UDNs.
+fn rig(version: OvnVersion, release: Release, udns: u16, pods: u16) -> Rig {
+    let builder = Lab::builder().version(version).release(release);
+    let rig = Rig::on(builder.udns(udns).pods(1..=pods).start().unwrap());
+    // The external host's own requests would correct wrong rows.
+    for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
+        let entry = format!("neigh replace {node} lladdr {BRIDGE_MAC} dev {EXTERNAL_INTERFACE}");
+        stdout(
+            rig.lab
+                .external_netns()
+                .command("ip")
+                .args(entry.split(' ')),
+        );
+    }
+    rig
+}
+
+/// Gives the external host one more address.
+pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
+    let host = match family {
+        Family::Ipv4 => Ipv4Addr::new(172, 18, 60, number).into(),
+        Family::Ipv6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0x60, number.into()).into(),
+    };
+    rig.lab.add_external_host(host).unwrap();
+    host
+}
+
+/// A host of each family that the first UDN uses.
+pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
+    Family::ALL.map(|family| {
+        let host = add_host(rig, family, number);
+        rig.ping(Network(1), host);
+        host
+    })
+}
+
+/// Waits until every router has these hosts' rows, and ovn-controller has applied them.
+pub fn wait_for_copies(rig: &Rig, hosts: &[IpAddr]) {
+    let all = Vec::from_iter(rig.lab.networks().map(|network| network.0));
+    for host in hosts {
+        rig.wait_for_bindings(*host, &all);
+    }
+    rig.lab.sync().unwrap();
+}
+
+/// Lets pods resolve their own routers, which is not what is tested.
+fn warm_up(rig: &Rig, networks: &[Network]) {
+    for gateway in GATEWAYS {
+        rig.lab
+            .connect_together(networks, 1, gateway, PING)
+            .unwrap();
+    }
+}
+
+#[track_caller]
+fn assert_no_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
+    let times = rig.lab.connect_pairs(pairs, PING).unwrap();
+    let retried = times
+        .iter()
+        .filter(|time| time.is_none_or(|time| time >= TCP_RETRY));
+    assert_eq!(retried.count(), 0, "{:?}: {times:?}", pairs[0]);
+}
+
+fn has_mac(rig: &Rig, network: Network, host: IpAddr, mac: Mac) -> bool {
+    let rows = rig.lab.mac_bindings(host).unwrap();
+    rows.iter()
+        .any(|row| row.logical_port == network.external_port() && row.mac == mac.to_string())
+}
+
+/// The pods send 20 pings to each host, over two seconds or more. None may be lost, and no row may change.
+#[track_caller]
+fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str) {
+    for &network in networks.iter().cycle().take(20) {
+        thread::sleep(Duration::from_millis(100));
+        for &host in hosts {
+            assert!(
+                has_mac(rig, network, host, GATEWAY_MAC),
+                "{case}: the row of {network:?} for {host} has moved"
+            );
+            let answer = rig.lab.ping(network, host, PING).unwrap();
+            assert!(
+                answer.is_some(),
+                "{case}: {network:?} has lost a ping to {host}"
+            );
+        }
+    }
+}
+
+pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_controller(
+    version: OvnVersion,
+) {
+    let rig = rig(version, Release::LATEST, 5, 3);
+    let _agent = rig.steering_agent();
+    let hosts = used_hosts(&rig, 200);
+    wait_for_copies(&rig, &hosts);
+    warm_up(&rig, &[Network(2), Network(3)]);
+    for host in hosts {
+        assert_no_retry(&rig, &[(Network(2), host); 20]);
+    }
+
+    let signal = |signal| rig.lab.signal_daemon(Daemon::Controller, signal).unwrap();
+    signal(Signal::SIGSTOP);
+    let answers = hosts.map(|host| rig.lab.ping(Network(3), host, PING));
+    signal(Signal::SIGCONT);
+    assert!(matches!(answers, [Ok(Some(_)), Ok(Some(_))]), "{answers:?}");
+
+    for (family, pace) in Family::ALL
+        .into_iter()
+        .zip([METERED_PACE, METERED_PACE / 10])
+    {
+        let hosts = Vec::from_iter((1..=100).map(|number| add_host(&rig, family, number)));
+        eventually("the source's rows", || {
+            let missing = hosts
+                .iter()
+                .filter(|host| !has_mac(&rig, Network::DEFAULT, **host, GATEWAY_MAC));
+            let replies = Vec::from_iter(missing.map(|host| reply(GATEWAY_MAC, *host)));
+            rig.lab.send_from_outside(&replies, pace).unwrap();
+            replies.is_empty().then_some(()).ok_or(replies.len())
+        });
+        wait_for_copies(&rig, &hosts);
+        assert_no_retry(
+            &rig,
+            &Vec::from_iter(hosts.iter().map(|host| (Network(2), *host))),
+        );
+    }
+}
+
+pub fn known_neighbours_need_no_retry_from_24_networks_at_once(version: OvnVersion) {
+    let rig = rig(version, Release::LATEST, 24, 24);
+    let _agent = rig.steering_agent();
+    let networks = Vec::from_iter(rig.lab.udns());
+    let hosts = used_hosts(&rig, 1);
+    warm_up(&rig, &networks);
+    wait_for_copies(&rig, &hosts);
+    for host in hosts {
+        let pairs = Vec::from_iter(networks.iter().map(|network| (*network, host)));
+        assert_no_retry(&rig, &pairs.repeat(3));
+    }
+}
+
+pub fn known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too(version: OvnVersion) {
+    let rig = rig(version, Release::LATEST, 5, 2);
+    let [first, second] = [1, 2].map(Network);
+    // With `asked` the second network sends a request, and may get the firewall's MAC.
+    for (number, flags, unharmed) in [
+        (1, &[][..], &[first, second][..]),
+        (2, &["--mirror=asked"], &[first]),
+    ] {
+        let _agent = rig.steering_agent_with(&[&STEER, flags].concat());
+        rig.wait_for_lease(true);
+        let hosts = used_hosts(&rig, number);
+        if flags.is_empty() {
+            wait_for_copies(&rig, &hosts);
+        } else {
+            thread::sleep(REPLY_REUSE);
+        }
+        let firewall = hosts.map(|host| (OTHER, host));
+        with_responders(&rig.lab, &firewall, Duration::from_millis(60), || {
+            for host in hosts {
+                rig.lab.ping(second, host, Duration::from_secs(1)).unwrap();
+            }
+            assert_no_loss(
+                &rig,
+                unharmed,
+                &hosts,
+                &format!("firewall, flags {flags:?}"),
+            );
+        })
+        .unwrap();
+    }
+}
+
+/// Sends the node a request from [`OTHER`], with this address as the sender.
+fn send_request(rig: &Rig, sender: IpAddr, is_unicast: bool) {
+    let frame = match (sender, is_unicast) {
+        (IpAddr::V4(ip), false) => who_has(OTHER, ip, NODE_IPV4),
+        (IpAddr::V4(ip), true) => Arp::request(OTHER, ip, NODE_IPV4)
+            .frame(BRIDGE_MAC)
+            .to_bytes(),
+        (IpAddr::V6(ip), false) => neighbor_solicitation(OTHER, ip, NODE_IPV6),
+        (IpAddr::V6(ip), true) => unicast_solicitation(OTHER, ip, BRIDGE_MAC, NODE_IPV6),
+    };
+    rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
+}
+
+pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead(
+    version: OvnVersion,
+) {
+    // On master's bridge, a request for the node reaches only the default network's router.
+    let rig = rig(version, Release::Master, 3, 2);
+    let followers = [1, 2].map(Network);
+    let stray = |number, case| {
+        let hosts = used_hosts(&rig, number);
+        warm_up(&rig, &followers);
+        for host in hosts {
+            rig.ping(Network(2), host);
+        }
+        for (gateway, host) in GATEWAYS.into_iter().zip(hosts) {
+            send_request(&rig, gateway, false);
+            send_request(&rig, host, true);
+        }
+        assert_no_loss(&rig, &followers, &[GATEWAYS, hosts].concat(), case);
+    };
+    stray(1, "without the agent");
+    rig.lab.clear_mac_bindings().unwrap();
+    let _agent = rig.steering_agent();
+    rig.wait_for_lease(true);
+
+    let moved = used_hosts(&rig, 2);
+    with_responders(
+        &rig.lab,
+        &moved.map(|host| (OTHER, host)),
+        Duration::ZERO,
+        || {
+            for host in moved {
+                rig.lab.remove_external_host(host).unwrap();
+                send_request(&rig, host, false);
+            }
+            eventually("the new MAC in the follower's rows", || {
+                let old = moved
+                    .iter()
+                    .find(|host| !has_mac(&rig, Network(1), **host, OTHER));
+                old.map_or(Ok(()), Err)
+            });
+        },
+    )
+    .unwrap();
+
+    stray(3, "with the agent");
+}
