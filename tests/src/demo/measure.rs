@@ -15,7 +15,7 @@ use crate::lab::{
 };
 
 /// Frames sent to measure what new neighbours cost: enough for a tick of CPU time each way.
-pub(super) const FRAMES: u8 = 50;
+pub const FRAMES: u8 = 50;
 /// Slow enough for ovn-controller to write what today's flows make of a frame, at 100 UDNs.
 const PACE: Duration = Duration::from_millis(100);
 /// The daemons are idle when they use less than 30 ms in this time.

@@ -14,7 +14,7 @@ use crate::lab::{Lab, LabError, Network, OvnVersion, Release, Result};
 pub use self::agent::{Latency, wait_until_steered};
 pub use self::measure::Translation;
 pub use self::measure::{
-    Addresses, Neighbours, arp_reply, known_neighbours, new_neighbours, wait_until_idle,
+    Addresses, FRAMES, Neighbours, arp_reply, known_neighbours, new_neighbours, wait_until_idle,
 };
 pub use self::progress::{Progress, say};
 pub use self::report::{FirstPing, Mode, Report};

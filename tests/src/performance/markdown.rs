@@ -21,8 +21,10 @@ const VARIANTS: &str = "\
 | Variant | What runs |
 | --- | --- |
 | legacy | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. No agent |
-| neighsteer (all), neighsteer (asked) | The agent with `--mirror all` or `--mirror asked`. On OVN 26.03, the default is `asked` |
-| neighsteer (rows alone) | The agent with `--mirror asked --no-redirect` |
+| neighsteer (default) | A steering agent with its default settings |
+| neighsteer (budget full) | The same agent, once its budget of rows is used up |
+| neighsteer (asked) | The agent with `--mirror asked` |
+| neighsteer (rows alone) | The agent with `--no-redirect` |
 | reference mirror | The benchmark's own model of the mirror in newer sources of OVN-Kubernetes. The model monitors whole tables, and writes one transaction for each neighbour. One worker handles new neighbours, and one handles refreshes |
 | OVN alone | No agent and no mirror. A single ping comes from the default network, where the router resolves neighbours itself. Simultaneous connections use the fan-out |
 ";

@@ -67,11 +67,11 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["steering", "wire"],
         title: "Cost of an ARP reply",
         text: "External hosts send unicast ARP replies to the node. Open vSwitch stops a frame after 4,096 resubmits, and the \
-               remaining gateway routers do not learn the host. Both mirror modes use the same steering flows, so only new \
-               neighbours are measured in both modes. CPU times are measured over 50 replies, and scaled to 1,000.\n\n\
-               A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. \
-               `--mirror all` gives every router the binding, and therefore saves much less than `--mirror asked`. With very \
-               few UDNs, `all` can cost more than the fan-out. Past the resubmit limit, legacy does only a part of this work.\n\n\
+               remaining gateway routers do not learn the host. CPU times are measured over 50 replies, and scaled to 1,000. No \
+               row ages or is renewed meanwhile.\n\n\
+               A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. Within \
+               its budget of rows, the agent gives every router the binding. If the 50 neighbours fill the budget, 50 more show \
+               the cost beyond the budget. On a large node, legacy does only a part of this work.\n\n\
                Known neighbours send the same replies a second time. With legacy, OVN's meter has kept most routers from \
                learning the first replies, so the figure for known neighbours still includes new bindings.\n\n\
                An ARP request for a service's external address matches a separate flow. The measured service belongs to a UDN, \
@@ -89,8 +89,8 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["asking", "versions"],
         title: "First ping to a neighbour",
         text: "A pod pings a host for the first time. The variants differ only in the program that writes the routers' MAC \
-               bindings, and take turns in each round. With `--mirror asked`, a follower must resolve a neighbour even if the \
-               source knows that neighbour.\n\n\
+               bindings, and take turns in each round. In a run with the default sizes, all neighbours fit into the \
+               agent's budget of rows.\n\n\
                Simultaneous connections use TCP, and come from the first seven UDNs, which the fan-out reaches at any size. The \
                connection during a burst uses TCP too, and the burst exceeds OVN's meter. The time of a connection runs until \
                the host's reset, and includes retries.\n\n\
@@ -115,21 +115,46 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Cost of mirroring",
         text: "A tenth of the UDNs send to all neighbours, and the other UDNs are idle. Rows are refreshed and expire faster \
                than on a real node. The report scales writes and CPU time back to real time, which understates the work that a \
-               daemon does on a timer. The daemons' cost also grows with the number of UDNs, which differs between the columns. \
-               OVN 26.03 probes unused rows, which adds to the cost of the reference mirror and of `--mirror all`.",
+               daemon does on a timer. \
+               All neighbours fit into the agent's budget. The measurement begins half an age threshold after the first packet, \
+               so it includes renewals of young copies. OVN 26.03 probes the reference mirror's unused rows, which adds to that \
+               mirror's cost.",
         charts: &[
-            lines("rows", "Size of MAC_Binding", PAIRS),
-            lines("writes", "Writes of the mirror", PAIRS),
-            lines("cpu-southbound", "CPU: southbound database", PAIRS),
-            lines("cpu-northd", "CPU: ovn-northd", PAIRS),
-            lines("cpu-controller", "CPU: ovn-controller", PAIRS),
-            lines("cpu-vswitchd", "CPU: ovs-vswitchd", PAIRS),
-            lines("cpu-mirror", "CPU: the mirror itself", PAIRS),
-            lines("memory-southbound", "Memory: southbound database", PAIRS),
-            lines("memory-northd", "Memory: ovn-northd", PAIRS),
-            lines("memory-controller", "Memory: ovn-controller", PAIRS),
-            lines("memory-vswitchd", "Memory: ovs-vswitchd", PAIRS),
-            lines("memory-mirror", "Memory: the mirror itself", PAIRS),
+            bars("rows", "Size of MAC_Binding", PAIRS),
+            bars("writes", "Writes of the mirror", PAIRS),
+            bars("cpu-daemons", "CPU: sum of the four daemons", PAIRS),
+            bars("cpu-southbound", "CPU: southbound database", PAIRS),
+            bars("cpu-northd", "CPU: ovn-northd", PAIRS),
+            bars("cpu-controller", "CPU: ovn-controller", PAIRS),
+            bars("cpu-vswitchd", "CPU: ovs-vswitchd", PAIRS),
+            bars("cpu-mirror", "CPU: the mirror itself", PAIRS),
+            bars("memory-southbound", "Memory: southbound database", PAIRS),
+            bars("memory-northd", "Memory: ovn-northd", PAIRS),
+            bars("memory-controller", "Memory: ovn-controller", PAIRS),
+            bars("memory-vswitchd", "Memory: ovs-vswitchd", PAIRS),
+            bars("memory-mirror", "Memory: the mirror itself", PAIRS),
+        ],
+    },
+    Scenario {
+        name: "budget",
+        aliases: &[],
+        title: "More neighbours than the budget holds",
+        text: "On the run's largest node, a fifth more hosts appear than fit into the agent's budget of rows. Below 500 UDNs, \
+               `--mirror-neighbours` lets only as many hosts fit as at 500. The reference mirror has no budget. Rows age in real time. \
+               Pods open TCP connections in four phases.\n\n\
+               In *filling*, the last UDN's pod connects to a new neighbour about every 2 s, until the mirror has written as \
+               many rows as the budget holds. In *full*, the pod goes on for 56 s, while the agent renews its young copies. The \
+               reference mirror's first refresh would come after the scenario. In *known*, the pod connects to three neighbours \
+               that the source has learnt after the budget was full. In *together*, one UDN uses a further neighbour for 10 s, \
+               and then up to 100 UDNs connect to that neighbour at once.",
+        charts: &[
+            bars("budget-retries", "Connections that take a second or more", "phase"),
+            bars("budget-connect", "Time of a connection", "phase"),
+            bars("budget-fill", "Until OVN has applied the budget's rows", UDNS),
+            bars("budget-rows", "Size of MAC_Binding at the end", UDNS),
+            bars("budget-cpu-filling", "CPU while the budget fills", "daemon"),
+            bars("budget-cpu-full", "CPU in 56 s with a full budget", "daemon"),
+            bars("budget-memory", "Memory at the end", "daemon"),
         ],
     },
     Scenario {
@@ -155,8 +180,10 @@ pub const SCENARIOS: &[Scenario] = &[
                wire have the new MAC and keep that MAC.\n\n\
                The baseline is the reference mirror, which only writes rows, like OVN-Kubernetes' own steering. The pod's \
                packets change when ovn-controller has applied the router's row. Until then, the agent also redirects the \
-               packets on the bridge. Past the resubmit limit, legacy does not deliver the announcement to the pod's router. \
-               The variants take turns, with three failovers each.",
+               packets on the bridge. \
+               With legacy, OVN's meter and the resubmit limit keep the announcement from most routers of a large node. The \
+               order of the ports decides whether the pod's router is one of them. Each variant has three failovers, or stops \
+               at the first one that the pod does not follow.",
         charts: &[
             lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
             // Of runs that were made before `failover` replaced it.
@@ -167,7 +194,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "start",
         aliases: &[],
         title: "Agent startup",
-        text: "The agent starts with `--mirror all` on the run's largest node. `MAC_Binding` is either empty, or already has \
+        text: "The agent starts on the run's largest node. `MAC_Binding` is either empty, or already has \
                all the rows that the agent would write.",
         charts: &[bars("start", "Time since the process started", "phase")],
     },
@@ -176,7 +203,7 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &[],
         title: "Static rows for node IPs",
         text: "With `--node-bindings static`, every follower gets a `Static_MAC_Binding` row for each IP address of the other \
-               nodes. The agent runs with `--mirror all`, and its memory is measured after a restart. A run with `--ovn 23.03` \
+               nodes. The agent's memory is measured after a restart. A run with `--ovn 23.03` \
                shows why the agent limits these rows on that release.",
         charts: &[
             lines("static-written", "Until all rows are committed", STATIC),

@@ -6,13 +6,17 @@ pub const LEGACY: &str = "legacy";
 pub const OVN_ALONE: &str = "OVN alone";
 /// A mirror that works as newer sources of OVN-Kubernetes do.
 pub const REFERENCE: &str = "reference mirror";
-/// The agent with `--mirror all`.
+/// The agent with its default settings.
+pub const DEFAULT: &str = "neighsteer (default)";
+/// The same, once its budget of rows is used up.
+pub const BUDGET_FULL: &str = "neighsteer (budget full)";
+/// The agent with `--mirror all`: a label of earlier runs.
 pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
 pub const ASKED: &str = "neighsteer (asked)";
 /// The same, while up to five UDNs ping at once: a label of earlier runs.
 pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
-/// The agent with `--mirror asked --no-redirect`.
+/// The agent with `--no-redirect`.
 pub const ROWS_ALONE: &str = "neighsteer (rows alone)";
 /// An eBPF program that only returns.
 pub const EMPTY: &str = "empty";
@@ -33,15 +37,19 @@ pub(super) const BASELINES: [&str; 7] = [
 ];
 
 /// The first of these that a chart has is its baseline. A failover is compared with rows alone, because legacy does
-/// not follow it past the resubmit limit.
+/// not always follow it on a large node.
 pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
-    let first = (chart == "failover").then_some(REFERENCE);
+    let first = match chart {
+        "failover" => Some(REFERENCE),
+        "budget-memory" => Some(NO_ROWS),
+        _ => None,
+    };
     first.into_iter().chain(BASELINES)
 }
 
 /// The order of variants in tables and legends. Others follow in the order of the data.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
-    let order = baselines(chart).chain([ROWS_ALONE, ALL, ASKED]);
+    let order = baselines(chart).chain([ROWS_ALONE, DEFAULT, BUDGET_FULL, ALL, ASKED]);
     order.take_while(|other| *other != variant).count()
 }
 

@@ -173,17 +173,22 @@ fn the_readme_has_the_figures_of_the_committed_run() {
     let run = Run::parse(&read(&format!("{FOLDER}/{DATA}"))).unwrap();
     let readme = read("README.md");
     for (chart, variant, unit) in [
-        ("lookups", variant::ALL, ""),
+        ("lookups", variant::DEFAULT, ""),
         ("routers", variant::LEGACY, " %"),
-        ("failover", variant::ASKED, " ms"),
+        ("routers", variant::DEFAULT, " %"),
+        ("failover", variant::LEGACY, " ms"),
+        ("failover", variant::DEFAULT, " ms"),
         ("vswitchd-cpu-new", variant::LEGACY, " s"),
-        ("vswitchd-cpu-new", variant::ASKED, " s"),
+        ("vswitchd-cpu-new", variant::DEFAULT, " s"),
+        ("vswitchd-cpu-new", variant::BUDGET_FULL, " s"),
     ] {
         let is_shown = |figure: &&Figure| {
             figure.scenario == chart && figure.variant == variant && figure.x == 500_u16.into()
         };
-        let median = run.figures.iter().find(is_shown).unwrap().median.unwrap();
-        let cell = format!("| {median:.0}{unit} |");
+        let median = run.figures.iter().find(is_shown).unwrap().median;
+        let cell = median.map_or("| over 10 s |".to_owned(), |median| {
+            format!("| {median:.0}{unit} |")
+        });
         assert!(readme.contains(&cell), "the README lacks {cell} of {chart}");
     }
 }

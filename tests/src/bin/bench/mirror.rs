@@ -15,11 +15,11 @@ pub(crate) enum Kind {
     /// Nothing, on a steered bridge.
     None,
     Reference,
-    /// The agent with `--mirror all`.
-    All,
+    /// The agent with its default settings.
+    Default,
     /// The agent with `--mirror asked`.
     Asked,
-    /// The same without the redirect of a failover.
+    /// The default settings without the redirect of a failover.
     RowsAlone,
 }
 
@@ -30,17 +30,18 @@ impl Kind {
             Self::Legacy => variant::LEGACY,
             Self::None => variant::OVN_ALONE,
             Self::Reference => variant::REFERENCE,
-            Self::All => variant::ALL,
+            Self::Default => variant::DEFAULT,
             Self::Asked => variant::ASKED,
             Self::RowsAlone => variant::ROWS_ALONE,
         }
     }
 
-    /// The agent's flag. It is always given, because `auto` depends on OVN's release and on the number of rows.
-    pub(crate) fn flag(self) -> &'static str {
+    /// How the agent's settings differ from the default.
+    fn flags(self) -> &'static [&'static str] {
         match self {
-            Self::Asked | Self::RowsAlone => "--mirror=asked",
-            _ => "--mirror=all",
+            Self::Asked => &["--mirror=asked"],
+            Self::RowsAlone => &["--no-redirect"],
+            _ => &[],
         }
     }
 }
@@ -55,18 +56,26 @@ pub(crate) enum Mirror<'a> {
 impl<'a> Mirror<'a> {
     /// Resets the node, starts the mirror for rows with an age threshold of `age` seconds, and waits until it is idle.
     pub(crate) fn start(lab: &'a Lab, kind: Kind, age: u32) -> anyhow::Result<Self> {
+        Self::with_flags(lab, kind, age, &[])
+    }
+
+    /// The same with more flags for an agent.
+    pub(crate) fn with_flags(
+        lab: &'a Lab,
+        kind: Kind,
+        age: u32,
+        flags: &[&str],
+    ) -> anyhow::Result<Self> {
         let flows = match kind {
             Kind::None | Kind::Reference => FlowSet::Steering,
-            Kind::Legacy | Kind::All | Kind::Asked | Kind::RowsAlone => FlowSet::Legacy,
+            Kind::Legacy | Kind::Default | Kind::Asked | Kind::RowsAlone => FlowSet::Legacy,
         };
         node::reset(lab, flows)?;
         Ok(match kind {
             Kind::Legacy | Kind::None => Self::None,
             Kind::Reference => Self::Reference(Reference::start(lab, age)?),
-            Kind::All | Kind::Asked | Kind::RowsAlone => {
-                let mut flags = vec!["--scan-limit", kind.flag()];
-                flags.extend((kind == Kind::RowsAlone).then_some("--no-redirect"));
-                Self::Agent(lab, node::agent(lab, &flags)?)
+            Kind::Default | Kind::Asked | Kind::RowsAlone => {
+                Self::Agent(lab, node::agent(lab, &[kind.flags(), flags].concat())?)
             }
         })
     }
@@ -85,8 +94,17 @@ impl<'a> Mirror<'a> {
         Ok(match self {
             Self::None => 0,
             Self::Reference(reference) => reference.status()?.written,
-            Self::Agent(lab, _) => node::written(lab)?,
+            Self::Agent(lab, _) => node::mirror(lab)?.written(),
         })
+    }
+
+    /// Its rows, without a query that would cost the database CPU time. For the reference mirror this holds until
+    /// the first refresh.
+    pub(crate) fn rows(&mut self) -> anyhow::Result<u64> {
+        match self {
+            Self::Agent(lab, _) => Ok(node::mirror(lab)?.rows.try_into()?),
+            _ => self.written(),
+        }
     }
 
     pub(crate) fn pid(&self) -> Option<u32> {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     path::Path,
     sync::mpsc::{Receiver, channel},
     thread,
@@ -12,7 +12,10 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use neighsteer_tests::{
-    lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, memory_bytes, wait_until},
+    lab::{
+        AgentProcess, BRIDGE, Daemon, FlowSet, Lab, LabError, Network, Release, memory_bytes,
+        wait_until,
+    },
     southbound::now,
 };
 use serde::Deserialize;
@@ -22,6 +25,17 @@ use serde_json::json;
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// OVN-Kubernetes' `mac_binding_age_threshold`, in seconds.
 pub(crate) const AGE_S: u32 = 300;
+/// An age threshold with which no row needs a refresh during a scenario.
+pub(crate) const LONG_AGE_S: u32 = 36_000;
+/// How long the copies of one neighbour may take.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The daemons that work for each row, by their names in figures.
+pub(crate) const DAEMONS: [(&str, Daemon); 4] = [
+    ("southbound", Daemon::Southbound),
+    ("northd", Daemon::Northd),
+    ("controller", Daemon::Controller),
+    ("vswitchd", Daemon::Vswitchd),
+];
 /// How often OVN refreshes the binding of an active neighbour: 3/16 of the threshold.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(56);
 
@@ -143,14 +157,34 @@ fn status(lab: &Lab) -> anyhow::Result<Status> {
     serde_json::from_value(lab.status()?).context("cannot parse the agent's status")
 }
 
-/// The number of rows that the agent has written since its start.
-pub(crate) fn written(lab: &Lab) -> anyhow::Result<u64> {
+impl MirrorStatus {
+    /// The number of rows that the agent has written since its start.
+    pub(crate) fn written(&self) -> u64 {
+        self.counters.writes.values().sum()
+    }
+}
+
+/// The status of the agent's mirror.
+pub(crate) fn mirror(lab: &Lab) -> anyhow::Result<MirrorStatus> {
     // A status request can time out while the node is overloaded.
     let mirror = wait_until(TIMEOUT, "the agent's status", || status(lab))?
         .mirror
         .remove(BRIDGE);
-    let mirror = mirror.context("the agent does not mirror")?;
-    Ok(mirror.counters.writes.values().sum())
+    mirror.context("the agent does not mirror")
+}
+
+/// Waits until every router has a neighbour's row. A timeout is no error: the neighbour may be beyond the budget.
+pub(crate) fn wait_for_copies(lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
+    let waited = wait_until(COPY_TIMEOUT, "a neighbour's copies", || {
+        match lab.mac_bindings(host) {
+            Ok(rows) if rows.len() < lab.networks().count() => Err(rows.len()),
+            result => Ok(result),
+        }
+    });
+    if !matches!(waited, Err(LabError::Deadline { .. })) {
+        waited??;
+    }
+    Ok(())
 }
 
 /// Waits until the agent is idle, and its mirror is as wanted.

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use neighsteer_tests::lab::{OvnVersion, Release};
 
+/// The agent's default budget of rows.
+pub(crate) const BUDGET_ROWS: u16 = 25_000;
+/// The UDNs of the largest node.
+pub(crate) const MAX_UDNS: u16 = 500;
 /// Followers and other nodes of the scenario `nodes`.
 const NODES: [(u16, u16); 2] = [(50, 50), (200, 200)];
 /// With more, northd 23.03 takes minutes.
@@ -18,7 +22,6 @@ pub(crate) struct Plan {
     pub(crate) networks: Vec<u16>,
     /// The subsets for the scenarios that take minutes at each size.
     gateway: Vec<u16>,
-    ping_sizes: Vec<u16>,
     /// Those at which `pings` also measures under load, and `churn` runs.
     loads: Vec<u16>,
     rows: Vec<u16>,
@@ -50,13 +53,12 @@ impl Plan {
             quick,
             ovn,
             ovnkube,
-            networks: vec![5, 60, 200, 500],
-            gateway: vec![5, 60, 500],
-            ping_sizes: vec![5, 60, 500],
+            networks: vec![5, 60, MAX_UDNS],
+            gateway: vec![60, MAX_UDNS],
             // With 500, each load has a mirror write 25,000 rows, again and again: that takes longer than all the rest.
             loads: vec![60],
-            // With 500, OVN 26.03 would send about 800 probes a second at this speedup.
-            rows: vec![60, 200],
+            // With 500, OVN 26.03 would send about 800 probes a second at this speedup. `budget` covers that size.
+            rows: vec![60],
             nodes: Vec::from_iter(
                 nodes
                     .iter()
@@ -76,7 +78,6 @@ impl Plan {
             Self {
                 networks: vec![5, 60, 150],
                 gateway: vec![5, 150],
-                ping_sizes: vec![5, 60, 150],
                 loads: vec![60],
                 rows: vec![60, 150],
                 nodes: vec![(ovn, 50, 20)],
@@ -100,7 +101,6 @@ impl Plan {
         networks.dedup();
         Self {
             gateway: networks.clone(),
-            ping_sizes: networks.clone(),
             loads: if quick {
                 Vec::from_iter(networks.last().copied())
             } else {
@@ -118,12 +118,11 @@ impl Plan {
     /// The numbers of UDNs at which a scenario runs on the shared lab.
     pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
         match scenario {
-            "frames" => &self.networks,
+            "frames" | "pings" => &self.networks,
             "churn" => &self.loads,
             "rows" => &self.rows,
             "gateway" => &self.gateway,
-            "pings" => &self.ping_sizes,
-            "start" => self.networks.last().map_or(&[], std::slice::from_ref),
+            "budget" | "start" => self.networks.last().map_or(&[], std::slice::from_ref),
             _ => &[],
         }
     }

@@ -16,14 +16,15 @@ use neighsteer_tests::{
 use crate::{
     machine,
     plan::{Plan, active_udns},
-    scenarios::{churn, frames, gateway, nodes, pings, programs, rows, start, zone},
+    scenarios::{budget, churn, frames, gateway, nodes, pings, programs, rows, start, zone},
 };
 
 type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
-/// `rows` is first, because daemons do not give memory back.
-const ON_LAB: [(&str, OnLab); 6] = [
+/// `rows` and `budget` are first, because daemons do not give memory back.
+const ON_LAB: [(&str, OnLab); 7] = [
     ("rows", rows::measure),
+    ("budget", budget::measure),
     ("frames", frames::measure),
     ("gateway", gateway::measure),
     ("pings", pings::measure),
@@ -145,7 +146,13 @@ impl Runner<'_> {
             Some(lab) => lab,
             None => {
                 say("starting OVN");
-                let pods = active_udns(udns).max(together::UDNS).min(udns);
+                let has_crowd = self.plan.sizes("budget").contains(&udns);
+                let together = if has_crowd {
+                    budget::CROWD
+                } else {
+                    together::UDNS
+                };
+                let pods = active_udns(udns).max(together).min(udns);
                 // The figures are about the first and the last UDNs of the fan-out.
                 let builder = Lab::builder().udns(udns).shuffle(false);
                 let builder = builder.release(self.plan.ovnkube);

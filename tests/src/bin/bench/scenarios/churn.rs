@@ -28,7 +28,7 @@ struct Samples {
 }
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let mut variants = [Kind::Reference, Kind::Asked].map(|kind| (kind, Samples::default()));
+    let mut variants = [Kind::Reference, Kind::Default].map(|kind| (kind, Samples::default()));
     // The mirrors take turns, because a machine's speed drifts.
     for number in 1..=plan.rounds {
         for (kind, samples) in &mut variants {

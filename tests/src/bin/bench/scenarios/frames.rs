@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
-    demo::{Addresses, arp_reply, known_neighbours, new_neighbours, say},
+    demo::{Addresses, FRAMES, arp_reply, known_neighbours, new_neighbours, say},
     frames::who_has,
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Trace, wait_until},
     performance::{Figure, variant},
@@ -11,8 +11,8 @@ use neighsteer_tests::{
 
 use crate::{
     mirror::{Kind, Mirror},
-    node::AGE_S,
-    plan::Plan,
+    node::{self, AGE_S, LONG_AGE_S},
+    plan::{BUDGET_ROWS, Plan},
 };
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
@@ -20,39 +20,48 @@ const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    for kind in [Kind::Legacy, Kind::All, Kind::Asked] {
-        let _mirror = Mirror::start(lab, kind, AGE_S)?;
+    // Each measurement ends when the daemons are idle, which they are not while rows are renewed.
+    node::set_age_threshold(lab, LONG_AGE_S)?;
+    for kind in [Kind::Legacy, Kind::Default] {
+        let _mirror = Mirror::start(lab, kind, LONG_AGE_S)?;
         round(lab, kind, figures)?;
     }
-    Ok(())
+    lab.clear_mac_bindings()?;
+    node::set_age_threshold(lab, AGE_S)
 }
 
 /// One round is enough: resubmits do not vary, and CPU time is a sum over 50 frames.
 fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let variant = kind.name();
     say(variant);
-    let mirrors_all = kind == Kind::All;
-    let addresses = Addresses::of_run(if mirrors_all { 101 } else { 1 });
+    let has_agent = kind == Kind::Default;
+    let addresses = Addresses::of_run(if has_agent { 101 } else { 1 });
     let trace = arp_reply(lab, &addresses)?;
-    let new = new_neighbours(lab, &addresses, mirrors_all)?;
+    let new = new_neighbours(lab, &addresses, has_agent)?;
     let udns = lab.state().udns;
     let figure = |name, unit, value| Figure::new(name, variant, udns, unit, vec![value]);
     figures.push(figure("vswitchd-cpu-new", "s", new.cpu_seconds_per_1000));
-    // The flows are the same in both modes.
-    if kind != Kind::Asked {
-        let share = f64::from(u32::try_from(new.routers)?) / (f64::from(udns) + 1.0);
-        let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
-        figures.extend([
-            figure("lookups", "", f64::from(u32::try_from(trace.lookups)?)).note(note),
-            figure("routers", "%", share * 100.0),
-            figure("vswitchd-cpu", "s", known_neighbours(lab, &addresses)?),
-        ]);
-        let trace = service_request(lab, kind != Kind::Legacy)?;
-        let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
-        let lookups = u32::try_from(trace.lookups)?.into();
-        figures.push(figure("lookups-service", "", lookups).note(note));
+    let share = f64::from(u32::try_from(new.routers)?) / (f64::from(udns) + 1.0);
+    let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
+    figures.extend([
+        figure("lookups", "", f64::from(u32::try_from(trace.lookups)?)).note(note),
+        figure("routers", "%", share * 100.0),
+        figure("vswitchd-cpu", "s", known_neighbours(lab, &addresses)?),
+    ]);
+    let trace = service_request(lab, has_agent)?;
+    let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
+    let lookups = u32::try_from(trace.lookups)?.into();
+    figures.push(figure("lookups-service", "", lookups).note(note));
+    if has_agent && u16::from(FRAMES) * udns >= BUDGET_ROWS {
+        let cpu = new_neighbours(lab, &Addresses::of_run(102), false)?.cpu_seconds_per_1000;
+        figures.push(Figure::new(
+            "vswitchd-cpu-new",
+            variant::BUDGET_FULL,
+            udns,
+            "s",
+            vec![cpu],
+        ));
     }
-    lab.clear_mac_bindings()?;
     Ok(())
 }
 

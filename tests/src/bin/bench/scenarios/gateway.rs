@@ -45,23 +45,22 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const MOVES_PER_ROUND: usize = 3;
 /// Selects the flows of redirects.
 const REDIRECTS: &str = "cookie=0x6e65696772646972/-1";
-const KINDS: [Kind; 4] = [Kind::Legacy, Kind::Reference, Kind::Asked, Kind::RowsAlone];
+const KINDS: [Kind; 4] = [
+    Kind::Legacy,
+    Kind::Reference,
+    Kind::Default,
+    Kind::RowsAlone,
+];
 
 /// The time of each move; [`None`] if the pod did not follow.
 type Samples = Vec<Option<Duration>>;
 
-pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let mut samples = KINDS.map(|kind| (kind, Samples::new()));
-    // The variants take turns, because a machine's speed drifts.
-    let measured = (1..=plan.rounds).try_for_each(|number| {
-        samples.iter_mut().try_for_each(|(kind, samples)| {
-            say(format_args!("{}, round {number}", kind.name()));
-            round(lab, *kind, samples).context(kind.name())
-        })
-    });
-    let samples = samples.iter().filter(|(_, samples)| !samples.is_empty());
-    figures.extend(samples.map(|(kind, samples)| figure(kind.name(), lab.state().udns, samples)));
-    measured?;
+pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    for kind in KINDS {
+        say(kind.name());
+        let samples = round(lab, kind).context(kind.name())?;
+        figures.push(figure(kind.name(), lab.state().udns, &samples));
+    }
     set_gateway_mac(lab, GATEWAY_MAC)?;
     Ok(lab.clear_mac_bindings()?)
 }
@@ -87,13 +86,19 @@ fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
     }
 }
 
-fn round(lab: &Lab, kind: Kind, samples: &mut Samples) -> anyhow::Result<()> {
+fn round(lab: &Lab, kind: Kind) -> anyhow::Result<Samples> {
     // No other address has ever had this MAC.
     let mut mac = random_mac();
     set_gateway_mac(lab, mac)?;
     let mut mirror = Mirror::start(lab, kind, AGE_S)?;
     insert_rows(lab, mac)?;
+    let mut samples = Samples::new();
     for _ in 0..MOVES_PER_ROUND {
+        if kind == Kind::Legacy && !samples.is_empty() {
+            // The announcement may have reached the pod's router, and missed others.
+            lab.clear_mac_bindings()?;
+            insert_rows(lab, mac)?;
+        }
         wait_for_rows(lab, mac)?;
         mirror.settle()?;
         wait_for_no_redirect(lab)?;
@@ -107,7 +112,7 @@ fn round(lab: &Lab, kind: Kind, samples: &mut Samples) -> anyhow::Result<()> {
             break;
         }
     }
-    Ok(())
+    Ok(samples)
 }
 
 fn random_mac() -> Mac {

@@ -1,5 +1,6 @@
 //! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
 
+pub(crate) mod budget;
 pub(crate) mod churn;
 pub(crate) mod frames;
 pub(crate) mod gateway;

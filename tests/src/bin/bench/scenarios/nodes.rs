@@ -17,7 +17,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{mirror::Kind, node::resident_mb};
+use crate::node::resident_mb;
 
 /// For the agent to write all rows, and for OVN to apply a change.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -49,7 +49,12 @@ pub(crate) fn measure(
     let start_agent = || {
         // Without the limit that protects an old northd.
         let flags = ["--nodes", &directory, "--node-static-rows=10000000"];
-        lab.agent(STEERING.into_iter().chain(flags).chain([Kind::All.flag()]))
+        lab.agent(
+            STEERING
+                .into_iter()
+                .chain(flags)
+                .chain(["--node-bindings=static"]),
+        )
     };
     let (mac, ipv4, ipv6) = node(0);
     lab.host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;

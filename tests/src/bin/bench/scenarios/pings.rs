@@ -34,7 +34,7 @@ const NEIGHBOURS: u8 = 50;
 const METERED_PACE: Duration = Duration::from_millis(50);
 /// Each burst leaves 50 neighbours, for which every router may get rows.
 const MAX_BURSTS_PER_ROUND: u16 = 3;
-const KINDS: [Kind; 4] = [Kind::None, Kind::Reference, Kind::All, Kind::Asked];
+const KINDS: [Kind; 3] = [Kind::None, Kind::Reference, Kind::Default];
 /// The chart of connections that start together.
 const TOGETHER: &str = "together";
 
@@ -81,8 +81,13 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             Load::Burst => count.min(MAX_BURSTS_PER_ROUND),
             _ => count,
         };
+        let rounds = if load == Load::Nothing {
+            plan.rounds
+        } else {
+            1
+        };
         // The mirrors take turns, because a machine's speed drifts.
-        for round in 1..=plan.rounds {
+        for round in 1..=rounds {
             for kind in KINDS {
                 let (mirror, load) = (kind.name(), load.name());
                 say(format_args!("{mirror}, load: {load}, round {round}"));
@@ -177,8 +182,7 @@ impl Pings<'_> {
         mirror: &mut Mirror<'_>,
         count: u16,
     ) -> anyhow::Result<()> {
-        // Only with `asked`: the rows of `all` would slow the baseline down.
-        let is_paired = kind == Kind::Asked;
+        let is_paired = kind == Kind::Default;
         for _ in 0..count {
             if is_paired {
                 let time = self.ping_new(Network::DEFAULT, mirror)?;
@@ -243,6 +247,7 @@ impl Pings<'_> {
     ) -> anyhow::Result<Option<Duration>> {
         let host = self.add_host()?.into();
         self.lab.ping(Network::DEFAULT, host, PING_TIMEOUT)?;
+        node::wait_for_copies(self.lab, host)?;
         self.settle(mirror)?;
         let time = self.lab.ping(pod, host, PING_TIMEOUT)?;
         self.lab.remove_external_host(host)?;

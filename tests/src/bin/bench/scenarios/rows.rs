@@ -10,16 +10,18 @@ use std::{
 use anyhow::Context as _;
 use neighsteer_tests::{
     demo::{say, wait_until_idle},
-    lab::{Daemon, Lab, Network, cpu_time},
+    lab::{Lab, Network, cpu_time},
     performance::Figure,
 };
 
 use crate::{
     mirror::{Kind, Mirror},
-    node::{self, AGE_S, REFRESH_INTERVAL},
+    node::{self, AGE_S, DAEMONS, REFRESH_INTERVAL},
     plan::{Plan, active_udns},
 };
 
+/// The name of the mirror's own process in figures.
+const MIRROR: &str = "mirror";
 /// Short enough that no row of an active UDN is ever idle.
 const SEND_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -30,7 +32,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         let hosts = || (1..=neighbours).map(|number| neighbour(number).into());
         hosts().try_for_each(|host| lab.add_external_host(host))?;
         // Daemons do not give memory back, so the mirror that needs least is first.
-        for kind in [Kind::Asked, Kind::All, Kind::Reference] {
+        for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
             say(format_args!("{}, {neighbours} neighbours", kind.name()));
             let mut mirror = Mirror::start(lab, kind, age)?;
             wait_until_idle(lab)?;
@@ -58,16 +60,13 @@ fn sample(
     plan: &Plan,
     mirror: &mut Mirror<'_>,
 ) -> anyhow::Result<Vec<(String, &'static str, f64)>> {
-    let processes = [
-        ("southbound", lab.pid(Daemon::Southbound)?),
-        ("northd", lab.pid(Daemon::Northd)?),
-        ("controller", lab.pid(Daemon::Controller)?),
-        ("vswitchd", lab.pid(Daemon::Vswitchd)?),
-        ("mirror", mirror.pid().context("no mirror runs")?),
-    ];
+    let mut processes = vec![(MIRROR, mirror.pid().context("no mirror runs")?)];
+    for (name, daemon) in DAEMONS {
+        processes.push((name, lab.pid(daemon)?));
+    }
     // One cooldown, so that the window has the steady rate of refreshes.
     thread::sleep(Duration::from_secs(u64::from(AGE_S) / 2) / plan.speedup);
-    let cpu_before = processes.map(|(_, pid)| cpu_time(pid));
+    let cpu_before = Vec::from_iter(processes.iter().map(|(_, pid)| cpu_time(*pid)));
     let written_before = mirror.written()?;
     thread::sleep(plan.window);
     let written = f64::from(u32::try_from(mirror.written()? - written_before)?);
@@ -77,11 +76,16 @@ fn sample(
         "rows a minute",
         written / node_seconds * 60.0,
     )];
+    let mut daemons = 0.0;
     for ((name, pid), before) in processes.into_iter().zip(cpu_before) {
         let share = cpu_time(pid)?.saturating_sub(before?).as_secs_f64() / node_seconds;
+        if name != MIRROR {
+            daemons += share;
+        }
         values.push((format!("cpu-{name}"), "% of a core", share * 100.0));
         values.push((format!("memory-{name}"), "MB", node::resident_mb(pid)?));
     }
+    values.push(("cpu-daemons".to_owned(), "% of a core", daemons * 100.0));
     let rows = u32::try_from(lab.all_mac_bindings()?.len())?;
     values.push(("rows".to_owned(), "rows", rows.into()));
     Ok(values)

@@ -18,13 +18,13 @@ use neighsteer_tests::{
 };
 use serde_json::json;
 
-use crate::{mirror::Kind, node, plan::Plan};
+use crate::{
+    node::{self, LONG_AGE_S},
+    plan::{BUDGET_ROWS, Plan},
+    reference::Reference,
+};
 
-/// How many rows the agent finds at its start, at most.
-const MAX_ROWS: u16 = 50_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// An age threshold with which no row needs a refresh during the scenario.
-const LONG_AGE_S: u32 = 36_000;
 /// Between two frames of the gateway.
 const FRAME_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -38,13 +38,12 @@ fn on_pins(lab: &Lab, plan: &Plan, pins: &Path, figures: &mut Vec<Figure>) -> an
     node::reset(lab, FlowSet::Base)?;
     figures.extend(starts(lab, plan, pins, 0)?);
     let routers = lab.state().udns + 1;
-    let neighbours = (MAX_ROWS / routers).clamp(1, 1_000);
+    let neighbours = (BUDGET_ROWS / routers).clamp(1, 1_000);
     say("writing rows");
-    let agent = node::agent(lab, &[Kind::All.flag()])?;
     insert_source_rows(lab, neighbours)?;
+    // The agent would spread these writes out.
+    Reference::start(lab, LONG_AGE_S)?.settle()?;
     let rows = usize::from(neighbours) * usize::from(routers);
-    node::settled(lab, |mirror| mirror.rows >= rows)?;
-    drop(agent);
     figures.extend(starts(lab, plan, pins, rows)?);
     Ok(())
 }
@@ -108,7 +107,7 @@ fn start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
 
 fn times(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let start = Instant::now();
-    let mut agent = node::spawn_agent(lab, &[Kind::All.flag()])?;
+    let mut agent = node::spawn_agent(lab, &[])?;
     let uplink = lab.uplink();
     wait_until(TIMEOUT, "a counted frame", || {
         let counters = counters(&uplink, pins).map_err(|error| error.to_string())?;

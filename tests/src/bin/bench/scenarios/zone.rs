@@ -10,9 +10,9 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{mirror::Kind, node, plan::Plan};
+use crate::{node, plan::Plan};
 
-/// Pods in each round: CPU time has a resolution of 10 ms.
+/// So many, because CPU time has a resolution of 10 ms.
 const PODS: u16 = 100;
 /// Between two pods, so that the agent handles each alone.
 const PACE: Duration = Duration::from_millis(100);
@@ -21,7 +21,7 @@ const IDLE_WINDOW: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    let agent = node::agent(&lab, &[Kind::Asked.flag()])?;
+    let agent = node::agent(&lab, &[])?;
     // Only the agent is measured, and ovn-northd would compete with it for the processors.
     lab.stop_daemon(Daemon::Northd)?;
     let large = format!("{0} networks on {0} nodes", plan.zone);
@@ -30,9 +30,7 @@ pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> a
         for network in 1..=size {
             transact(&lab, transit_switch(Network(network), size))?;
         }
-        let rounds = (0..plan.rounds)
-            .map(|round| cpu_ms_per_pod(&lab, agent.pid(), &format!("{size}-{round}")));
-        let samples = rounds.collect::<anyhow::Result<_>>()?;
+        let samples = vec![cpu_ms_per_pod(&lab, agent.pid(), size)?];
         figures.push(Figure::new("pod-cpu", variant, "new pod", "ms", samples));
     }
     Ok(())
@@ -53,12 +51,12 @@ fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
     operations
 }
 
-fn cpu_ms_per_pod(lab: &Lab, agent: u32, round: &str) -> anyhow::Result<f64> {
+fn cpu_ms_per_pod(lab: &Lab, agent: u32, size: u16) -> anyhow::Result<f64> {
     let network = Network(1);
     let before = cpu_when_idle(agent)?;
     for pod in 0..PODS {
         let port = json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": "pod",
-            "row": {"name": format!("{}lab_pod-{round}-{pod}", network.prefix())}});
+            "row": {"name": format!("{}lab_pod-{size}-{pod}", network.prefix())}});
         let join = json!({"op": "mutate", "table": "Logical_Switch", "where": [["name", "==", network.pod_switch()]],
             "mutations": [["ports", "insert", ["named-uuid", "pod"]]]});
         transact(lab, vec![port, join])?;

@@ -57,7 +57,7 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     figures.extend(compare("program-xdp", &xdp, None, rounds)?);
     for (name, frame) in test_frames() {
         say(format_args!("veth pair, {name}"));
-        let rounds = if plan.quick { 3 } else { 15 };
+        let rounds = if plan.quick { 3 } else { 7 };
         figures.extend(veth::measure(name, &frame, rounds)?);
     }
     Ok(())
