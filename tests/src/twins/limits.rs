@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::{Address, Agent, BUFFERED, Form, History, Reply, Step};
+use super::history::{Address, Agent, BUFFERED, Form, History, Owner, Reply, Step};
 use super::hosts::Hosts;
 use super::record::Seen;
 use crate::frames::Mac;
@@ -17,6 +17,8 @@ const SOURCE: u8 = 0;
 /// The requests by which the agent checks one claim to a node's address at most: five rounds to three MACs, and five
 /// retries if none answers.
 const MAX_NODE_PROBES: usize = 6 * 15;
+/// The requests by which the agent checks whether an old MAC still answers.
+const MAX_OLD_MAC_PROBES: usize = 3;
 /// A reply before this time is one to the first retry, a second after the step began.
 const FIRST_RETRY: Duration = Duration::from_millis(1900);
 
@@ -36,6 +38,9 @@ pub enum Limit {
     /// Another MAC has claimed a node's address. Static rows follow only after probes which the old MAC leaves
     /// unanswered: these are requests, and they take time.
     NodeProbes,
+    /// A request, or the reply to a follower that resolves on demand, has named another MAC than the rows have. The
+    /// agent probes the old MAC. This explains no loss and no delay.
+    OldMacProbes,
 }
 
 /// One network's echoes in one step, on both labs.
@@ -285,6 +290,39 @@ impl Past {
             .iter()
             .map(|address| (*address, probes(address)))
             .collect()
+    }
+
+    /// How many probes of an old MAC a step may cause.
+    pub(super) fn old_mac_probes(&self, step: &Step, address: Address, with: &Seen) -> usize {
+        let is_request = |form| match form {
+            Form::RequestForNode | Form::UnicastRequest => true,
+            Form::RequestForOther => address.is_ipv6(),
+            _ => false,
+        };
+        let resolves = with
+            .echoes
+            .keys()
+            .any(|network| *network != SOURCE && !with.rows.contains_key(network));
+        let senders = match *step {
+            Step::Send(_, host, form) if is_request(form) => {
+                Vec::from_iter(self.hosts.owner(address, host))
+            }
+            Step::Stray(_, host, form) if is_request(form) => vec![Owner::plain(host)],
+            _ if with.on_demand && resolves => {
+                let proxy = self.hosts.proxy(address).map(Owner::plain);
+                Vec::from_iter(self.hosts.responders(address).into_iter().chain(proxy))
+            }
+            _ => return 0,
+        };
+        let mut macs = senders
+            .into_iter()
+            .map(|sender| self.hosts.visible(sender).mac_for(address));
+        let is_new = macs.any(|mac| with.rows.values().any(|old| *old != mac));
+        if is_new && self.agent == Agent::Running {
+            MAX_OLD_MAC_PROBES
+        } else {
+            0
+        }
     }
 
     /// The limit by which a network sent requests that it did not send without the agent.

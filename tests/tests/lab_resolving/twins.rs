@@ -74,7 +74,7 @@ fn no_connection_waits_longer_when_many_start_together() {
 fn no_pod_reaches_less_with_a_pool_a_second_responder_or_a_stray_request() {
     show_no_difference(&[
         "agent start; move a4 h1; ping a4 1; ping a4 2 x20; move a6 h1; ping a6 1; proxy a6 h3; ping a6 2; ping a6 0-3; \
-         ping gateway4 1; stray gateway4 h3 request-for-node; ping gateway4 1-3",
+         ping gateway6 1; stray gateway6 h3 unicast-request; ping gateway6 1-3",
     ]);
 }
 

@@ -91,6 +91,8 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             });
         }
         let count = counts.entry(Some(address)).or_default();
+        *count.explained.entry(Limit::OldMacProbes).or_default() +=
+            past.old_mac_probes(step, address, with);
         for &network in with.echoes.keys() {
             let moment = Moment {
                 address,

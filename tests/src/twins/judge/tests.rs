@@ -177,6 +177,19 @@ fn only_with_asked_may_a_pool_wait_for_a_neighbour_that_the_node_knows() {
 }
 
 #[test]
+fn only_a_request_with_another_mac_explains_three_probes() {
+    for (frame, requests, wanted) in [
+        ("h2 unicast-request", 3, limited(Limit::OldMacProbes)),
+        ("h2 unicast-request", 4, differs(Kind::Requests)),
+        ("h1 unicast-request", 1, differs(Kind::Requests)),
+        ("h2 announcement", 1, differs(Kind::Requests)),
+    ] {
+        let twins = Twins::of(&format!("agent start; stray a4 {frame}")).rows([[1, 1]; 2]);
+        assert_eq!(twins.requests([0, requests]).verdict(), wanted, "{frame}");
+    }
+}
+
+#[test]
 fn the_mac_of_a_stray_request_or_a_proxy_is_no_silent_move() {
     for step in ["stray a4 h1 request-for-node", "proxy a4 h1"] {
         let twins = stale(&format!("agent start; move a4 h2; {step}; ping a4 1"));
