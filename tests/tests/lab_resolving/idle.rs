@@ -26,6 +26,9 @@ use crate::{
 /// The flags of the agent; `None` is a node without one.
 const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 
+/// The idle hosts of each family.
+const HOSTS: u8 = 10;
+
 /// The routers' age threshold. A real node has 300 s.
 fn threshold() -> Duration {
     let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(16, |text| text.parse().unwrap());
@@ -64,10 +67,10 @@ fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<Agent
     (agent, rig)
 }
 
-/// Ten hosts of each family send one frame. Returns the node's ARP requests and NS for them in three thresholds.
+/// The hosts send one frame each. Returns the node's ARP requests and NS for them in three thresholds.
 fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     let families = Family::ALL
-        .map(|family| Vec::from_iter((1..=10).map(|number| add_host(rig, family, number))));
+        .map(|family| Vec::from_iter((1..=HOSTS).map(|number| add_host(rig, family, number))));
     let hosts = families.concat();
     let frames = Vec::from_iter(hosts.iter().map(|host| match *host {
         IpAddr::V4(host) => who_has(GATEWAY_MAC, host, NODE_IPV4),
@@ -95,9 +98,11 @@ fn the_node_sends_no_more_requests_than_without_the_agent() {
     let counts = measure(20, idle_requests);
     println!("ARP requests and NS with {MODES:?}: {counts:?}");
     for (version, [without, with @ ..]) in counts {
+        // Without the agent, OVN 25.03 probes a host once or never, by the phase of its timer.
+        let most = without.map(|requests| requests.max(HOSTS.into()));
         let is_quiet = with
             .iter()
-            .all(|with| with[0] <= without[0] && with[1] <= without[1]);
+            .all(|with| with[0] <= most[0] && with[1] <= most[1]);
         assert!(
             is_quiet,
             "OVN {version}: {with:?}, and {without:?} without the agent"
