@@ -62,7 +62,7 @@ fn pods_reach_other_nodes_by_static_rows_through_a_new_mac_and_a_node_that_leave
 }
 
 #[test]
-fn past_the_bound_a_router_resolves_nodes_itself_and_status_says_so() {
+fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, UDNS, &[UDNS]), 3);
     let mut agent = nodes.agent(&[]);
@@ -84,7 +84,7 @@ fn past_the_bound_a_router_resolves_nodes_itself_and_status_says_so() {
         nodes.rig.ping(POD, address);
     }
     for address in all(&nodes) {
-        nodes.rig.wait_for_bindings(address, &[0, UDNS]);
+        nodes.rig.wait_for_bindings(address, &Vec::from_iter(0..=UDNS));
     }
     agent.terminate(PING).unwrap();
 
