@@ -84,7 +84,9 @@ fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() 
         nodes.rig.ping(POD, address);
     }
     for address in all(&nodes) {
-        nodes.rig.wait_for_bindings(address, &Vec::from_iter(0..=UDNS));
+        nodes
+            .rig
+            .wait_for_bindings(address, &Vec::from_iter(0..=UDNS));
     }
     agent.terminate(PING).unwrap();
 

@@ -2,13 +2,13 @@
 //!
 //! ovn-controller probes a row if its flow is younger than the age threshold or was used within it, unless the row's
 //! timestamp is younger than 3/16 of that threshold (`mac_binding_probe_stats_run`). So the mirror renews an unused copy in
-//! time, until its flow is old enough. Such a timestamp proves nothing about the neighbour, and the mirror sets it back:
+//! time, until its flow is old enough. Such a timestamp proves nothing about the neighbour, so the mirror undoes it later:
 //!
-//! | the copy | its timestamp becomes |
+//! | the copy | the write |
 //! | --- | --- |
-//! | is unused, and its flow is young | now, before OVN would probe |
-//! | is unused, and the source's row has expired or the neighbour has lost its place | the source's last one, so it expires |
-//! | gets used | the source's, but with time left for a probe. From then on the row is OVN's |
+//! | is unused, and its flow is young | a new timestamp, before OVN would probe |
+//! | is unused, and the source's row has expired or the neighbour has lost its place | a deletion, one threshold after the source's last timestamp |
+//! | gets used | the source's timestamp, but with time left for a probe. From then on the row is OVN's |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +16,7 @@ use std::{
 };
 
 use super::{
+    binding_write::EXPIRED,
     row_key::{Key, Slot},
     row_usage::FlowUse,
 };
@@ -27,10 +28,12 @@ use crate::{
 
 /// A flow counts as young for this much longer than the age threshold, ms: its age comes in whole seconds.
 const ROUNDING_MS: u64 = 2_000;
+/// A renewal comes a quarter of OVN's interval early, and this much if a short interval allows it, ms.
+const MARGIN_MS: u64 = 3_000;
 /// Renewals that are due within this time are written together, ms.
 const MAX_GROUP_MS: u64 = 500;
 
-/// One neighbour's copies whose timestamps the mirror may have renewed.
+/// One neighbour's copies whose timestamps the mirror has written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Renewed {
     /// The source's timestamp while the neighbour was last copied, ms since the epoch.
@@ -58,6 +61,20 @@ pub(super) struct UnusedCopies {
 impl UnusedCopies {
     pub(super) fn count(&self, ip: IpAddr) -> usize {
         self.renewed.get(&ip).map_or(0, |copies| copies.slots.len())
+    }
+
+    /// Records that the mirror inserts a copy of a row with the timestamp `confirmed`.
+    pub(super) fn inserted(&mut self, key: Key, confirmed: i64) {
+        let renewed = self.renewed.entry(key.ip).or_default();
+        renewed.confirmed = confirmed;
+        renewed.slots.insert(key.slot);
+    }
+
+    /// Records that another client has written or deleted a row.
+    pub(super) fn forget(&mut self, key: Key) {
+        if let Some(renewed) = self.renewed.get_mut(&key.ip) {
+            renewed.slots.remove(&key.slot);
+        }
     }
 
     pub(super) fn next(&self) -> Option<Millis> {
@@ -92,12 +109,13 @@ impl CopyState {
             return is_worth.then_some((now.at, Some(to)));
         }
         if !self.is_copied && since(self.confirmed) >= self.age {
-            return (since(self.timestamp) < self.age).then_some((now.at, Some(self.confirmed)));
+            return (since(self.timestamp) < self.age).then_some((now.at, Some(EXPIRED)));
         }
         let interval = self.age / 16 * u64::from(PROBE_INTERVAL_SIXTEENTHS);
         let probed_in = interval.saturating_sub(since(self.timestamp));
         let young_for = (self.age.saturating_add(ROUNDING_MS)).saturating_sub(self.flow.age_ms);
-        let Millis(due) = now.at.after(probed_in.saturating_sub(interval / 4));
+        let margin = MARGIN_MS.clamp(interval / 4, interval / 2);
+        let Millis(due) = now.at.after(probed_in.saturating_sub(margin));
         let group = (interval / 12).clamp(1, MAX_GROUP_MS);
         (probed_in < young_for).then_some((Millis(due - due % group), None))
     }

@@ -25,6 +25,16 @@ pub(super) struct View {
     pub(super) times: Times,
 }
 
+impl View {
+    /// The time from which the source's row ages, ms since the epoch; now if it does not age.
+    pub(super) const fn confirmed(&self) -> i64 {
+        match (self.source_age, self.source_binding.timestamp) {
+            (Some(_), timestamp @ 1..) => timestamp,
+            _ => self.times.now.wall_ms,
+        }
+    }
+}
+
 /// The write that a row needs now, or why it gets none and when to evaluate it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judgement {

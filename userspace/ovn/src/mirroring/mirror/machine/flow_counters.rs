@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, mem, net::IpAddr};
 
-use super::Mirror;
+use super::{Mirror, evaluate::View};
 use crate::{
     base::time::{Millis, Now},
     mirroring::mirror::{
@@ -85,13 +85,7 @@ impl Mirror {
     fn plan_restamps(&mut self, ip: IpAddr, flows: &BindingFlows, before: &Renewed, now: Now) {
         let view = self.view(ip, now).ok();
         let view = view.filter(|view| view.has_source_row && self.is_for_all(ip));
-        let confirmed = match &view {
-            Some(view) if view.source_age.is_some() && view.source_binding.timestamp > 0 => {
-                view.source_binding.timestamp
-            }
-            Some(_) => now.wall_ms,
-            None => before.confirmed,
-        };
+        let confirmed = view.as_ref().map_or(before.confirmed, View::confirmed);
         for (slot, row) in self.table.stored(ip) {
             let follower = self.group.followers.get(slot);
             let follower =
@@ -107,7 +101,8 @@ impl Mirror {
                 flow: flows.of(row.uuid),
             };
             let (is_unused, restamp) = (copy.flow.packets == 0, copy.restamp(now));
-            let is_renewed = if before.slots.contains(slot) {
+            let is_ours = before.slots.contains(slot);
+            let is_renewed = if is_ours {
                 is_unused || restamp.is_some()
             } else {
                 copy.is_copied && is_unused && restamp.is_some()
@@ -117,7 +112,7 @@ impl Mirror {
             }
             let renewed = self.copies.renewed.entry(ip).or_default();
             renewed.confirmed = confirmed;
-            renewed.slots.insert(*slot);
+            renewed.slots.extend(is_ours.then_some(*slot));
             if let Some((at, to)) = restamp {
                 let restamp = Restamp {
                     row: row.uuid,
@@ -148,6 +143,9 @@ impl Mirror {
                     mac: None,
                     timestamp: restamp.to.unwrap_or(now.wall_ms),
                 };
+                if let Some(renewed) = self.copies.renewed.get_mut(&key.ip) {
+                    renewed.slots.insert(key.slot);
+                }
                 self.writer.take(key);
                 rows.push((
                     key,

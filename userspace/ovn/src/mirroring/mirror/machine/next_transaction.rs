@@ -116,6 +116,7 @@ impl Mirror {
         self.moves.purge(now.at);
         self.purge_claims(now.at);
         self.requests.purge(now.at);
+        (self.copies.renewed).retain(|ip, _| !self.table.stored(*ip).is_empty());
     }
 
     /// Adds the rows whose turn it is to `taken`. Returns whether there were any to evaluate.
@@ -268,6 +269,7 @@ impl Mirror {
             let age = u64::try_from(now.wall_ms.saturating_sub(timestamp)).unwrap_or(0);
             let wait = (self.life(key.ip) / READINGS).saturating_sub(age);
             self.usage.read_by(now.at.after(wait));
+            self.copies.inserted(key, view.confirmed());
         }
         // If the transaction is refused, due refreshes stay spread.
         if matches!(cause, Cause::Start(_) | Cause::Resume(_)) {

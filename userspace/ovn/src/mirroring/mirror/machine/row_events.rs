@@ -116,6 +116,9 @@ impl Mirror {
         if origin == writer::Origin::Early {
             return;
         }
+        if origin == writer::Origin::Others {
+            self.copies.forget(key);
+        }
         let cause = self.parked.remove(&key).unwrap_or(Cause::Settle);
         if self.ever_synced
             && self.group.followers.contains_key(&slot)
@@ -140,6 +143,7 @@ impl Mirror {
             // Followers keep their rows: those have traffic and timestamps of their own.
             self.source_changed(ip, before, now);
         } else {
+            self.copies.forget(Key { ip, slot });
             self.follower_row_gone(Key { ip, slot }, now);
         }
     }

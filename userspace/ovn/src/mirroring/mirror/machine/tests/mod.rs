@@ -20,7 +20,7 @@ use crate::{
     mirroring::{
         mirror::{
             Batch, BindingFlows, BindingRow, GroupMembers, Member, MirrorTo, Recipients, RowWrite,
-            Skip, row_usage::cookie,
+            Skip, binding_write::EXPIRED, row_usage::cookie,
         },
         writer::{Failure, FailureKind},
     },
@@ -213,6 +213,9 @@ impl Bench {
                     assert!(self.row(port, ip).is_none(), "{port} {ip} twice");
                     self.put(&port.clone(), &ip.clone(), Some(*mac), *timestamp);
                 }
+                RowWrite::Update {
+                    timestamp: EXPIRED, ..
+                } => self.delete(&operation.port, &operation.ip.to_string()),
                 RowWrite::Update {
                     uuid,
                     mac,

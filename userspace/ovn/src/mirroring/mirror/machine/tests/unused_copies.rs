@@ -84,3 +84,12 @@ fn ovn_probes_a_copy_once_a_packet_has_used_it_and_has_time_for_the_reply() {
     bench.seconds(40);
     assert_eq!(bench.rows, []);
 }
+
+#[test]
+fn a_copy_that_another_client_has_written_since_is_not_deleted() {
+    let mut bench = copied();
+    bench.seconds(299);
+    bench.learn("two", IP, MAC_B);
+    bench.seconds(30);
+    assert!(bench.row("one", IP).is_none() && bench.row("two", IP).is_some());
+}
