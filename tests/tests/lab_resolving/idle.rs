@@ -29,9 +29,9 @@ const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 /// The idle hosts of each family.
 const HOSTS: u8 = 10;
 
-/// The routers' age threshold. A real node has 300 s.
+/// The routers' age threshold. A real node has 300 s. With less than 32 s, a busy machine makes renewals late.
 fn threshold() -> Duration {
-    let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(16, |text| text.parse().unwrap());
+    let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(32, |text| text.parse().unwrap());
     Duration::from_secs(seconds)
 }
 

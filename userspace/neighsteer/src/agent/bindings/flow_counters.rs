@@ -14,10 +14,8 @@ use crate::{
     openflow::{Cookie, Switch, SwitchError},
 };
 
-/// The least time between two readings.
+/// The least time between two readings. The pause after a slow reading is as long as that reading.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after a reading is this many times as long as the reading, so that a slow ovs-vswitchd is read less often.
-const PAUSE_FACTOR: u32 = 4;
 /// This many failed readings in a row are logged. A restart of ovs-vswitchd causes fewer.
 const LOGGED_FAILURES: u32 = 3;
 
@@ -64,7 +62,7 @@ impl FlowCounters {
         let Some(ended) = self.task.join_next().await else {
             return std::future::pending().await;
         };
-        self.pause_until = Instant::now() + MIN_PAUSE.max(self.started.elapsed() * PAUSE_FACTOR);
+        self.pause_until = Instant::now() + MIN_PAUSE.max(self.started.elapsed());
         match ended.map_err(pass_on_panic).ok()? {
             Ok(flows) => {
                 self.failures = 0;
