@@ -149,6 +149,13 @@ impl Client {
         self.shared.want_remotes(remotes);
     }
 
+    /// The server of the current or last connection; `None` before the first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_remote(&self) -> Option<Remote> {
+        self.shared.last_remote()
+    }
+
     /// Changes which rows of a table are monitored, on this connection and after every reconnect. Returns at once, with
     /// a generation number.
     ///

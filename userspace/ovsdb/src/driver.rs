@@ -78,6 +78,7 @@ impl Driver {
                     Ok((connection, writer)) => {
                         tracing::info!(%remote, database = %options.database, "database connected");
                         let since = Instant::now();
+                        shared.connected_to(remote.clone());
                         shared.synced(changes, replica.conditions.generation);
                         let session = Session::new(
                             connection,
@@ -99,6 +100,17 @@ impl Driver {
                     }
                     Err(error) => {
                         shared.changed_unsynced(changes);
+                        // A list may have places where the socket never was. These must not hide the error of the one in use.
+                        let is_missing = matches!(
+                            error,
+                            SessionError::Connect(ConnectError::SocketMissing { .. })
+                        );
+                        let used = shared.last_remote();
+                        if is_missing
+                            && used.is_some_and(|used| used != *remote && remotes.contains(&used))
+                        {
+                            continue;
+                        }
                         Arc::new(error)
                     }
                 };

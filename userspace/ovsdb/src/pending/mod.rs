@@ -67,6 +67,8 @@ struct State {
     locks: WantedLocks,
     /// The servers that the driver may connect to.
     remotes: Arc<[Remote]>,
+    /// The server of the current or last connection.
+    last_remote: Option<Remote>,
     /// The driver has ended.
     closed: bool,
     /// The `Monitor` was dropped, so changes are no longer queued.
@@ -232,6 +234,14 @@ impl Shared {
         state.locks.forget();
         drop(state);
         self.consumer.notify_one();
+    }
+
+    pub(crate) fn connected_to(&self, remote: Remote) {
+        self.lock().last_remote = Some(remote);
+    }
+
+    pub(crate) fn last_remote(&self) -> Option<Remote> {
+        self.lock().last_remote.clone()
     }
 
     /// Records that the driver has ended, so that `next` returns `None` after the queued events.

@@ -34,7 +34,13 @@ impl Driver {
             Event::Disconnected { error } => {
                 let text = chain(&*error);
                 if status.connected {
-                    tracing::warn!(database = database.name(), error = %text, "lost the connection to a database; using its cached rows until it is back");
+                    let followed = match database {
+                        Database::OpenVSwitch => &self.databases.ovs,
+                        Database::Northbound => &self.databases.northbound,
+                        Database::Southbound => &self.databases.southbound,
+                    };
+                    let remote = followed.client.last_remote().map(tracing::field::display);
+                    tracing::warn!(database = database.name(), remote, error = %text, "lost the connection to a database; using its cached rows until it is back");
                     status.disconnects += 1;
                 }
                 *status.reconnects.entry(error.cause()).or_default() += 1;
