@@ -146,8 +146,9 @@ fn tables_and_limits_that_cut_neighbours_off_are_named() {
         "mirror-full mirror".to_owned(),
     ];
     wait_for(&rig, &expected, many_hosts);
-    let gateway = ["tenant-1", &GATEWAY_IPV4.to_string()];
-    assert_eq!(wrong(&rig, &gateway).as_deref(), Some("incident"));
+    let part = |address| wrong(&rig, &["tenant-1", address, "--passive"]);
+    assert_eq!(part("172.18.0.99").as_deref(), Some("incident"));
+    assert_eq!(part("fd00:18::1"), None);
     let size = "other_config:mac-table-size=8192";
     rig.lab.vsctl(["set", "bridge", "br-ex", size]).unwrap();
     rig.lab.clear_mac_bindings().unwrap();

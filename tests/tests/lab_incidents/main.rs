@@ -10,6 +10,7 @@ mod services;
 mod sharing;
 mod silent;
 mod tables;
+mod verdicts;
 
 use std::{
     fs::{self, File},
@@ -21,7 +22,7 @@ use std::{
 
 use neighsteer::{datapath::pins::Pins, ids::Mac};
 use neighsteer_tests::{
-    frames::arp_reply,
+    frames::{arp_announcement, arp_reply},
     lab::{
         BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Namespace,
         Network,
@@ -176,8 +177,15 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
     let gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
     assert_eq!(wrong(&rig, &gateway).as_deref(), Some("incident"));
     assert!(get(&rig, "/metrics").contains("\nneighsteer_incidents{cause=\"address-disputed\"} 1"));
-
-    wait_for(&rig, &[], || {});
+    // The repairs that the incidents advise.
+    rig.lab.add_external_host(SHARED.into()).unwrap();
+    let announcement = [arp_announcement(BRIDGE_MAC, NODE_IPV4)];
+    wait_for(&rig, &[], || {
+        rig.lab
+            .send(rig.lab.node_netns(), "br-ex", &announcement, Duration::ZERO)
+            .unwrap();
+        rig.run(&["why", "default", &SHARED.to_string()]);
+    });
     let metrics = get(&rig, "/metrics");
     let (head, body) = metrics.split_once("\r\n\r\n").unwrap();
     assert!(
@@ -335,10 +343,9 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
     };
     let scans = format!("scan {}", Network(1).external_port());
     wait_for(&rig, std::slice::from_ref(&scans), scan);
-    let gateway = GATEWAY_IPV4.to_string();
-    let part = |network: &str| wrong(&rig, &[network, &gateway]);
-    assert_eq!(part("tenant-1").as_deref(), Some("incident"));
-    assert_eq!(part("tenant-2"), None);
+    let part = |address: &str| wrong(&rig, &["tenant-1", address, "--passive"]);
+    assert_eq!(part("172.18.0.100").as_deref(), Some("incident"));
+    assert_eq!(part("172.18.0.99"), None);
     wait_for(&rig, &[scans, "flood uplink".to_owned()], || {
         thread::scope(|scope| {
             scope.spawn(scan);
@@ -348,7 +355,7 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
             rig.lab.send_from_outside(&flood, pace).unwrap();
         });
     });
-    assert_eq!(part("tenant-2").as_deref(), Some("incident"));
+    assert_eq!(part("172.18.0.99").as_deref(), Some("incident"));
     wait_for(&rig, &[], || {});
 }
 

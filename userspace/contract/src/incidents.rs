@@ -1,6 +1,6 @@
 //! `neighsteer incidents` and `/incidents`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -78,4 +78,10 @@ pub struct Figures<T = Text, Networks = First<Text>> {
     pub networks: Option<Networks>,
     /// Whether the incident's subject is a next hop of the gateway routers.
     pub is_next_hop: bool,
+    /// The first 1,000 addresses of an incident that is about many.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
+    /// Whether the incident rests on earlier frames alone, so that a new probe is better evidence.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_past: bool,
 }

@@ -27,7 +27,7 @@ fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
         ),
         (
             vec![arp_announcement(ONE, HOST)],
-            "only with a gratuitous ARP request",
+            "only announces the address",
         ),
         (
             vec![arp_reply(ONE, HOST, OTHER, NODE_IPV4)],

@@ -42,3 +42,6 @@ pub fn is_external_port(name: &str) -> bool {
     let router = name.strip_prefix(EXTERNAL_PORT_PREFIX);
     router.is_some_and(|router| router.starts_with(GATEWAY_ROUTER_PREFIX))
 }
+
+/// The age at which OVN removes a `MAC_Binding` row of OVN-Kubernetes' gateway routers, in ms.
+pub(crate) const BINDING_AGE_MS: u64 = 300_000;

@@ -22,6 +22,7 @@ use tokio::{
 use crate::{
     agent::{
         errors::chain,
+        messages::{Message, Probe, SETTINGS},
         process::{
             lock::{LockError, NodeLock, is_full},
             systemd::Heartbeat,
@@ -183,6 +184,8 @@ pub enum ControlError {
 #[derive(Debug)]
 pub(crate) struct Control {
     calls: mpsc::Receiver<Call>,
+    /// The probes that `why` has reported.
+    pub(crate) probes: mpsc::Receiver<Probe>,
     caller: Caller,
     /// The tasks that listen for clients. It is an error if one ends.
     serving: JoinSet<()>,
@@ -229,6 +232,7 @@ impl Control {
         let (sender, calls) = mpsc::channel(MAX_CALLS);
         let caller = Caller(sender);
         let socket_caller = caller.clone();
+        let (probed, probes) = mpsc::channel(MAX_CALLS);
         let mut serving = JoinSet::new();
         serving.spawn(async move {
             while listener.is_none() {
@@ -236,11 +240,12 @@ impl Control {
                 listener = listen(&path).ok();
             }
             if let Some(listener) = listener {
-                serve(listener, socket_caller).await;
+                serve(listener, socket_caller, probed).await;
             }
         });
         Ok(Self {
             calls,
+            probes,
             caller,
             serving,
             heartbeat,
@@ -296,12 +301,15 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Accepts the socket's clients, and passes each command to the driver.
-async fn serve(listener: UnixListener, caller: Caller) {
+async fn serve(listener: UnixListener, caller: Caller, probed: mpsc::Sender<Probe>) {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answered = timeout(REQUEST_TIMEOUT + TIMEOUT, answer(stream, caller.clone()));
+                let answered = timeout(
+                    REQUEST_TIMEOUT + TIMEOUT,
+                    answer(stream, caller.clone(), probed.clone()),
+                );
                 tokio::spawn(async move {
                     let _slot = slot;
                     if let Err(error) = answered.await.unwrap_or_else(|late| Err(late.into())) {
@@ -317,7 +325,7 @@ async fn serve(listener: UnixListener, caller: Caller) {
     }
 }
 
-async fn answer(stream: UnixStream, caller: Caller) -> io::Result<()> {
+async fn answer(stream: UnixStream, caller: Caller, probed: mpsc::Sender<Probe>) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(MAX_REQUEST_BYTES));
@@ -326,7 +334,11 @@ async fn answer(stream: UnixStream, caller: Caller) -> io::Result<()> {
         // A command whose client has timed out must not take effect later.
         Ok(_) if is_closed(writer.as_ref())? => return Err(io::ErrorKind::BrokenPipe.into()),
         Ok(Request { command }) => caller.send(command).await?,
-        Err(error) => serde_json::json!({ "error": error.to_string() }),
+        Err(error) => match serde_json::from_str(&line) {
+            Ok(Message::Settings) => serde_json::to_value(SETTINGS.get())?,
+            Ok(Message::Probed(probe)) => probed.try_send(probe).is_ok().into(),
+            Err(_) => serde_json::json!({ "error": error.to_string() }),
+        },
     };
     writer.write_all(&as_line(&value)?).await?;
     writer.shutdown().await
@@ -361,6 +373,14 @@ pub(crate) async fn request_as<T: DeserializeOwned>(
     state_directory: &Path,
     command: Command,
 ) -> Result<T, ControlError> {
+    send(state_directory, &Request { command }).await
+}
+
+/// Sends a request or a [`Message`], and reads the answer as a `T`.
+pub(crate) async fn send<T: DeserializeOwned>(
+    state_directory: &Path,
+    request: &(impl Serialize + Sync),
+) -> Result<T, ControlError> {
     let path = socket_path(state_directory);
     let mut stream = match UnixStream::connect(&path).await {
         Ok(stream) => stream,
@@ -370,7 +390,7 @@ pub(crate) async fn request_as<T: DeserializeOwned>(
         Err(source) => return Err(ControlError::Connect { path, source }),
     };
     let exchange = async {
-        stream.write_all(&as_line(&Request { command })?).await?;
+        stream.write_all(&as_line(request)?).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)
@@ -426,7 +446,7 @@ mod tests {
         let mut waiting = send("{\"command\":\"resume\"}\n").await;
         waiting.shutdown().await.unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(2);
-        let serving = tokio::spawn(serve(listener, Caller(calls)));
+        let serving = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
         let first = receiver.recv().await.unwrap();
         assert_eq!(first.command, Command::Resume);
         first.answer.send(serde_json::json!({})).unwrap();
@@ -442,7 +462,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let listener = listen(&socket_path(directory.path())).unwrap();
         let (calls, mut receiver) = mpsc::channel::<Call>(1);
-        let serving = tokio::spawn(serve(listener, Caller(calls)));
+        let serving = tokio::spawn(serve(listener, Caller(calls), mpsc::channel(1).0));
         let answering = tokio::spawn(async move {
             let call = receiver.recv().await.unwrap();
             call.answer

@@ -139,6 +139,6 @@ pub(super) fn log_pause(paused: bool) {
             "paused: the agent removes its flows, and those of its no-flood flags and FDB entries that ovnkube-node does not need, and mirrors nothing until `neighsteer resume`"
         );
     } else {
-        tracing::info!("resumed: the agent steers and mirrors again if its feature gates are on");
+        tracing::info!("resumed: the agent steers and mirrors again if it has --steer");
     }
 }

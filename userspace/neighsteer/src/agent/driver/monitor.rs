@@ -15,6 +15,9 @@ impl Driver {
     /// mirrors.
     pub(super) fn update_monitor(&mut self) {
         let _activity = Activity::begin("looking for incidents");
+        while let Ok(probe) = self.control.probes.try_recv() {
+            self.neighbours.note_probe(&probe);
+        }
         self.neighbours.redirects = self.redirector.status();
         let topology = self.model.topology();
         let known = Known {

@@ -156,6 +156,7 @@ impl Bridge {
         let requested = requested.map(|counts| UplinkCounts::requests(group, counts));
         self.neighbors.read_requests(requested.as_deref());
         self.neighbors.read(senders, frames + more_frames, read_at);
+        self.neighbors.follow_repairs(bindings, &self.host, read_at);
         self.own
             .read_identity((group, &self.gateway), nodes, read_at);
         self.own

@@ -30,11 +30,12 @@ use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
     config::AgentConfig,
+    messages::Probe,
     tasks::if_any,
 };
 use crate::{
     audit::PortNames,
-    datapath::Hook,
+    datapath::{Hook, read},
     ids::Mac,
     incidents::{
         AgentMode, Bindings, BlindSpot, Diagnosis, Evidence, Finding, Incident, Incidents,
@@ -323,21 +324,16 @@ impl Neighbours {
             .into_iter()
             .filter_map(|table| self.overflows.since_last(table).finding())
             .collect();
-        let busiest = self
-            .bridges
-            .values()
-            .max_by_key(|bridge| bridge.neighbors.rate().frames);
-        let mode = busiest.map(|bridge| bridge.mode).unwrap_or_default();
-        findings.extend(
-            self.meters
-                .findings(mode, busiest.map(|bridge| &bridge.neighbors)),
-        );
+
         findings.extend(self.inspections(known).flat_map(|mut inspection| {
             // A MAC that the wire has never confirmed is no old one: a fabric may answer for all nodes.
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
             inspection.findings()
         }));
+        let mut meters = std::mem::take(&mut self.meters);
+        findings.extend(meters.assess(&Vec::from_iter(self.inspections(known)), &findings));
+        self.meters = meters;
         findings.extend(self.binding_growth(known));
         // An inspection does not know that static rows have followed a node.
         let failovers = known
@@ -427,6 +423,19 @@ impl Neighbours {
         claims
             .filter(|claim| claim.port.is_some())
             .map(|claim| (claim.mac, claim.last))
+    }
+
+    /// Notes a probe of `why`, whose replies can show the repair of a disputed address.
+    pub(super) fn note_probe(&mut self, probe: &Probe) {
+        if let Some(bridge) = self.bridges.get_mut(&probe.bridge) {
+            let place = VlanAddress {
+                vlan: bridge.gateway.vlan(),
+                address: probe.address,
+            };
+            bridge
+                .neighbors
+                .note_broadcast(place, at(probe.began_ns), at(read::now_ns()));
+        }
     }
 
     /// The MAC of `address` in the kernel's neighbour table at the last reading; `None` if it was missing or `STALE`.

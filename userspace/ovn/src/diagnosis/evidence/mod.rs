@@ -7,6 +7,7 @@
 mod attempts;
 mod blind_spot;
 mod claim;
+mod dispute;
 mod fdb_history;
 mod frame_counts;
 mod neighbor_table;
@@ -20,6 +21,7 @@ mod uplink_counts;
 
 pub(super) use self::{
     attempts::Answers,
+    dispute::{Dispute, DisputeKind},
     neighbor_table::MAX_NEIGHBOURS,
     node_objects::{disagreements, is_link_local},
     reply_balance::are_forwarders,

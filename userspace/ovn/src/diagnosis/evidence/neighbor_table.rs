@@ -1,13 +1,14 @@
 //! Which MACs claim which addresses on the wire.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
 };
 
 use super::{
-    FdbKey, Neighbour, RequestCounts, SenderCounts, VlanAddress, claim::RECENT_MS,
+    Bindings, FdbKey, Neighbour, RequestCounts, SenderCounts, VlanAddress, claim::RECENT_MS,
     reply_balance::OpenRequests,
 };
 use crate::{base::time::Millis, ids::Mac};
@@ -89,7 +90,7 @@ impl NeighborTable {
         }
         let per_second = |frames: u64| {
             let ms = before.map_or(u64::MAX, |before| now.since(before).max(1));
-            frames.saturating_mul(1_000) / ms
+            frames.saturating_mul(1_000).saturating_add(ms / 2) / ms
         };
         let most = by_mac.into_iter().max_by_key(|(_, frames)| *frames);
         self.rate = Rate {
@@ -99,6 +100,36 @@ impl NeighborTable {
         self.solicited_before = [self.solicited, self.solicited_before[0]];
         self.solicited = per_second(requests_out.min(replies_in));
         self.make_room();
+    }
+
+    /// Notes that a broadcast ARP request or a multicast NS for an address has left between these times.
+    #[doc(hidden)]
+    pub fn note_broadcast(&mut self, place: VlanAddress, after: Millis, before: Millis) {
+        if let Some(neighbour) = self.neighbours.get_mut(&place) {
+            neighbour.note_broadcast(after, before);
+        }
+    }
+
+    /// Ends the disputes in which only one host has replied to a request to all. `host` is the kernel's neighbour table.
+    #[doc(hidden)]
+    pub fn follow_repairs(
+        &mut self,
+        bindings: Option<Bindings<'_>>,
+        host: &BTreeMap<IpAddr, Mac>,
+        now: Millis,
+    ) {
+        let rows = LazyCell::new(|| bindings.map(Bindings::index));
+        let all = self.neighbours.iter_mut();
+        for (place, neighbour) in all.filter(|(_, neighbour)| neighbour.is_disputed(now)) {
+            let address = place.address;
+            let has_row = rows
+                .as_ref()
+                .is_none_or(|rows| !rows.macs(address).is_empty());
+            // `host` lacks stale entries, which the kernel probes by unicast. They are back after the probe.
+            let is_of_host = host.contains_key(&address);
+            let request = self.requests.last(*place);
+            neighbour.follow_repair(has_row || is_of_host, request.filter(|_| !is_of_host), now);
+        }
     }
 
     /// If the table exceeds `MAX_NEIGHBOURS`, shrinks it to 90 % of that. The neighbours with the least time from first

@@ -9,6 +9,7 @@ use std::{
 use super::{
     Claim, SenderCounts,
     claim::RECENT_MS,
+    dispute::{Broadcast, Dispute, DisputeKind, SETTLED_MS},
     reply_balance::{Replies, are_forwarders},
 };
 use crate::{base::time::Millis, ids::Mac};
@@ -29,8 +30,7 @@ const TOGETHER_MS: u64 = 200;
 const SAME_MS: u64 = 1_000;
 /// Time after which a sender repeats a request, in ms. A reading may fall between the two.
 const REPEAT_MS: u64 = 1_000;
-/// A dispute ends when the address has kept one MAC for this long, in ms.
-const SETTLED_MS: u64 = 12_000;
+
 /// Number of MAC changes in replies from which routers count as sharing load. A failover and a failback are two
 /// changes.
 const SHARING_CHANGES: usize = 3;
@@ -59,8 +59,11 @@ pub struct Neighbour {
     sharing: Option<Sharing>,
     /// The last reading at which several MACs had replied to one request.
     duplicated: Option<Millis>,
-    /// Until when the address counts as disputed.
-    disputed_until: Millis,
+    dispute: Option<Box<Dispute>>,
+    /// A request to all hosts during the dispute, whose replies are not judged yet.
+    broadcast: Option<Broadcast>,
+    /// The last reading, if the address was disputed, and neither a router nor the host had its MAC.
+    unresolved: Option<Millis>,
 }
 
 /// A series of replies from changing MACs.
@@ -92,23 +95,86 @@ impl Neighbour {
     /// Whether several hosts have the address: they claim it in turn, or reply to one request.
     #[must_use]
     pub fn is_disputed(&self, now: Millis) -> bool {
-        now < self.disputed_until
+        self.dispute(now).is_some()
     }
 
-    /// Whether the address is disputed, and several MACs have replied to one request within `SETTLED_MS`.
-    pub(crate) fn is_duplicate(&self, now: Millis) -> bool {
-        let is_recent = |at: Millis| now.since(at) < SETTLED_MS;
-        self.is_disputed(now) && self.duplicated.is_some_and(is_recent)
+    pub(crate) fn dispute(&self, now: Millis) -> Option<&Dispute> {
+        self.dispute
+            .as_deref()
+            .filter(|dispute| dispute.is_open(now))
+    }
+
+    /// Notes that a request for the address has gone to all hosts between these times.
+    pub(super) fn note_broadcast(&mut self, after: Millis, before: Millis) {
+        if self.is_disputed(before) {
+            self.broadcast.get_or_insert(Broadcast { after, before });
+        }
+    }
+
+    /// Looks for the repair of a dispute. `is_resolved` is whether a router or the host has the address's MAC. If none had
+    /// it at the last reading, `last_request` was no unicast probe.
+    pub(super) fn follow_repair(
+        &mut self,
+        is_resolved: bool,
+        last_request: Option<Millis>,
+        now: Millis,
+    ) {
+        let unresolved = std::mem::replace(&mut self.unresolved, (!is_resolved).then_some(now));
+        if let Some((after, last)) = unresolved.zip(last_request)
+            && last >= after
+        {
+            self.note_broadcast(after, last);
+        }
+        if let Some(dispute) = &mut self.dispute {
+            self.broadcast
+                .take_if(|request| dispute.judge(&self.claims, *request, now));
+        }
+    }
+
+    /// Starts or renews the dispute. Without `is_conclusive`, the reading has only one more change of the MAC.
+    fn note_dispute(&mut self, is_conclusive: bool, now: Millis) {
+        let former = self.dispute.take().filter(|former| former.is_open(now));
+        let is_flapping = |macs: &BTreeSet<Mac>| {
+            let announcers = self.macs(|claim| {
+                claim
+                    .announced
+                    .is_some_and(|at| now.since(at) <= DISPUTE_MS)
+            });
+            // Hosts that send at the same time change the MAC several times in a reading. So does one long reading.
+            let readings = BTreeSet::from_iter(&self.turns).len();
+            readings >= QUICK_TURNS
+                && readings + 1 >= self.turns.len()
+                && macs.is_subset(&announcers)
+        };
+        let new = |kind, macs| Dispute {
+            kind,
+            macs,
+            changes: self.changes(now),
+            at: now,
+            is_repaired: false,
+        };
+        let rivals = self.rivals(now);
+        let dispute = match former {
+            _ if self.duplicated == Some(now) => new(DisputeKind::TwoReplies, self.duplicates()),
+            Some(former)
+                if !is_conclusive
+                    || former.kind == DisputeKind::TwoReplies && former.awaits_repair() =>
+            {
+                Dispute { at: now, ..*former }
+            }
+            _ if is_flapping(&rivals) => new(DisputeKind::Flapping, rivals),
+            _ => new(DisputeKind::Concurrent, rivals),
+        };
+        self.dispute = Some(Box::new(dispute));
     }
 
     /// The MACs that have claimed the address within `DISPUTE_MS + SETTLED_MS`, even if it is not disputed.
-    pub(crate) fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
+    fn rivals(&self, now: Millis) -> BTreeSet<Mac> {
         self.macs(|claim| now.since(claim.last) <= DISPUTE_MS + SETTLED_MS)
     }
 
-    /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply. Meaningful only if
-    /// `is_duplicate`.
-    pub(crate) fn duplicates(&self) -> BTreeSet<Mac> {
+    /// The MACs whose last reply is at most `RECENT_MS` older than the last duplicate reply.
+    fn duplicates(&self) -> BTreeSet<Mac> {
         let last = self.claims.iter().map(|claim| claim.last_answer).max();
         let last = last.flatten().min(self.duplicated).unwrap_or_default();
         self.macs(|claim| {
@@ -302,7 +368,7 @@ impl Neighbour {
         self.overlaps.retain(|at| now.since(*at) <= RECENT_MS);
         let is_frequent = self.turns.len() >= TURNS || self.overlaps.len() >= QUICK_TURNS;
         if is_duplicate || turns > 0 && (is_frequent || self.is_disputed(now)) {
-            self.disputed_until = now.after(SETTLED_MS);
+            self.note_dispute(is_duplicate || is_frequent, now);
         }
         // Unicast probes of two hosts with one address get one reply each, too.
         let is_failover = announcers.iter().any(|mac| Some(*mac) != former_announcer);

@@ -11,6 +11,7 @@ use crate::{
     base::time::Millis,
     ids::Mac,
     model::{
+        constants::BINDING_AGE_MS,
         gateway::{Gateway, Role},
         nodes::Inventory,
         topology::BridgeGroup,
@@ -25,6 +26,8 @@ const FAILOVER_MS: u64 = 6_000;
 pub struct OwnAddresses {
     /// Since when both this node and another host have claimed a VIP or EgressIP, by address.
     contested: BTreeMap<IpAddr, Millis>,
+    /// The last claim by another host of each address that it has taken from this node.
+    taken: BTreeMap<IpAddr, Claim>,
     /// The MACs that the host or a router has had within the last 20 s, each with the last reading that showed it.
     macs: BTreeMap<Mac, Millis>,
     pub(crate) objects: NodeObjects,
@@ -53,7 +56,7 @@ impl OwnAddresses {
         self.disagreed = disagrees.then(|| self.disagreed.unwrap_or(now));
     }
 
-    /// Updates which of this node's VIPs and EgressIPs another host claims. `mac` is this node's MAC.
+    /// Updates which of this node's addresses another host claims. `mac` is this node's MAC.
     pub fn read(&mut self, neighbors: &NeighborTable, gateway: &Gateway, mac: Mac, now: Millis) {
         let contested = neighbors.neighbours().filter(|(at, neighbour)| {
             let mut claims = neighbour.claims.iter();
@@ -69,6 +72,30 @@ impl OwnAddresses {
         self.contested = contested
             .map(|(at, _)| (at.address, since(at.address)))
             .collect();
+        let here = neighbors
+            .neighbours()
+            .filter(|(at, _)| at.vlan == gateway.vlan());
+        let taken = here.filter_map(|(at, neighbour)| {
+            let (address, role) = (at.address, gateway.role(at.address));
+            let recent = self
+                .rival(neighbour, mac, now)
+                .filter(|claim| role == Role::Node || self.is_conflict(address, claim.last));
+            // Neighbours keep the other MAC until this node announces the address. A NAT address may have moved for good.
+            let former = self.taken.get(&address).filter(|claim| {
+                let mut own = neighbour.claims.iter().filter(|own| own.mac == mac);
+                matches!(role, Role::Node | Role::Host)
+                    && !self.is_own_mac(claim.mac)
+                    && now.since(claim.last) < BINDING_AGE_MS
+                    && !own.any(|own| own.announced > Some(claim.last))
+            });
+            Some((address, recent.or(former)?.clone()))
+        });
+        self.taken = taken.collect();
+    }
+
+    /// The claim of another host that has taken this address of the node.
+    pub(crate) fn taken_by(&self, address: IpAddr) -> Option<&Claim> {
+        self.taken.get(&address)
     }
 
     /// Whether the host or a router has had this MAC within 20 s before the last reading.
@@ -77,19 +104,14 @@ impl OwnAddresses {
     }
 
     /// A claim of the neighbour's address in the last 10 s by a MAC that is not this node's. `mac` is the routers' MAC.
-    pub(crate) fn rival<'a>(
-        &self,
-        neighbour: &'a Neighbour,
-        mac: Mac,
-        now: Millis,
-    ) -> Option<&'a Claim> {
+    fn rival<'a>(&self, neighbour: &'a Neighbour, mac: Mac, now: Millis) -> Option<&'a Claim> {
         let mut recent = neighbour.claims.iter().filter(|claim| claim.is_recent(now));
         recent.find(|claim| claim.mac != mac && !self.is_own_mac(claim.mac))
     }
 
     /// Whether the address had been contested for at least `FAILOVER_MS` at `claimed`, the time of another host's
     /// claim.
-    pub(crate) fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
+    fn is_conflict(&self, address: IpAddr, claimed: Millis) -> bool {
         let since = self.contested.get(&address);
         since.is_some_and(|since| claimed.since(*since) >= FAILOVER_MS)
     }

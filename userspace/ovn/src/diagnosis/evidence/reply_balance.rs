@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Maximum time from a request to its replies, in ms. Linux delays proxy ARP replies by up to 800 ms.
-const REPLY_TIMEOUT_MS: u64 = 1_000;
+pub(super) const REPLY_TIMEOUT_MS: u64 = 1_000;
 /// A host's kernel replies within this time, ms. No failover falls between two such replies.
 const PROMPT_MS: u64 = 100;
 /// Surplus replies count only if there is one for every this many requests, because the eBPF program may miss a request
@@ -89,6 +89,11 @@ impl OpenRequests {
         self.balances = counts.map(|counts| counts.iter().map(balance).collect());
     }
 
+    /// When the last request for an address left.
+    pub(crate) fn last(&self, place: VlanAddress) -> Option<Millis> {
+        Some(self.balances.as_ref()?.get(&place)?.last)
+    }
+
     /// The addresses whose last replies were [`Replies::Early`].
     pub(crate) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
         let balances = self.balances.iter().flatten();
@@ -146,6 +151,8 @@ pub struct ProbeReplies {
     pub requests: usize,
     /// Whether a frame has come from which a router would learn the address.
     pub is_resolved: bool,
+    /// The number of such frames, with the copies on other interfaces.
+    pub frames: usize,
     /// The number of replies by MAC and interface index. The bridge's own port gets a copy of each reply.
     replies: BTreeMap<(Mac, usize), usize>,
 }
@@ -154,6 +161,7 @@ impl ProbeReplies {
     /// Sets `is_resolved` for a frame that came in by the interface with this index. Only a unicast reply is counted.
     pub fn note(&mut self, received: &Received, interface: usize) {
         self.is_resolved = true;
+        self.frames += 1;
         if received.form == Form::Reply
             && !received.destination.is_multicast()
             && self.replies.len() < MAX_REPLIERS

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use super::{Bindings, NeighborTable, RequestCounts, VlanAddress};
 use crate::{
     base::time::Millis,
-    model::constants::BUFFER_TIMEOUT_MS,
+    model::constants::{BINDING_AGE_MS, BUFFER_TIMEOUT_MS},
     model::gateway::{Gateway, Role},
 };
 
@@ -69,8 +69,8 @@ pub(crate) struct Target {
     last: Millis,
 }
 
-/// The addresses that this node has sent requests for within the last 10 s, or 130 s for an unanswered next hop with
-/// rows. Its size is bounded, whatever pods send.
+/// The addresses that this node has sent requests for within the last 10 s, or longer for an unanswered next
+/// hop. Its size is bounded, whatever pods send.
 #[derive(Clone, Debug, Default)]
 pub struct RequestTable {
     /// The number of requests and the time of the last one, by address, at the last reading; `None` before the first.
@@ -134,6 +134,16 @@ impl RequestTable {
             target
                 .unanswered
                 .take_if(|series| reply.is_some_and(|reply| reply >= series.since));
+            // Any frame shows that a next hop is back, and its request may give the routers their rows.
+            let neighbour = neighbors.get(VlanAddress {
+                vlan: gateway.vlan(),
+                address,
+            });
+            let has_sent = neighbour.is_some_and(|neighbour| neighbour.last() > target.last);
+            let is_idle = now.since(target.last) >= BUFFER_TIMEOUT_MS;
+            target
+                .unanswered
+                .take_if(|series| is_idle && has_sent && series.max_rows == 0);
             if let Some(series) = &mut target.unanswered {
                 // Routers whose rows are not read may have one, if a router that is read does.
                 let rows = rows.map_or(0, |rows| rows + not_read * usize::from(rows > 0));
@@ -148,11 +158,11 @@ impl RequestTable {
             if rows != Some(1) || of_source.is_none() {
                 target.unmirrored = None;
             }
-            let is_probed = is_next_hop(address) && target.unanswered.is_some() && rows != Some(0);
-            let timeout = if is_probed {
-                PROBE_TIMEOUT_MS
-            } else {
-                BUFFER_TIMEOUT_MS
+            let timeout = match rows {
+                _ if !is_next_hop(address) || target.unanswered.is_none() => BUFFER_TIMEOUT_MS,
+                Some(0) if has_sent => BUFFER_TIMEOUT_MS,
+                Some(0) => BINDING_AGE_MS,
+                _ => PROBE_TIMEOUT_MS,
             };
             now.since(target.last) < timeout
         });

@@ -9,7 +9,7 @@ use std::{
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::counted};
 use crate::{
     base::text::names,
-    diagnosis::evidence::{Bindings, Claim, are_forwarders, is_link_local},
+    diagnosis::evidence::{Bindings, Claim, Dispute, DisputeKind, are_forwarders, is_link_local},
     ids::Mac,
     mirroring::mirror::Moving,
     model::gateway::Role,
@@ -17,17 +17,6 @@ use crate::{
 
 /// A MAC that answers for this many disputed addresses looks like a proxy.
 const PROXY_ADDRESSES: usize = 3;
-
-/// The evidence that several hosts have one address.
-#[derive(Clone, Copy)]
-enum Sign {
-    /// Several MACs reply to one request.
-    TwoReplies,
-    /// A lower bound for how often the address changed its MAC, and the time span in seconds.
-    Changes((usize, u64)),
-    /// The MAC in the source's row keeps changing.
-    Row,
-}
 
 impl Inspection<'_> {
     pub(super) fn addresses(&self, found: &mut Vec<Finding>) {
@@ -40,8 +29,8 @@ impl Inspection<'_> {
         };
         let disputes_by_mac = LazyCell::new(|| {
             let mut disputes = BTreeMap::<Mac, usize>::new();
-            for (_, neighbour) in here().filter(|(_, neighbour)| neighbour.is_disputed(now.at)) {
-                for mac in neighbour.rivals(now.at) {
+            for dispute in here().filter_map(|(_, neighbour)| neighbour.dispute(now.at)) {
+                for &mac in &dispute.macs {
                     *disputes.entry(mac).or_default() += 1;
                 }
             }
@@ -49,25 +38,18 @@ impl Inspection<'_> {
         });
         for (at, neighbour) in here() {
             let (address, role) = (at.address, self.gateway.role(at.address));
-            let other = self
-                .own
-                .rival(neighbour, self.evidence.group.bridge_mac, now.at);
             match role {
-                Role::Node => found.extend(other.map(|claim| self.taken(address, role, claim))),
-                Role::Host | Role::Nat => {
-                    let other = other.filter(|claim| self.own.is_conflict(address, claim.last));
+                Role::Node | Role::Host | Role::Nat => {
+                    let other = self.own.taken_by(address);
                     found.extend(other.map(|claim| self.taken(address, role, claim)));
                 }
-                Role::NextHop | Role::Neighbor if neighbour.is_duplicate(now.at) => {
-                    let macs = neighbour.duplicates();
-                    found.push(self.disputed(address, macs, Sign::TwoReplies, &disputes_by_mac));
-                }
-                Role::NextHop | Role::Neighbor if neighbour.is_disputed(now.at) => {
-                    let (macs, sign) = (
-                        neighbour.rivals(now.at),
-                        Sign::Changes(neighbour.changes(now.at)),
-                    );
-                    found.push(self.disputed(address, macs, sign, &disputes_by_mac));
+                Role::NextHop | Role::Neighbor if let Some(dispute) = neighbour.dispute(now.at) => {
+                    found.push(self.disputed(
+                        address,
+                        dispute.macs.clone(),
+                        Some(dispute),
+                        &disputes_by_mac,
+                    ));
                 }
                 Role::NextHop | Role::Neighbor => {
                     found.extend(self.old_mac(address, neighbour, bindings.as_ref()))
@@ -83,12 +65,7 @@ impl Inspection<'_> {
                 && self.gateway.role(ip).is_neighbor()
                 && !are_forwarders(macs[0], macs[1])
             {
-                found.push(self.disputed(
-                    ip,
-                    macs.into_iter().collect(),
-                    Sign::Row,
-                    &BTreeMap::new(),
-                ));
+                found.push(self.disputed(ip, macs.into_iter().collect(), None, &BTreeMap::new()));
             }
         }
     }
@@ -123,22 +100,27 @@ impl Inspection<'_> {
                 counted(frames, "frame")
             ),
             effect: effect.to_owned(),
-            advice,
+            advice: format!(
+                "{advice}; then announce the address from its owner ({})",
+                advice::announce_command(address, true)
+            ),
             ..self.about(Cause::NodeAddressTaken, address)
         };
         diagnosis.with(Figures {
             seconds: Some(other.last.since(other.first).div_ceil(1_000)),
             macs: vec![mac],
+            is_past: !other.is_recent(self.now.at),
             ..Figures::of(frames, "frames")
         })
     }
 
-    /// Builds `address-disputed`: several hosts have one address.
+    /// Builds `address-disputed`: several hosts have one address. Without `dispute`, the MAC in the source's row keeps
+    /// changing.
     fn disputed(
         &self,
         address: IpAddr,
         macs: BTreeSet<Mac>,
-        sign: Sign,
+        dispute: Option<&Dispute>,
         disputes_by_mac: &BTreeMap<Mac, usize>,
     ) -> Finding {
         let disputes = macs
@@ -148,17 +130,29 @@ impl Inspection<'_> {
             .filter(|(count, _)| *count >= PROXY_ADDRESSES)
             .collect();
         let proxy = proxies.first().copied().filter(|_| proxies.len() == 1);
-        let advice = advice::for_dispute(address, &macs, proxy);
+        let kind = dispute.map(|dispute| dispute.kind);
+        let advice = match kind {
+            Some(DisputeKind::Flapping) => format!(
+                "this looks like a flapping failover: read the logs of keepalived, MetalLB or whatever moves the address on these hosts; `neighsteer why NETWORK {address}` shows whether several reply at once"
+            ),
+            Some(_) => format!(
+                "{}; after the repair, `neighsteer why NETWORK {address}` checks it and ends this incident",
+                advice::for_dispute(address, &macs, proxy)
+            ),
+            None => format!(
+                "`neighsteer why NETWORK {address}` shows whether several hosts reply at once; if only one does, a failover is flapping"
+            ),
+        };
         let name = self.named(address);
         let hosts = names(macs.iter().map(|mac| self.own.objects.named(*mac)));
         let count = Figures::of(macs.len(), "hosts");
-        let (what, count) = match sign {
-            Sign::TwoReplies => (
+        let (what, count) = match dispute.map(|dispute| (dispute.kind, dispute.changes)) {
+            Some((DisputeKind::TwoReplies, _)) => (
                 format!("{name} is claimed by {hosts}: each replies to the same request"),
                 count,
             ),
-            Sign::Row => (format!("{name} is claimed in turn by {hosts}"), count),
-            Sign::Changes((changes, seconds)) => (
+            None => (format!("{name} is claimed in turn by {hosts}"), count),
+            Some((_, (changes, seconds))) => (
                 format!(
                     "{name} is claimed in turn by {hosts}: its MAC changed at least {} in {seconds} s",
                     counted(changes, "time")
@@ -183,6 +177,9 @@ impl Inspection<'_> {
         };
         diagnosis.with(Figures {
             macs: macs.into_iter().collect(),
+            is_past: dispute.is_some_and(|dispute| {
+                dispute.kind == DisputeKind::TwoReplies || dispute.is_quiet(self.now.at)
+            }),
             ..count
         })
     }

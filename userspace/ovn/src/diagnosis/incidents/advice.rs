@@ -4,9 +4,13 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::ids::Mac;
 
-/// The command with which a Linux host announces an address.
-pub(super) fn announce_command(address: IpAddr) -> String {
+/// The command with which a Linux host announces an address. Unless routers learn from its requests, it must send a
+/// reply.
+pub(super) fn announce_command(address: IpAddr, are_requests_learnt: bool) -> String {
     match address {
+        IpAddr::V4(_) if !are_requests_learnt => format!(
+            "`arping -A -I INTERFACE {address}`; OVN ignores ARP requests from outside the node's subnet"
+        ),
         IpAddr::V4(_) => format!("`arping -U -I INTERFACE {address}`"),
         IpAddr::V6(_) => format!("`ndptool -t na -U -i INTERFACE -T {address} send`"),
     }
@@ -43,7 +47,7 @@ pub(super) fn for_dispute(
         );
     }
     format!(
-        "give each host an address of its own; of a VRRP pair or of load balancer nodes only one may have it; a host with several ports {one_port}"
+        "look up these MACs in the switch, and remove the address from all hosts but one (VRRP routers or load balancer nodes may both be active); if the MACs are ports of one host, it {one_port}"
     )
 }
 

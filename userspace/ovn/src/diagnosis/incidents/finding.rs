@@ -1,11 +1,14 @@
 //! A finding: one fault at one moment, in words and in numbers.
 
-use std::{fmt::Display, sync::Arc};
+use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::{AddedCause, AnyCause, Cause};
 use crate::ids::Mac;
+
+/// Maximum length of the lists of addresses and MACs in [`Figures`].
+pub(super) const MAX_LISTED: usize = 1_000;
 
 /// The description of one fault, for people.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +52,12 @@ pub struct Figures {
     pub networks: Vec<String>,
     /// Whether the subject is a next hop of the gateway routers.
     pub is_next_hop: bool,
+    /// The first 1,000 addresses of an incident that is about many.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
+    /// Whether the incident rests on earlier frames alone, so that a new probe is better evidence.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_past: bool,
     /// The cause of a [`Finding`], if [`Cause`] lacks it. The other structs of a finding can take no further field.
     #[serde(skip)]
     pub(crate) cause: Option<AddedCause>,

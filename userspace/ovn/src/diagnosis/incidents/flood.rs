@@ -1,6 +1,6 @@
 //! `flood`: hosts, or the replies to this node's requests, bring too many ARP and NDP frames.
 
-use super::{AgentMode, Cause, Diagnosis, Figures, Finding, Inspection};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection};
 use crate::diagnosis::evidence::Rate;
 
 /// ARP and NDP frames a second from which `flood` is reported. Busy networks have a few hundred.
@@ -45,30 +45,10 @@ impl Inspection<'_> {
                     "this node's own requests cause {replies} ARP and NDP replies a second"
                 ),
                 effect,
-                advice: format!("the hosts only answer; {}", self.mode.own_requests_advice()),
+                advice: "the hosts only answer: `neighsteer top` shows which addresses this node requests most".to_owned(),
                 ..self.about(Cause::Flood, "this node")
             };
             diagnosis.with(figures(replies))
         })
-    }
-}
-
-impl AgentMode {
-    /// The advice for a node that sends too many ARP requests or NS.
-    pub(super) const fn own_requests_advice(self) -> &'static str {
-        match self {
-            Self::Observing => {
-                "if these are OVN's probes of each router's rows, steering with --mirror asked leaves fewer rows to probe"
-            }
-            Self::Paused => {
-                "if these are OVN's probes of each router's rows, `neighsteer resume` with --mirror asked leaves fewer rows to probe"
-            }
-            Self::Steering { .. } => {
-                "if `neighsteer status` warns of OVN's probes, set --mirror asked; otherwise look for a pod that scans"
-            }
-            Self::StandingDown => {
-                "look for OVN's probes of each router's rows, or for a pod that scans"
-            }
-        }
     }
 }

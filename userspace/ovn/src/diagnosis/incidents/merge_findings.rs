@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Diagnosis, Figures, Finding};
+use super::{Diagnosis, Figures, Finding, finding::MAX_LISTED};
 use crate::base::text::names;
 
 /// More findings than this with the same cause are merged into one incident.
@@ -47,6 +47,20 @@ fn merged(findings: &[Finding]) -> Vec<Finding> {
         ),
         ..first.diagnosis.clone()
     };
-    let merged = diagnosis.with(Figures::of(count, "subjects"));
+    let subjects = || {
+        findings
+            .iter()
+            .take(MAX_LISTED)
+            .map(|finding| &finding.diagnosis.subject)
+    };
+    let mut figures = findings
+        .iter()
+        .filter_map(|finding| finding.figures.as_ref());
+    let merged = diagnosis.with(Figures {
+        addresses: subjects().flat_map(|subject| subject.parse()).collect(),
+        macs: subjects().flat_map(|subject| subject.parse()).collect(),
+        is_past: figures.all(|figures| figures.is_past),
+        ..Figures::of(count, "subjects")
+    });
     vec![merged.caused_by(first.cause())]
 }

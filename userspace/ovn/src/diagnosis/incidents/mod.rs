@@ -29,6 +29,8 @@ mod silent_host;
 mod tests;
 mod tracker;
 
+pub(super) use self::rate_limit::limits_family_of;
+
 #[doc(hidden)]
 pub use self::{
     binding_growth::{BindingGrowth, RowCounts},

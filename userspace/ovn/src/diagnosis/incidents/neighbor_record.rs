@@ -5,7 +5,7 @@ use std::net::IpAddr;
 pub use neighsteer_contract::neighbors::Record;
 
 use super::{Inspection, Listed};
-use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, VlanAddress};
+use crate::diagnosis::evidence::{Answers, BindingIndex, Destinations, DisputeKind, VlanAddress};
 
 impl Inspection<'_> {
     /// Like [`list`](Self::list), with more evidence for each neighbour: when and from which MACs it has answered ARP,
@@ -56,9 +56,11 @@ impl Inspection<'_> {
             record.replied_ms = record.replied_ms.max(replied);
             record.replied_from.extend(replied.map(|_| claim.mac));
         }
-        if neighbour.is_duplicate(now.at) {
-            record.duplicates = neighbour.duplicates();
-        } else if !neighbour.is_disputed(now.at) {
+        if let Some(dispute) = neighbour.dispute(now.at) {
+            if dispute.kind == DisputeKind::TwoReplies {
+                record.duplicates.clone_from(&dispute.macs);
+            }
+        } else {
             record.shared_by = neighbour.same_host_macs(now.at);
             record.current = neighbour.current_macs(now.at);
         }

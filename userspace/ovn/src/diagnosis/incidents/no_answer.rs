@@ -183,7 +183,10 @@ impl Inspection<'_> {
                 ),
                 format!(
                     "{check}; if it has a new MAC, have it announce that ({})",
-                    super::advice::announce_command(address)
+                    super::advice::announce_command(
+                        address,
+                        self.gateway.learns_from_requests_of(address)
+                    )
                 ),
             ),
             (Some(mac), _) => (

@@ -8,15 +8,12 @@ use crate::{
     base::text::names,
     diagnosis::evidence::{Claim, disagreements},
     ids::Mac,
-    model::gateway::Role,
+    model::{constants::BINDING_AGE_MS, gateway::Role},
 };
 
 /// Time that a starting ovnkube-node may take to give the routers and the Node object the host's MAC and addresses, in
 /// ms.
 const AGREEMENT_TIMEOUT_MS: u64 = 10_000;
-/// How long after its last frame a host with this node's MAC still counts as present, in ms. An idle host seldom sends
-/// ARP.
-const CLONE_TIMEOUT_MS: u64 = 60_000;
 
 /// The other hosts that have one of this node's MACs.
 #[derive(Default)]
@@ -73,10 +70,12 @@ impl Inspection<'_> {
         }
         for (at, neighbour) in self.evidence.book.neighbours() {
             let claims = || neighbour.claims.iter().filter(|claim| claim.mac == mac);
+            // An idle host seldom sends ARP. Another MAC for its address shows the repair.
             let has_come_in = claims().any(|claim| {
                 !claim.is_proxied
                     && claim.port.is_some()
-                    && self.now.at.since(claim.last) < CLONE_TIMEOUT_MS
+                    && self.now.at.since(claim.last) < BINDING_AGE_MS
+                    && (claim.is_recent(self.now.at) || neighbour.mac() == Some(mac))
             });
             if has_come_in
                 && !claims().any(Claim::has_left)

@@ -57,12 +57,14 @@ impl Inspection<'_> {
         let mut routers = routers.unwrap_or_default();
         let with_row = routers.len();
         routers.retain(|(_, known)| is_old(*known));
+        let source = &self.evidence.group.source.external_port;
+        let is_source_stale = routers.iter().any(|(port, _)| *port == source);
         let (effect, advice) = match (routers.is_empty(), beside.first()) {
             (false, _) if self.is_next_hop(address) => (
                 format!("these networks are cut off from everything that is routed through {address}"),
-                self.stale_rows_advice(address),
+                self.stale_rows_advice(address, is_source_stale),
             ),
-            (false, _) => (format!("their pods cannot reach {address}"), self.stale_rows_advice(address)),
+            (false, _) => (format!("their pods cannot reach {address}"), self.stale_rows_advice(address, is_source_stale)),
             (true, Some((_, HOST))) => (
                 format!("this node itself cannot reach {address}"),
                 format!("`ip neigh del {address} dev {}` makes the kernel resolve it again", self.evidence.group.bridge),
@@ -112,20 +114,23 @@ impl Inspection<'_> {
         answered.map(|attempts| attempts.mac).collect()
     }
 
-    fn stale_rows_advice(&self, address: IpAddr) -> String {
+    fn stale_rows_advice(&self, address: IpAddr, is_source_stale: bool) -> String {
         let refused = self
             .evidence
             .mirror
             .and_then(|mirror| mirror.refuses(address, self.now));
+        let are_requests_learnt = self.gateway.learns_from_requests_of(address);
         let manual = format!(
             "have the host announce its address ({}), or delete the MAC_Binding rows of {address}",
-            advice::announce_command(address)
+            advice::announce_command(address, are_requests_learnt)
         );
         match self.mode {
             _ if refused == Some(Skip::BadMac) => {
                 "a MAC of all zeros or all ones is not mirrored: give the host another one"
                     .to_owned()
             }
+            // The agent corrects rows only from frames that OVN accepts.
+            _ if is_source_stale && !are_requests_learnt => manual,
             AgentMode::Steering { .. } => {
                 format!(
                     "see `neighsteer status`: the mirror corrects followers' rows unless it lacks a database or the lock; or {manual}"

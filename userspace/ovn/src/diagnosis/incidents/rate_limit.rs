@@ -1,9 +1,17 @@
 //! The meters of OVN's control-plane protection (`Copp` and `Meter`, ovn-nb(5)).
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
-use super::{AgentMode, Cause, Diagnosis, Figures, Finding, NeighborTable, finding::counted};
-use crate::{base::time::Millis, model::constants::METER_RATE};
+use super::{
+    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, NeighborTable, finding::counted,
+};
+use crate::{
+    base::{text::names, time::Millis},
+    model::constants::METER_RATE,
+};
 
 /// Time without drops after which an OVN meter's drop count restarts, in ms. An incident stays open as long.
 const PAUSE_MS: u64 = 10_000;
@@ -13,6 +21,12 @@ const MIN_DROPS: u64 = 5;
 const MANY_DROPS: u64 = 100;
 /// Number of meter reads with new drops that is an incident, whatever was dropped.
 const LASTING_READS: u32 = 3;
+/// How long after the last drop the routers' rows are checked for its effect, in ms.
+const ASSESS_MS: u64 = 6_000;
+/// How long a reply may take to become a row, in ms.
+const LEARN_MS: u64 = 500;
+/// How long a new MAC may take to reach all rows, in ms.
+const CORRECT_MS: u64 = 3_000;
 
 /// What a meter of ovn-controller has dropped since it was last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +54,8 @@ struct Drops {
     last: Millis,
     /// Whether there are drops that no finding has reported yet.
     is_new: bool,
+    /// Whether these drops have had a finding.
+    is_reported: bool,
 }
 
 impl MeterHistory {
@@ -64,6 +80,7 @@ impl MeterHistory {
                     since: before.map_or(since, |before| before.since),
                     last: now,
                     is_new: true,
+                    is_reported: before.is_some_and(|before| before.is_reported),
                 };
                 self.meters.insert(meter.clone(), drops);
             }
@@ -75,10 +92,138 @@ impl MeterHistory {
     pub fn findings(&mut self, mode: AgentMode, busiest: Option<&NeighborTable>) -> Vec<Finding> {
         let new = self.meters.iter_mut().filter_map(|(meter, drops)| {
             let is_found = std::mem::take(&mut drops.is_new) && drops.are_harmful(meter, busiest);
-            is_found.then(|| drops.finding(meter, mode, busiest))
+            is_found.then(|| drops.finding(meter, mode, busiest, None, &[]))
         });
         new.collect()
     }
+
+    /// Like [`findings`](Self::findings), with the effect that the rows of `bridges` show, and the cause that the `others`
+    /// findings show. A short burst after which no router lacks a MAC is no finding.
+    #[doc(hidden)]
+    pub fn assess(&mut self, bridges: &[Inspection<'_>], others: &[Finding]) -> Vec<Finding> {
+        let Some(busiest) = bridges
+            .iter()
+            .max_by_key(|bridge| bridge.evidence.book.rate().frames)
+        else {
+            return self.findings(AgentMode::default(), None);
+        };
+        let table = Some(busiest.evidence.book);
+        let found = self.meters.iter_mut().filter_map(|(meter, drops)| {
+            let is_for_learning = !meter.contains("resolve");
+            let is_due = std::mem::take(&mut drops.is_new)
+                || is_for_learning && busiest.now.at.since(drops.last) < ASSESS_MS;
+            if !is_due || !drops.are_harmful(meter, table) {
+                return None;
+            }
+            let unlearnt = bridges
+                .iter()
+                .map(|bridge| bridge.unlearnt(meter, drops.since));
+            let unlearnt: Option<Vec<_>> = is_for_learning.then(|| unlearnt.collect()).flatten();
+            let unlearnt = unlearnt.map(|addresses| addresses.concat());
+            drops.is_reported |= drops.reads >= LASTING_READS
+                || unlearnt
+                    .as_ref()
+                    .is_none_or(|addresses| !addresses.is_empty());
+            drops
+                .is_reported
+                .then(|| drops.finding(meter, busiest.mode, table, unlearnt.as_deref(), others))
+        });
+        found.collect()
+    }
+}
+
+impl Inspection<'_> {
+    /// The neighbours of a meter's address family that have replied or moved after `since`, and whose MAC a router lacks.
+    /// `None` if frames or rows are not read.
+    fn unlearnt(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
+        let (bindings, now) = (self.requests.and(self.bindings)?, self.now.at);
+        let rows = bindings.index();
+        let receivers = match self.mode {
+            AgentMode::Steering { .. } | AgentMode::StandingDown => 1,
+            AgentMode::Observing | AgentMode::Paused => (self.evidence.group.followers.len() + 1)
+                .saturating_sub(bindings.routers_not_read()),
+        };
+        let waiting = self
+            .evidence
+            .mirror
+            .iter()
+            .flat_map(|mirror| mirror.unanswered(self.now));
+        let waiting = BTreeSet::from_iter(waiting.map(|(address, ..)| address));
+        let unlearnt = self.evidence.book.neighbours().filter(|(at, neighbour)| {
+            let address = at.address;
+            if neighbour.last() < since
+                || !limits_family_of(meter, address)
+                || self.gateway.accepts(at.vlan, address).is_err()
+            {
+                return false;
+            }
+            let (macs, current) = (
+                rows.macs_on_wire(address, self.is_next_hop(address)),
+                neighbour.current_macs(now),
+            );
+            let has_replied = neighbour.claims.iter().any(|claim| {
+                claim.last_answer >= Some(since) && self.has_lasted(claim.first, LEARN_MS)
+            });
+            let moved = neighbour
+                .changed
+                .or_else(|| Some(neighbour.holder()?.first));
+            let has_moved = moved.is_some_and(|at| self.has_lasted(at, CORRECT_MS));
+            has_replied && (macs.len() < receivers || waiting.contains(&address))
+                || has_moved && macs.iter().any(|(_, mac)| !current.contains(mac))
+        });
+        Some(unlearnt.map(|(at, _)| at.address).collect())
+    }
+}
+
+/// Whether the meter with this name limits ARP for an IPv4 address, or NDP for an IPv6 address.
+pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bool {
+    let words: &[&str] = if address.is_ipv4() {
+        &["arp"]
+    } else {
+        &["nd", "ndp"]
+    };
+    words.iter().any(|word| has_word(meter, word))
+}
+
+/// The advice for a meter that limits requests. It names another incident only if that is among `others`.
+fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
+    let is_of_family = |finding: &&Finding| {
+        let listed = finding
+            .figures
+            .iter()
+            .flat_map(|figures| &figures.addresses);
+        let mut addresses = listed.copied().chain(finding.diagnosis.subject.parse());
+        addresses.any(|address| limits_family_of(meter, address))
+    };
+    let causes = others
+        .iter()
+        .filter(is_of_family)
+        .map(|finding| finding.diagnosis.cause);
+    let causes =
+        causes.filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
+    causes.max().map_or_else(
+  || "pods have sent many packets at once to neighbours without a MAC binding; senders retry, so a single burst needs no action".to_owned(),
+  |cause| format!("packets for addresses that stay unresolved use it up: see the `{cause}` incident"))
+}
+
+/// The advice for a meter that limits the frames from which routers learn.
+fn advice_for_learning(mode: AgentMode, busiest: Option<&NeighborTable>) -> String {
+    let is_own = busiest.is_some_and(|table| table.solicited() * 2 > table.rate().frames);
+    let own = if is_own {
+        "most frames are replies to this node's own requests; "
+    } else {
+        ""
+    };
+    let copies = match mode {
+        AgentMode::Observing => {
+            "; a frame counts once for each gateway router, and only once if the bridge is steered"
+        }
+        AgentMode::Paused => {
+            "; a frame counts once for each gateway router, and only once after `neighsteer resume`"
+        }
+        AgentMode::Steering { .. } | AgentMode::StandingDown => "",
+    };
+    format!("{own}`neighsteer top` shows who sends most{copies}")
 }
 
 fn has_word(meter: &str, word: &str) -> bool {
@@ -98,33 +243,28 @@ impl Drops {
                 || is_burst())
     }
 
-    fn finding(&self, meter: &str, mode: AgentMode, busiest: Option<&NeighborTable>) -> Finding {
+    fn finding(
+        &self,
+        meter: &str,
+        mode: AgentMode,
+        busiest: Option<&NeighborTable>,
+        unlearnt: Option<&[IpAddr]>,
+        others: &[Finding],
+    ) -> Finding {
         let seconds = self.last.since(self.since).div_ceil(1_000).max(1);
         let rate = self
             .rate
             .map(|rate| format!(", which allows {} a second,", counted(rate, "packet")));
-        let is_own = busiest.is_some_and(|table| table.solicited() * 2 > table.rate().frames);
-        let learning = "each is a neighbour that a gateway router has not learnt or refreshed: its first packets to it are delayed or lost";
-        let (effect, advice) = match (meter.contains("resolve"), mode) {
-            (true, _) => (
-                "each is a pod's packet for which no request was sent: first packets to new neighbours are lost in all networks",
-                match mode {
-                    // A scan limit is a meter for ARP only.
-                    AgentMode::Steering { limits_scans: false } if has_word(meter, "arp") => "see the `scan` and `no-answer` incidents for the sender; --scan-limit gives a network that scans a meter of its own",
-                    _ => "see the `scan` and `no-answer` incidents for the addresses that use it up",
-                }
-                .to_owned(),
-            ),
-            _ if is_own => (learning, format!("most frames are replies to this node's own requests; {}", mode.own_requests_advice())),
-            (_, AgentMode::Observing) => (
-                learning,
-                "`neighsteer top` shows who sends most; a frame counts once for each gateway router, and only once if the bridge is steered".to_owned(),
-            ),
-            (_, AgentMode::Paused) => (
-                learning,
-                "`neighsteer top` shows who sends most; a frame counts once for each gateway router, and only once after `neighsteer resume`".to_owned(),
-            ),
-            _ => (learning, "`neighsteer top` shows who sends most".to_owned()),
+        let (effect, advice) = if meter.contains("resolve") {
+            let effect = "each is a pod's packet for which no request was sent: first packets to new neighbours are lost in all networks";
+            (effect.to_owned(), advice_for_requests(meter, others))
+        } else {
+            let effect = match unlearnt {
+  None => "while it drops frames, gateway routers may learn new neighbours late".to_owned(),
+  Some([]) => "no gateway router lacks a MAC now; while it drops frames, routers may learn new neighbours late".to_owned(),
+  Some(addresses) => format!("gateway routers lack the current MAC of {}: packets to these addresses may be delayed or lost", names(addresses)),
+ };
+            (effect, advice_for_learning(mode, busiest))
         };
         let diagnosis = Diagnosis {
             cause: Cause::RateLimit,
@@ -135,7 +275,7 @@ impl Drops {
                 rate.unwrap_or_default(),
                 counted(self.packets, "packet")
             ),
-            effect: effect.to_owned(),
+            effect,
             advice,
         };
         diagnosis.with(Figures {

@@ -8,6 +8,7 @@ use std::{
 
 use super::{
     AgentMode, Cause, Diagnosis, Figures, Finding, Inspection,
+    finding::MAX_LISTED,
     no_answer::{REPLY_TIMEOUT_MS, Waiting},
 };
 use crate::{base::text::names, diagnosis::evidence::Series, model::constants::BUFFER_TIMEOUT_MS};
@@ -92,6 +93,10 @@ impl Inspection<'_> {
             (None, _) => THIS_NODE.into(),
         };
         let advice = match (self.mode, port) {
+            // A scan limit is a meter for ARP only.
+            (AgentMode::Steering { .. }, Some(_)) if addresses.iter().all(IpAddr::is_ipv6) => {
+                "find the pod that scans"
+            }
             (AgentMode::Steering { limits_scans: true }, Some(_)) => {
                 "find the pod that scans; `neighsteer status` shows whether --scan-limit has given its router a meter of its own"
             }
@@ -115,12 +120,13 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!("{sender} sends requests for {targets}: {}", names(addresses)),
-            effect: "if `rate-limit` is open too, all networks of this node lose first packets to new neighbours".to_owned(),
+            effect: "its packets to these addresses are lost; if its requests exceed a meter of OVN, other networks lose first packets too".to_owned(),
             advice: advice.to_owned(),
             ..self.about(Cause::Scan, port.map_or(THIS_NODE, |port| port))
         };
         diagnosis.with(Figures {
             networks: self.network_names(port),
+            addresses: addresses.iter().copied().take(MAX_LISTED).collect(),
             ..Figures::of(addresses.len(), "addresses")
         })
     }

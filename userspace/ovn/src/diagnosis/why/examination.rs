@@ -141,8 +141,8 @@ impl Examination<'_> {
                     .to_owned()
             }
             _ if self.after[0] == Some(on_wire) => format!(
-                "the probe has corrected the row; have the host announce a new MAC (on Linux: {})",
-                if ip.is_ipv4() {
+"the probe has corrected the row; have the host announce a new MAC (on Linux: {})",
+if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP requests from outside the node's subnet" } else if ip.is_ipv4() {
                     "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"
                 } else {
                     "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
@@ -282,6 +282,8 @@ impl Examination<'_> {
                 format!("{found}, but the reply to the probe has created no MAC_Binding row"),
                 "check that ovn-controller runs and is connected, and `neighsteer incidents` for a meter that drops replies",
             )
+        } else if matches!(self.wire, OnWire::NotProbed { .. }) {
+            Part::Answer.ok(found.replacen("its replies reach", "a reply would reach", 1))
         } else {
             Part::Answer.ok(found)
         }

@@ -8,6 +8,7 @@ mod examination;
 mod forwarding;
 mod neighbor;
 mod next_hops;
+mod open_incidents;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -19,5 +20,9 @@ pub use self::{
     route::{Route, check_route},
 };
 #[doc(hidden)]
-pub use self::{details::Details, next_hops::explain_dead_next_hop};
+pub use self::{
+    details::Details,
+    next_hops::explain_dead_next_hop,
+    open_incidents::{CheckedPath, Hop},
+};
 pub use crate::released::why::*;

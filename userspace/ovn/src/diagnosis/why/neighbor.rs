@@ -187,7 +187,7 @@ impl OnWire {
             return Part::Wire.wrong(
                 format!("{} hosts answer for {ip}: {}", macs.len(), joined(&macs)),
                 format!(
-                    "give each host an address of its own; if one of them is a router, turn its proxy {} off",
+                    "look up these MACs in the switch, and remove the address from all hosts but one; if one of them is a router, turn its proxy {} off",
                     if ip.is_ipv4() { "ARP" } else { "NDP" }
                 ),
             );
@@ -224,11 +224,13 @@ impl OnWire {
                 ),
                 "remove the host's static neighbor entry for this node",
             ),
-            Some((Received { mac, form, .. }, Ok(Learning::Updates))) => (
-                format!(
-                    "{ip} answers from {mac} only with {form}, from which OVN creates no binding"
-                ),
-                "have the host send replies, or give the router a Static_MAC_Binding row for it",
+            Some((Received { mac, .. }, Ok(Learning::Updates))) => (
+                format!("{ip} sends no reply: {mac} only announces the address"),
+                if ip.is_ipv4() {
+                    "check that the host has the address, and replies to ARP requests on this interface"
+                } else {
+                    "check that the host has the address, and that `ip address` there shows it neither as dadfailed nor as tentative"
+                },
             ),
             Some((Received { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {
                 return Part::Wire.unknown(

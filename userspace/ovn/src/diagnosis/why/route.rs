@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::{Check, Part, joined, next_hops};
 use crate::model::{
+    constants::GATEWAY_ROUTER_PREFIX,
     gateway::{Gateway, Northbound, Path, Role, network_name},
     prefix::Prefix,
     topology::{BridgeGroup, GatewayRouter},
@@ -98,7 +99,7 @@ pub fn check_route(
                     "pods leave by the management port, not by {name} (gateway mode local): the host's routes, \
                      firewall and neighbor table are not checked"
                 ),
-                format!("on the node, run `ip route get {address}` and `ip neigh show dev {bridge}`"),
+                format!("on the node, run `ip neigh show dev {bridge}` and {}", route_lookup(router, pod, address)),
             )
         }
         (_, Path::External { next_hops, source }) => {
@@ -126,6 +127,24 @@ format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors))
         is_by_host,
         source: snat,
     }
+}
+
+/// The command that shows the host's route for a pod's packet. A UDN has its own table, which the ingress port selects.
+fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> String {
+    let source = pod.iter().find(|ip| ip.is_ipv4() == address.is_ipv4());
+    let source = source.map_or_else(|| "POD_IP".to_owned(), ToString::to_string);
+    let lookup = format!("ip route get {address} from {source} iif");
+    if router.network.is_none() {
+        return format!("`{lookup} ovn-k8s-mp0`");
+    }
+    let is_plain = |name: &&str| {
+        name.chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+    };
+    let port = router.name.strip_prefix(GATEWAY_ROUTER_PREFIX).filter(is_plain).map_or_else(
+  || "MANAGEMENT_PORT".to_owned(),
+  |name| format!("$(ovs-vsctl --bare --columns=name find Interface external_ids:iface-id=k8s-{name})"));
+    format!("`{lookup} {port}`, which reads the table of the network's VRF")
 }
 
 /// Whether the router has routes for single source addresses.

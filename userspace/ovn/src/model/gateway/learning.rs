@@ -127,6 +127,16 @@ impl Gateway {
         }
     }
 
+    /// Whether routers learn from the requests of a neighbor, gratuitous or not. OVN ignores ARP requests from outside the
+    /// port's networks, as from the gateway of a node with a /32.
+    pub(crate) fn learns_from_requests_of(&self, address: IpAddr) -> bool {
+        address.is_ipv6()
+            || self
+                .on_link
+                .networks()
+                .any(|network| network.contains(address))
+    }
+
     /// Whether a router that receives this frame creates a MAC binding for the frame's sender.
     #[must_use]
     pub fn is_resolved_by(&self, frame: &Received) -> bool {

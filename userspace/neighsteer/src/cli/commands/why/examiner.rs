@@ -18,12 +18,13 @@ use super::{
     trace::{Trace, Tracer, port_name, steering},
 };
 use crate::{
-    agent::model::Model,
+    agent::{messages::Probe, model::Model},
     audit::{Fields, FollowerNoFlood, PortNames},
     cli::client::{
         live,
         source::{NotTraced, Source},
     },
+    datapath::read::now_ns,
     gateway::{Form, Gateway, Role},
     ids::Mac,
     incidents::BindingTable,
@@ -291,6 +292,11 @@ impl<'a> Examiner<'a> {
                 .not_probed((neighbor, bound), reason, "check the node's addresses")
                 .await;
         };
+        let probe = Probe {
+            bridge: Arc::clone(bridge),
+            address: neighbor,
+            began_ns: now_ns(),
+        };
         let claims = match probe::send(
             (group, self.gateway),
             (neighbor, bound),
@@ -333,6 +339,7 @@ impl<'a> Examiner<'a> {
                     .await;
             }
         }
+        running::report_probe(self.source, probe).await;
         let mut replies = claims
             .iter()
             .filter(|claim| claim.received.form == Form::Reply);
@@ -368,6 +375,12 @@ impl<'a> Examiner<'a> {
         let rows = self.source.binding_rows(self.model, [&members]).await?;
         let table = BindingTable::of_rows(rows);
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbor)))
+    }
+
+    /// Whether the router has a learnt or static row for the neighbor.
+    pub(super) async fn has_binding(&self, neighbor: IpAddr) -> anyhow::Result<bool> {
+        let [learnt, _] = self.bindings(neighbor).await?;
+        Ok(learnt.is_some() || self.static_binding(neighbor).await?.is_some())
     }
 
     async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {

@@ -31,7 +31,9 @@ use crate::{
         output::{Finding, Output},
     },
     gateway::{Gateway, network_name},
-    why::{Check, OnWire, Outcome, Part, check_route, explain_dead_next_hop, verdict},
+    why::{
+        Check, CheckedPath, Hop, OnWire, Outcome, Part, check_route, explain_dead_next_hop, verdict,
+    },
 };
 
 /// The flags of `neighsteer why`.
@@ -147,14 +149,13 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
         sender.addresses,
         address,
     );
-    let mut steps = vec![route.check];
+    let mut steps = vec![route.check.clone()];
     if sender.has_other_networks {
         let found =
             "the pod has other networks too, which have no gateway router here and are not checked";
         steps.push(Part::Route.note(found.to_owned()));
     }
-    let mut subjects = vec![address.to_string()];
-    let mut has_probed = true;
+    let mut hops = Vec::new();
     for &neighbor in &route.neighbors {
         let wire = if route.is_by_host {
             let (wire, _) = examiner.wire(neighbor, None).await?;
@@ -165,9 +166,13 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
             steps.extend(checks);
             wire
         };
-        has_probed &= matches!(wire, OnWire::Probed(_));
-        subjects.push(neighbor.to_string());
-        subjects.extend(wire.mac(gateway).map(|mac| mac.to_string()));
+        let mac = wire.mac(gateway);
+        hops.push(Hop {
+            address: neighbor,
+            mac,
+            has_replied: mac.is_some() && matches!(wire, OnWire::Probed(_)),
+            has_binding: !route.is_by_host && examiner.has_binding(neighbor).await?,
+        });
         if verdict(&steps) == Outcome::Wrong {
             if wire == OnWire::Probed(Vec::new()) {
                 steps.extend(explain_dead_next_hop(
@@ -181,7 +186,15 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
         }
     }
     steps.extend(running::redirects(source, group, &route.neighbors).await);
-    steps.extend(running::incidents(source, group, router, &subjects, has_probed).await);
+    let path = CheckedPath {
+        group,
+        gateway,
+        router,
+        address,
+        route: &route,
+        hops: &hops,
+    };
+    steps.extend(running::incidents(source, path).await);
     let report = Report {
         network: network_name(router.network.as_deref()),
         router: Arc::clone(&router.name),

@@ -13,7 +13,7 @@ use nix::net::if_::if_nametoindex;
 use crate::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
     frames::{Message, Neighbour},
-    gateway::{Gateway, Received},
+    gateway::{Form, Gateway, Received},
     ids::Mac,
     incidents::ProbeReplies,
     topology::BridgeGroup,
@@ -28,6 +28,9 @@ const MORE_REQUESTS: usize = 7;
 const MORE_IF_SAME: usize = 3;
 /// How long each extra request waits for replies, in ms. At this pace OVN's control-plane rate limit drops no reply.
 const MORE_TIMEOUT_MS: u64 = 150;
+/// The number of requests that show whether multicast frames are replies, and the wait for each in ms.
+const CONFIRMATIONS: u64 = 3;
+const CONFIRMATION_MS: u64 = 250;
 /// Maximum number of distinct ARP or NDP frames that a probe returns. Later ones are left out.
 const MAX_FRAMES: usize = 16;
 
@@ -76,8 +79,7 @@ pub(super) fn send(
     let others = group.other_ports.iter().filter_map(|name| index(name));
     let ports: Vec<_> = others.chain(own).chain(uplink.iter().copied()).collect();
     let mut claims: Vec<Claim> = Vec::new();
-    let mut resolve = |timeout: u64, tally: &mut ProbeReplies| {
-        sender.send(request)?;
+    let mut listen = |timeout: u64, tally: &mut ProbeReplies| {
         let deadline = Instant::now() + Duration::from_millis(timeout);
         while let Some((port, is_leaving, frame)) = listener.next_either_way(deadline)? {
             if is_leaving {
@@ -113,10 +115,26 @@ pub(super) fn send(
     let (mut tally, mut surplus_before) = (ProbeReplies::default(), 0);
     for timeout in TIMEOUTS_MS {
         surplus_before = tally.surplus();
-        resolve(timeout, &mut tally)?;
+        sender.send(request)?;
+        listen(timeout, &mut tally)?;
         if tally.is_resolved {
             break;
         }
+    }
+    // A multicast frame or a request of the host counts as a reply only if it follows requests, and stops with them.
+    let mut is_unsolicited = false;
+    if tally.is_resolved && tally.repliers().is_empty() {
+        let mut followed = 0;
+        for _ in 0..CONFIRMATIONS {
+            let frames = tally.frames;
+            sender.send(request)?;
+            listen(CONFIRMATION_MS, &mut tally)?;
+            followed += u64::from(tally.frames > frames);
+        }
+        let (frames, requests) = (tally.frames, tally.requests);
+        listen(CONFIRMATIONS * CONFIRMATION_MS, &mut tally)?;
+        let goes_on = tally.frames > frames && tally.requests == requests;
+        is_unsolicited = tally.repliers().is_empty() && (goes_on || followed * 2 < CONFIRMATIONS);
     }
     for sent in 0..MORE_REQUESTS {
         let repliers = tally.repliers();
@@ -127,7 +145,21 @@ pub(super) fn send(
             break;
         }
         surplus_before = tally.surplus();
-        resolve(MORE_TIMEOUT_MS, &mut tally)?;
+        sender.send(request)?;
+        listen(MORE_TIMEOUT_MS, &mut tally)?;
+    }
+    if is_unsolicited {
+        claims.retain(|claim| !matches!(claim.received.form, Form::Request(_)));
+        for claim in claims
+            .iter_mut()
+            .filter(|claim| gateway.is_resolved_by(&claim.received))
+        {
+            claim.received.form = if neighbor.is_ipv4() {
+                Form::GratuitousRequest
+            } else {
+                Form::UnsolicitedAdvertisement
+            };
+        }
     }
     if !tally.is_duplicate() {
         let mut repliers = tally.repliers();

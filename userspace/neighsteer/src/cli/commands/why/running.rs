@@ -1,23 +1,22 @@
 //! Queries the running agent, or its answers in a bundle, for `why`. Without an answer, the results are empty.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use crate::{
-    agent::api::{
-        answers::Neighbor,
-        socket::{Command, IncidentsAnswer},
-        status::AgentStatus,
+    agent::{
+        api::{
+            answers::Neighbor,
+            socket::{Command, IncidentsAnswer, send},
+            status::AgentStatus,
+        },
+        messages::{Message, Probe},
     },
     cli::client::source::Source,
     ids::Mac,
-    incidents::{AddedCause, Cause, Diagnosis, Incident},
     redirect::Redirect,
-    topology::{BridgeGroup, GatewayRouter},
-    why::{Agent, Check, Part},
+    topology::BridgeGroup,
+    why::{Agent, Check, CheckedPath, Part},
 };
-
-/// How many open incidents are listed.
-const MAX_INCIDENTS: usize = 8;
 
 /// Whether the agent is absent, observing, paused or steering; and `true` if it leaves this bridge to another program.
 pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool) {
@@ -106,78 +105,21 @@ pub(super) fn last_mac(
     Some(bound.unwrap_or(last))
 }
 
-/// Up to eight open incidents: failed checks if they affect the router, else notes if they are about `subjects`
-/// (address, next hops, their MACs). With `has_probed`, those MACs count as having replied.
-pub(super) async fn incidents(
-    source: &Source,
-    group: &BridgeGroup,
-    router: &GatewayRouter,
-    subjects: &[String],
-    has_probed: bool,
-) -> Vec<Check> {
-    let macs = subjects.iter().filter_map(|subject| subject.parse().ok());
-    let macs: Vec<Mac> = macs.collect();
-    let has_reply = has_probed && !macs.is_empty();
-    let check = |incident: Incident| {
-        let (cause, issue) = (incident.cause(), incident.issue);
-        let is_subject = subjects.contains(&issue.subject);
-        if issue.cause == Cause::SilentHost && is_subject {
-            let silent = incident
-                .figures
-                .map(|figures| figures.macs)
-                .unwrap_or_default();
-            return Some(silent_host(issue, &silent, &macs, has_probed));
-        }
-        let is_no_carrier = cause == AddedCause::NoCarrier.into();
-        let disturbs = match issue.cause {
-            Cause::NodeAddressTaken
-            | Cause::Flood
-            | Cause::ForwardingTableFull
-            | Cause::KernelTableFull
-            | Cause::RateLimit => true,
-            Cause::AddressDisputed | Cause::MacMoves | Cause::NotLearnt => is_subject,
-            Cause::Scan => *issue.subject == *router.external_port,
-            // The incident outlasts the loss, and a reply shows that the carrier is back.
-            _ => is_no_carrier && !has_reply,
-        };
-        let found = format!("{cause} is open: {}; {}", issue.what, issue.effect);
-        if disturbs {
-            Some(Part::Incident.wrong(found, issue.advice))
-        } else {
-            (is_subject || is_no_carrier).then(|| Part::Incident.note(found))
-        }
-    };
+/// The checks for the open incidents, and a note if the agent cannot detect some.
+pub(super) async fn incidents(source: &Source, path: CheckedPath<'_>) -> Vec<Check> {
     let report = source.agent::<IncidentsAnswer>(Command::Incidents).await;
     let mut report = report.unwrap_or_default();
-    let here = report.open.0.into_iter().filter(|incident| {
-        let bridge = incident.issue.bridge.as_ref();
-        bridge.is_none_or(|bridge| *bridge == group.bridge)
-    });
-    let mut checks: Vec<_> = here.filter_map(check).collect();
-    checks.sort_by_key(|check| Reverse(check.outcome));
-    checks.truncate(MAX_INCIDENTS);
-    let not_seen = report.not_seen.remove(&group.bridge);
+    let mut checks = path.incidents(&report.open.0);
+    let not_seen = report.not_seen.remove(&path.group.bridge);
     checks.extend(not_seen.map(|reason| Part::Incident.note(reason.to_string())));
     checks
 }
 
-/// The check for an open `silent-host` incident. It fails unless the neighbor now has another MAC than the `silent`
-/// ones, because an ARP reply does not prove that packets arrive.
-fn silent_host(issue: Diagnosis, silent: &[Mac], macs: &[Mac], has_probed: bool) -> Check {
-    let found = format!("{} is open: {}; {}", issue.cause, issue.what, issue.effect);
-    let is_same = macs.iter().any(|mac| silent.contains(mac));
-    if !is_same && !macs.is_empty() {
-        return Part::Incident.note(found);
+/// Reports a probe to the agent, which may find the repair of a disputed address in its replies.
+pub(super) async fn report_probe(source: &Source, probe: Probe) {
+    if let Source::Live { state_dir, .. } = source
+        && let Err(error) = send::<bool>(state_dir, &Message::Probed(probe)).await
+    {
+        tracing::debug!(%error, "the probe is not reported to an agent");
     }
-    if !is_same || !has_probed {
-        return Part::Incident.wrong(found, issue.advice);
-    }
-    let (cause, subject) = (issue.cause, issue.subject);
-    let protocol = if subject.contains(':') { "NDP" } else { "ARP" };
-    Part::Incident.wrong(
-        format!("{protocol} is answered, packets are not: {cause} is open for {subject}"),
-        format!(
-            "check that {subject} is up and forwards: a switch may answer {protocol} for it from a table; `neighsteer incidents` has the lost packets"
-        ),
-    )
 }

@@ -18,7 +18,7 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
         what.contains("52:00:00:00:00:0a") && what.contains("52:00:00:00:00:0b"),
         "{what}"
     );
-    segment.answer("172.18.0.9", B, 1);
+    segment.resolve("172.18.0.9", &[B]);
     let changes = segment.pass(13);
     assert!(
         matches!(&*changes, [incident] if incident.is_over),

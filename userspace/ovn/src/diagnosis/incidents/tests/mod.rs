@@ -13,6 +13,7 @@ mod resolution;
 mod routes;
 mod silent;
 mod tables;
+mod verdicts;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -49,6 +50,7 @@ struct Segment {
     attempts: Vec<Attempts>,
     destinations: Destinations,
     own: OwnAddresses,
+    meters: MeterHistory,
     host_addresses: Vec<IpAddr>,
     inventory: Option<Inventory>,
     records: Vec<(Listed, Record)>,
@@ -100,6 +102,7 @@ impl Segment {
             attempts: Vec::new(),
             destinations: Destinations::default(),
             own: OwnAddresses::default(),
+            meters: MeterHistory::default(),
             host_addresses: Vec::new(),
             inventory: None,
             records: Vec::new(),
@@ -169,7 +172,15 @@ impl Segment {
     fn learn(&mut self, address: &str, mac: Mac, routers: usize) {
         for (number, router) in self.group.routers().take(routers).enumerate() {
             let row = BindingRow {
-                uuid: crate::fixtures::uuid(900 + number as u128),
+                uuid: crate::fixtures::uuid(
+                    address
+                        .bytes()
+                        .fold(900, |sum: u128, byte| {
+                            sum.wrapping_mul(31) + u128::from(byte)
+                        })
+                        .wrapping_mul(1_000)
+                        + number as u128,
+                ),
                 port: Arc::clone(&router.external_port),
                 datapath: router.datapath.unwrap(),
                 ip: ip(address),
@@ -196,6 +207,8 @@ impl Segment {
             let requested = Vec::from_iter(self.requested.values().copied());
             self.book.read_requests(Some(&requested));
             self.book.read(self.sent.iter().cloned(), new, self.now.at);
+            self.book
+                .follow_repairs(Some(Bindings::from(&self.mirror)), &self.host, self.now.at);
             let evidence = Evidence {
                 group: &self.group,
                 book: &self.book,
@@ -229,7 +242,9 @@ impl Segment {
                 now,
             };
             self.records = inspection.records(&self.destinations);
-            changes.extend(self.incidents.update(inspection.findings(), now));
+            let mut findings = inspection.findings();
+            findings.extend(self.meters.assess(&[inspection], &findings));
+            changes.extend(self.incidents.update(findings, now));
         }
         changes
     }

@@ -4,10 +4,10 @@ use super::*;
 
 const ADDRESSES: [&str; 2] = ["172.18.0.9", "fe80::9"];
 const REQUEST: [u64; 3] = [1, 0, 0];
-const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
+pub(super) const ANNOUNCEMENT: [u64; 3] = [0, 0, 1];
 
 /// Runs a test for each family, with an observer and with an agent that steers.
-fn in_each_case(test: impl Fn(Segment, &str)) {
+pub(super) fn in_each_case(test: impl Fn(Segment, &str)) {
     for address in ADDRESSES {
         for mode in [Segment::new().mode, AgentMode::Observing] {
             let mut segment = Segment::new();
@@ -24,7 +24,7 @@ impl Segment {
     }
 
     /// One request leaves, and each of these MACs replies to it.
-    fn resolve(&mut self, address: &str, macs: &[Mac]) {
+    pub(super) fn resolve(&mut self, address: &str, macs: &[Mac]) {
         self.wait(10);
         self.request(ip(address), 1);
         for mac in macs {
@@ -32,7 +32,7 @@ impl Segment {
         }
     }
 
-    fn host_sends(&mut self, address: &str, mac: Mac, frames: [u64; 3]) {
+    pub(super) fn host_sends(&mut self, address: &str, mac: Mac, frames: [u64; 3]) {
         self.wait(10);
         self.send(ip(address), mac, Some("eth1"), frames);
     }
@@ -43,7 +43,7 @@ impl Segment {
         &found.unwrap().1
     }
 
-    fn only_incident(&self) -> &Diagnosis {
+    pub(super) fn only_incident(&self) -> &Diagnosis {
         let open = Vec::from_iter(self.incidents.open());
         assert_eq!(open.len(), 1, "{open:?}");
         &open[0].issue
@@ -235,7 +235,7 @@ fn two_replies_to_one_request_are_a_duplicate_at_the_next_reading() {
             let has_sysctl = incident.advice.contains("arp_ignore");
             assert_eq!(has_sysctl, ip(address).is_ipv4());
             assert_eq!(segment.record(address).duplicates, [A, B].into());
-            segment.pass(60);
+            segment.pass(160);
             assert_eq!(segment.open(), []);
         }
     });

@@ -34,7 +34,8 @@ fn a_dead_next_hop_is_named_as_such_within_six_seconds_without_a_packet_in() {
 fn the_advice_for_a_next_hop_that_may_have_a_new_mac_fits_its_address_family() {
     for (hop, command) in [(HOST, "`arping -U"), ("fd00:18::9", "`ndptool -t na")] {
         let mut segment = Segment::new();
-        segment.group.on_link = Arc::new(OnLink::new([], [ip(hop)]));
+        segment.group.on_link =
+            Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(hop)]));
         segment.answer(hop, A, 1);
         segment.learn(hop, A, 2);
         let mut changes = segment.pass(1);

@@ -26,21 +26,33 @@ fn a_full_forwarding_table_names_the_port_that_fills_it_while_it_is_listed() {
 }
 
 #[test]
-fn only_the_meter_for_arp_gets_the_advice_of_a_scan_limit_and_that_for_router_solicitations_is_no_incident()
- {
-    let advises_limit = |meter: &str| {
+fn the_meter_for_router_solicitations_is_no_incident() {
+    let is_found = |meter: &str| {
         let mut history = MeterHistory::default();
         let drops = [MeterDrops {
             meter: meter.to_owned(),
             packets: 500,
         }];
         history.read(&drops, &BTreeMap::new(), Millis(1));
-        let mode = AgentMode::Steering {
-            limits_scans: false,
-        };
-        let finding = history.findings(mode, None).pop()?;
-        Some(finding.diagnosis.advice.contains("--scan-limit"))
+        !history.findings(AgentMode::Observing, None).is_empty()
     };
     let meters = ["arp-resolve-rate-limiter", "nd-ns-resolve", "nd-ra-opts"];
-    assert_eq!(meters.map(advises_limit), [Some(true), Some(false), None]);
+    assert_eq!(meters.map(is_found), [true, true, false]);
+}
+
+#[test]
+fn only_a_scan_by_arp_gets_the_advice_of_a_scan_limit() {
+    for (prefix, is_advised) in [("172.18.0.", true), ("fe80::", false)] {
+        let mut segment = Segment::new();
+        let port = Arc::clone(&segment.group.followers[0].external_port);
+        for address in (20..40).map(|host| ip(&format!("{prefix}{host}"))) {
+            segment.mirror.request(&port, address, false, segment.now);
+            segment.request(address, 1);
+        }
+        segment.pass(2);
+        assert_eq!(
+            segment.only_incident().advice.contains("--scan-limit"),
+            is_advised
+        );
+    }
 }

@@ -1,3 +1,4 @@
+mod open_incidents;
 mod routes;
 
 use std::sync::Arc;
@@ -245,4 +246,27 @@ fn advice_does_not_rely_on_an_agent_that_leaves_the_bridge_to_another_program() 
         says(&checks, Outcome::Wrong, "another program steers"),
         "{checks:?}"
     );
+}
+
+#[test]
+fn in_local_gateway_mode_the_advice_looks_up_the_route_in_the_networks_table() {
+    let node = Recorded::LOCAL_GATEWAY;
+    let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+    let group = &topology.groups[0];
+    for (router, port) in [
+        (&group.source, "iif ovn-k8s-mp0`"),
+        (&group.followers[0], "iface-id=k8s-blue_blue.net_node-1)`"),
+    ] {
+        let route = check_route(
+            &northbound,
+            (group, &Gateway::of(group)),
+            router,
+            &[],
+            "192.0.2.1".parse().unwrap(),
+        );
+        assert!(
+            route.check.advice.as_ref().unwrap().contains(port),
+            "{route:?}"
+        );
+    }
 }

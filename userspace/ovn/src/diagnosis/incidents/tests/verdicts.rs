@@ -1,0 +1,176 @@
+//! How long incidents last, and that their texts claim only what the evidence shows.
+
+use super::{
+    replies::{ANNOUNCEMENT, in_each_case},
+    *,
+};
+
+const GATEWAY: &str = "172.18.0.1";
+
+impl Segment {
+    fn with_gateway(network: &str) -> Self {
+        let mut group = Self::new().group;
+        group.on_link = Arc::new(OnLink::new([network.parse().unwrap()], [ip(GATEWAY)]));
+        Self::of(group)
+    }
+
+    /// A meter drops 200 packets in the next period.
+    fn drop_at(&mut self, meter: &str) {
+        let drops = [MeterDrops {
+            meter: meter.to_owned(),
+            packets: 200,
+        }];
+        self.meters.read(&drops, &BTreeMap::new(), self.now.at);
+        self.pass(1);
+    }
+}
+
+#[test]
+fn a_duplicate_outlasts_unicast_probes_until_its_evidence_is_as_old_as_a_binding() {
+    in_each_case(|mut segment, address| {
+        segment.resolve(address, &[A, B]);
+        segment.learn(address, B, 3);
+        for _ in 0..5 {
+            segment.pass(29);
+            let what = &segment.only_incident().what;
+            assert!(what.contains(&format!("{A}, {B}")), "{what}");
+            segment.resolve(address, &[B]);
+        }
+        segment.pass(12);
+        assert_eq!(segment.open(), []);
+    });
+}
+
+#[test]
+fn a_duplicate_ends_if_only_one_host_replies_to_a_broadcast() {
+    for (repliers, open) in [(&[B][..], 0), (&[A, B], 1)] {
+        in_each_case(|mut segment, address| {
+            segment.resolve(address, &[A, B]);
+            segment.learn(address, B, 3);
+            segment.pass(30);
+            let (place, began) = (*segment.book.neighbours().next().unwrap().0, segment.now.at);
+            segment.resolve(address, repliers);
+            segment.book.note_broadcast(place, began, segment.now.at);
+            segment.pass(20);
+            assert_eq!(segment.open().len(), open);
+        });
+    }
+}
+
+#[test]
+fn an_address_that_moves_every_four_seconds_is_a_flapping_failover_until_it_stays() {
+    in_each_case(|mut segment, address| {
+        for (old, new) in [(A, B), (B, A)].into_iter().cycle().take(8) {
+            segment.host_sends(address, old, [1, 0, 0]);
+            segment.host_sends(address, new, ANNOUNCEMENT);
+            for incident in segment.pass(2) {
+                assert!(
+                    incident.issue.advice.contains("flapping failover"),
+                    "{incident:?}"
+                );
+            }
+        }
+        assert!(segment.only_incident().advice.contains("flapping failover"));
+        segment.pass(12);
+        assert_eq!(segment.open(), []);
+    });
+}
+
+#[test]
+fn the_nodes_address_stays_taken_until_the_node_announces_it() {
+    let mut segment = Segment::new();
+    let own = segment.group.node_addresses[0];
+    segment.host_sends(&own.to_string(), B, ANNOUNCEMENT);
+    segment.pass(60);
+    assert_eq!(segment.only_incident().cause, Cause::NodeAddressTaken);
+    segment.send(own, segment.group.bridge_mac, None, ANNOUNCEMENT);
+    segment.pass(6);
+    assert_eq!(segment.open(), []);
+}
+
+#[test]
+fn a_dead_gateway_stays_open_while_no_pod_sends_and_ends_with_any_frame_from_it() {
+    let mut segment = Segment::with_gateway("172.18.0.3/16");
+    for _ in 0..3 {
+        segment.resolve(GATEWAY, &[]);
+        segment.pass(1);
+    }
+    segment.pass(45);
+    assert_eq!(segment.only_incident().cause, Cause::NoAnswer);
+    segment.host_sends(GATEWAY, A, [1, 0, 0]);
+    segment.learn(GATEWAY, A, 3);
+    segment.pass(6);
+    assert_eq!(segment.open(), []);
+}
+
+#[test]
+fn a_gateway_outside_the_nodes_subnet_must_announce_itself_with_a_reply() {
+    for (network, command) in [
+        ("172.18.0.3/32", "arping -A"),
+        ("172.18.0.3/16", "arping -U"),
+    ] {
+        let mut segment = Segment::with_gateway(network);
+        segment.learn(GATEWAY, A, 3);
+        segment.host_sends(GATEWAY, B, ANNOUNCEMENT);
+        segment.pass(5);
+        let advice = &segment.only_incident().advice;
+        assert!(
+            advice.contains(command) && advice.contains("mirror") == network.ends_with("/16"),
+            "{advice}"
+        );
+    }
+}
+
+#[test]
+fn an_exhausted_meter_points_only_to_incidents_that_exist() {
+    for meter in ["arp-resolve-rate-limiter", "arp-rate-limiter"] {
+        let mut segment = Segment::new();
+        segment.learn("172.18.0.9", A, 3);
+        for _ in 0..3 {
+            segment.send(
+                segment.group.node_addresses[0],
+                segment.group.bridge_mac,
+                None,
+                [90, 0, 0],
+            );
+            segment.answer("172.18.0.9", A, 90);
+            segment.drop_at(meter);
+        }
+        let advice = &segment.only_incident().advice;
+        assert!(
+            ["scan", "probe", "incident"]
+                .iter()
+                .all(|word| !advice.contains(word)),
+            "{advice}"
+        );
+    }
+    let mut segment = Segment::new();
+    (20..60).for_each(|host| segment.request([172, 18, 0, host].into(), 1));
+    segment.pass(1);
+    segment.drop_at("arp-resolve-rate-limiter");
+    let advice = &segment.incidents.open().last().unwrap().issue.advice;
+    assert!(advice.contains("the `scan` incident"), "{advice}");
+}
+
+#[test]
+fn drops_while_256_addresses_move_are_a_loss_only_for_rows_that_stay_old() {
+    for last in [B, A] {
+        let mut segment = Segment::new();
+        segment.group.on_link = Segment::with_gateway("172.18.0.3/16").group.on_link;
+        segment.meters.read(&[], &BTreeMap::new(), segment.now.at);
+        for host in 0..=255 {
+            let address = format!("172.18.7.{host}");
+            segment.send(ip(&address), B, Some("eth1"), ANNOUNCEMENT);
+            segment.learn(&address, if host == 255 { last } else { B }, 3);
+        }
+        segment.pass(1);
+        segment.drop_at("arp-rate-limiter");
+        segment.pass(1);
+        if last == B {
+            assert_eq!(segment.open(), []);
+        } else {
+            let effect = &segment.only_incident().effect;
+            assert!(effect.contains("MAC of 172.18.7.255:"), "{effect}");
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Which open incidents affect a pod's path.
+
+use std::{cmp::Reverse, net::IpAddr};
+
+use super::{Check, Part, Route};
+use crate::{
+    diagnosis::incidents::{AddedCause, AnyCause, Cause, Figures, Incident, limits_family_of},
+    ids::Mac,
+    model::{
+        gateway::{Gateway, Role, network_name},
+        topology::{BridgeGroup, GatewayRouter},
+    },
+};
+
+/// How many open incidents are listed.
+const MAX_INCIDENTS: usize = 8;
+
+/// A neighbor that `why` has checked.
+#[derive(Clone, Copy, Debug)]
+pub struct Hop {
+    /// The destination if that is on-link, or else a next hop.
+    pub address: IpAddr,
+    /// The MAC from the probe's reply, or without a probe from the agent.
+    pub mac: Option<Mac>,
+    /// Whether a probe has got a reply.
+    pub has_replied: bool,
+    /// Whether the router has a learnt or static row for the neighbor.
+    pub has_binding: bool,
+}
+
+/// The path that `why` has checked.
+#[derive(Clone, Copy, Debug)]
+pub struct CheckedPath<'a> {
+    /// The bridge's gateway routers.
+    pub group: &'a BridgeGroup,
+    /// The roles of addresses on the bridge.
+    pub gateway: &'a Gateway,
+    /// The gateway router of the pod's network.
+    pub router: &'a GatewayRouter,
+    /// The pod's destination.
+    pub address: IpAddr,
+    /// The result of the route check.
+    pub route: &'a Route,
+    /// The neighbors that were checked.
+    pub hops: &'a [Hop],
+}
+
+impl CheckedPath<'_> {
+    /// A failed check for each incident that affects the path, and a note for each other one that concerns it.
+    #[must_use]
+    pub fn incidents(&self, open: &[Incident]) -> Vec<Check> {
+        let here = open.iter().filter(|incident| {
+            let bridge = incident.issue.bridge.as_ref();
+            bridge.is_none_or(|bridge| *bridge == self.group.bridge)
+        });
+        let mut checks = Vec::from_iter(here.filter_map(|incident| self.check(incident)));
+        checks.sort_by_key(|check| Reverse(check.outcome));
+        checks.truncate(MAX_INCIDENTS);
+        checks
+    }
+
+    fn check(&self, incident: &Incident) -> Option<Check> {
+        let (cause, issue, none) = (incident.cause(), &incident.issue, Figures::default());
+        let figures = incident.figures.as_ref().unwrap_or(&none);
+        let is_about =
+            |address| issue.subject.parse() == Ok(address) || figures.addresses.contains(&address);
+        let is_about_mac = |mac| {
+            issue.subject.parse() == Ok(mac)
+                || issue.subject == "many" && figures.macs.contains(&mac)
+        };
+        let hop = self
+            .hops
+            .iter()
+            .find(|hop| is_about(hop.address) || hop.mac.is_some_and(is_about_mac));
+        let is_by_host = self.route.is_by_host;
+        let leaves = is_by_host || !self.hops.is_empty();
+        let has_reply = self.hops.iter().any(|hop| hop.has_replied);
+        let mut unresolved = self
+            .hops
+            .iter()
+            .filter(|hop| !is_by_host && !hop.has_binding);
+        let has_network = figures
+            .networks
+            .contains(&network_name(self.router.network.as_deref()));
+        // Whether the incident affects the path, and whether it is a note even without being about a hop.
+        let (affects, concerns) = match cause {
+            // The incident outlasts the loss, and a reply shows that the carrier is back.
+            AnyCause::Added(AddedCause::NoCarrier) => (leaves && !has_reply, true),
+            AnyCause::Added(_) => (false, false),
+            AnyCause::Released(cause) => match cause {
+                Cause::NodeAddressTaken => {
+                    let is_used =
+                        issue.subject.parse::<Mac>().is_ok() || self.source().is_some_and(is_about);
+                    (leaves && is_used && !(figures.is_past && has_reply), true)
+                }
+                Cause::AddressDisputed => (
+                    hop.is_some_and(|hop| !(figures.is_past && hop.has_replied)),
+                    false,
+                ),
+                Cause::NoAnswer => (hop.is_some_and(|hop| !hop.has_replied), false),
+                Cause::Scan => (
+                    hop.is_some_and(|hop| !hop.has_replied),
+                    *issue.subject == *self.router.external_port,
+                ),
+                Cause::AnswerLost => {
+                    let is_lost = unresolved.any(|hop| is_about(hop.address));
+                    (
+                        is_lost && (has_network || figures.networks.is_empty()),
+                        false,
+                    )
+                }
+                // A reply does not prove that packets arrive, unless it has another MAC.
+                Cause::SilentHost => {
+                    let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
+                    (hop.is_some_and(|hop| hop.mac.is_none_or(is_silent)), false)
+                }
+                Cause::MacMoves => (hop.is_some(), false),
+                Cause::Flood => (unresolved.next().is_some(), true),
+                Cause::RateLimit => (
+                    unresolved.any(|hop| limits_family_of(&issue.subject, hop.address)),
+                    limits_family_of(&issue.subject, self.address),
+                ),
+                Cause::LookupLimit => (
+                    has_network && unresolved.any(|hop| !hop.has_replied),
+                    has_network,
+                ),
+                Cause::KernelTableFull => {
+                    let is_of_family = (issue.subject == "IPv4") == self.address.is_ipv4();
+                    (is_by_host && is_of_family, is_of_family)
+                }
+                // The checks of the binding and of the FDB judge these, from newer evidence.
+                Cause::ForwardingTableFull => (false, true),
+                Cause::OldMac => (false, issue.subject == "this node"),
+                Cause::NotLearnt | Cause::MirrorFull | Cause::Unknown => (false, false),
+            },
+        };
+        let what = &issue.what;
+        match hop {
+            _ if !affects => (concerns || hop.is_some() || is_about(self.address))
+                .then(|| Part::Incident.note(format!("{cause} is open: {what}"))),
+            Some(hop) if issue.cause == Cause::SilentHost && hop.has_replied => {
+                Some(only_resolved(hop.address))
+            }
+            _ => Some(Part::Incident.wrong(
+                format!("{cause} is open: {what}; {}", issue.effect),
+                &issue.advice,
+            )),
+        }
+    }
+
+    /// The source address of the pod's packets on the wire.
+    fn source(&self) -> Option<IpAddr> {
+        let snat = self
+            .route
+            .source
+            .filter(|source| self.gateway.role(*source) != Role::Masquerade);
+        snat.or_else(|| self.group.own_address(self.address))
+    }
+}
+
+/// The check of a silent host that has replied to the probe.
+fn only_resolved(address: IpAddr) -> Check {
+    let protocol = if address.is_ipv4() { "ARP" } else { "NDP" };
+    Part::Incident.wrong(
+        format!("{protocol} is answered, packets are not: silent-host is open for {address}"),
+        format!("check that {address} is up and forwards: a switch may answer {protocol} for it from a table; `neighsteer incidents` has the lost packets"),
+    )
+}

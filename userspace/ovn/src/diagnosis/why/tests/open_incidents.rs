@@ -1,0 +1,66 @@
+//! An incident fails the paths that it affects, and no others.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const IPV4: &str = "172.18.0.9";
+const IPV6: &str = "fd00:172:18::9";
+
+/// Whether an incident fails the path to an address: without a probe or row, with a reply, and with a reply and a row.
+fn fails(incident: Value, address: &str) -> [bool; 3] {
+    let node = Recorded::EGRESS_IP;
+    let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+    let (group, address) = (&topology.groups[0], address.parse().unwrap());
+    let (gateway, router) = (&Gateway::of(group), &group.source);
+    let route = &check_route(&northbound, (group, gateway), router, &[], address);
+    let open = [serde_json::from_value(incident).unwrap()];
+    [(false, false), (true, false), (true, true)].map(|(has_replied, has_binding)| {
+        let hops = &[Hop {
+            address,
+            mac: Some(A),
+            has_replied,
+            has_binding,
+        }];
+        let path = CheckedPath {
+            group,
+            gateway,
+            router,
+            address,
+            route,
+            hops,
+        };
+        verdict(&path.incidents(&open)) == Outcome::Wrong
+    })
+}
+
+#[test]
+fn an_incident_fails_only_the_paths_that_it_affects() {
+    let (never, always) = ([false; 3], [true; 3]);
+    let (unprobed, unresolved) = ([true, false, false], [true, true, false]);
+    let (past, listed) = (json!({"is_past": true}), json!({"addresses": [IPV4]}));
+    for (cause, subject, figures, expected) in [
+        ("rate-limit", "arp-rate-limiter", &Value::Null, unresolved),
+        ("no-answer", IPV4, &Value::Null, unprobed),
+        ("no-answer", "many", &listed, unprobed),
+        ("scan", "this node", &listed, unprobed),
+        ("answer-lost", IPV4, &Value::Null, unresolved),
+        ("answer-lost", IPV4, &json!({"networks": ["other"]}), never),
+        ("address-disputed", IPV4, &Value::Null, always),
+        ("address-disputed", IPV4, &past, unprobed),
+        ("silent-host", "many", &listed, always),
+        ("node-address-taken", "172.18.0.3", &Value::Null, always),
+        ("node-address-taken", "172.18.0.62", &Value::Null, never),
+        ("kernel-table-full", "IPv4", &Value::Null, never),
+        (
+            "forwarding-table-full",
+            "forwarding table",
+            &Value::Null,
+            never,
+        ),
+    ] {
+        let incident = json!({"cause": cause, "subject": subject, "figures": figures});
+        assert_eq!(fails(incident.clone(), IPV4), expected, "{incident}");
+        assert_eq!(fails(incident.clone(), IPV6), never, "{incident}");
+    }
+}
