@@ -92,6 +92,26 @@ fn a_dpus_host_observes_and_opens_nothing() {
     });
 }
 
+#[test]
+fn audit_and_doctor_without_flags_describe_the_agent_of_a_dpu() {
+    let rig = dpu(2, REPRESENTOR);
+    let sysfs = rig.lab.sysfs().display().to_string();
+    let flags = ["--mode", "dpu", "--sysfs", &sysfs];
+    let _agent = rig.agent(&[&["--steer"], &flags[..]].concat());
+    eventually("the audit of a DPU", || {
+        let (plain, _) = rig.query_json(&["audit"]);
+        let flagged = rig.json(&[&["audit"], &flags[..]].concat());
+        (plain[0]["steered"] == true && plain[0]["findings"] == flagged[0]["findings"])
+            .then_some(())
+            .ok_or(plain)
+    });
+    let checks = rig.query_json(&["doctor"]).0.to_string();
+    assert!(
+        checks.contains("steers and mirrors") && checks.contains("dpu: IPv4"),
+        "{checks}"
+    );
+}
+
 fn check(cell: Cell) {
     let rig = match cell.mode {
         "dpu" => dpu(2, REPRESENTOR),

@@ -122,7 +122,7 @@ enum Command {
     Topology(commands::topology::TopologyArgs),
     /// Compare each bridge with the design
     ///
-    /// The design is OKEP-6691 with the gate on. This command reads flows (with any cookie), port flags, the
+    /// The design is OKEP-6691 with steering on. This command reads flows (with any cookie), port flags, the
     /// forwarding table and addresses of every bridge that gateway routers share. It traces the fields of four
     /// frames. It sends, learns and changes nothing.
     ///
@@ -191,6 +191,11 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
         },
     };
     output::node::configure(&parsed);
+    if let Some(settings) =
+        args::running_agent::given(&parsed.command, &parsed.matches, &parsed.file)
+    {
+        crate::agent::messages::SETTINGS.get_or_init(|| settings);
+    }
     let mut stdout = Terminal::new(std::io::stdout());
     let is_agent = matches!(cli.command, Command::Agent(_));
     let result = output::log::start(cli.log.as_deref(), cli.output, is_agent).and_then(|()| {

@@ -132,7 +132,7 @@ pub struct AgentSettings {
     mirror: MirrorArgs,
     #[command(flatten)]
     nodes: NodeArgs,
-    /// Keep the static bindings of node IPs while the gate is off. They never age
+    /// Keep the static bindings of node IPs while steering is off. They never age
     #[arg(
         long,
         env = "NEIGHSTEER_KEEP_ROWS",

@@ -1,7 +1,7 @@
 //! The configuration file: TOML, with the names of the agent's flags as keys.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
 };
@@ -22,6 +22,8 @@ pub(crate) struct ConfigFile {
     path: PathBuf,
     /// Each flag's values as command-line text, by the flag's long name.
     values: BTreeMap<String, Vec<String>>,
+    /// The names in `values` that are the running agent's.
+    of_agent: BTreeSet<String>,
 }
 
 impl ConfigFile {
@@ -40,12 +42,36 @@ impl ConfigFile {
         let agent = command.find_subcommand("agent");
         let agent = agent.context("the command line has no command agent")?;
         let values = parse(&text, agent).with_context(|| path.display().to_string())?;
-        Ok(Self { path, values })
+        Ok(Self {
+            path,
+            values,
+            ..Self::default()
+        })
     }
 
-    /// The file's path, if the file has this setting.
-    pub(crate) fn source_of(&self, setting: &str) -> Option<&Path> {
-        self.values.contains_key(setting).then_some(&self.path)
+    /// The file's path or "the running agent", if either has this setting.
+    pub(crate) fn source_of(&self, setting: &str) -> Option<String> {
+        if self.of_agent.contains(setting) {
+            return Some("the running agent".to_owned());
+        }
+        self.values
+            .contains_key(setting)
+            .then(|| self.path.display().to_string())
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.values.retain(|name, _| is_kept(name));
+    }
+
+    /// Overrides settings with those of the running agent. Names and values that only its version knows are left out.
+    pub(super) fn add_running(&mut self, values: BTreeMap<String, Vec<String>>, agent: &Command) {
+        let agent = agent.clone().mut_args(|flag| flag.env(None));
+        for (key, texts) in values {
+            if let Ok((name, texts)) = setting(&key, &texts.into(), &agent) {
+                self.values.insert(name.to_owned(), texts);
+                self.of_agent.insert(name.to_owned());
+            }
+        }
     }
 
     /// Makes each setting of the file the default of the flag with the same name, in all subcommands. The exception is
@@ -197,6 +223,7 @@ mod tests {
                     node-address = [\"172.18.0.7\", \"172.18.0.8\"]\n";
         let file = ConfigFile {
             path: PathBuf::new(),
+            of_agent: BTreeSet::new(),
             values: parsed(text).unwrap(),
         };
         let command = file.as_defaults(Cli::command());
@@ -214,6 +241,7 @@ mod tests {
     fn a_flag_turns_a_gate_off_that_the_file_turns_on() {
         let file = ConfigFile {
             path: PathBuf::new(),
+            of_agent: BTreeSet::new(),
             values: parsed("disable-udn-arp-ndp-flood = true\n").unwrap(),
         };
         for (value, is_on) in [
@@ -235,6 +263,7 @@ mod tests {
     fn cleanup_deletes_the_rows_that_an_agent_is_to_keep() {
         let file = ConfigFile {
             path: PathBuf::new(),
+            of_agent: BTreeSet::new(),
             values: parsed("keep-rows = true\nstate-dir = \"/x\"\n").unwrap(),
         };
         let command = file.as_defaults(Cli::command());
@@ -284,6 +313,7 @@ mod tests {
         ] {
             let file = ConfigFile {
                 path: PathBuf::new(),
+                of_agent: BTreeSet::new(),
                 values: parsed(text).unwrap(),
             };
             let line = format!("neighsteer agent {flags}");

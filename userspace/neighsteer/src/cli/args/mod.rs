@@ -10,6 +10,7 @@ pub(crate) mod host;
 pub(crate) mod nodes;
 pub(crate) mod parse;
 pub mod policy;
+pub(crate) mod running_agent;
 mod short_help;
 mod spelling;
 pub(crate) mod values;

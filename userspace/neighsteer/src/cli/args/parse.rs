@@ -1,5 +1,5 @@
-//! Merges the three sources of a setting. The command line overrides the environment, which overrides the configuration
-//! file.
+//! Merges the sources of a setting. The command line overrides the environment, which overrides the running agent
+//! and the configuration file.
 
 use std::{env, ffi::OsString, path::PathBuf};
 
@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command};
 
 use super::{
     config_file::{self, ConfigFile},
-    deprecated, environment, short_help, spelling,
+    deprecated, environment, running_agent, short_help, spelling,
 };
 use crate::agent::chain;
 
@@ -38,7 +38,7 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let early = command.clone().ignore_errors(true);
     let early = early.try_get_matches_from(&arguments).unwrap_or_default();
     let path = early.try_get_one::<PathBuf>("config").unwrap_or_default();
-    let file = match ConfigFile::read(path.map(PathBuf::as_path), &command) {
+    let mut file = match ConfigFile::read(path.map(PathBuf::as_path), &command) {
         Ok(file) => file,
         Err(error) if matches!(early.subcommand_name(), Some("agent" | "config" | "doctor")) => {
             return Err(error);
@@ -52,9 +52,10 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
         }
     };
 
-    let command = file.as_defaults(command);
+    let plain = command;
+    let mut command = file.as_defaults(plain.clone());
     let matches = short_help::apply(command.clone(), &arguments).try_get_matches_from(&arguments);
-    let matches =
+    let mut matches =
         matches.map_err(
             |error| match environment::refused(&error, &command, &arguments) {
                 Some(variable)
@@ -70,6 +71,10 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
             },
         )?;
     warnings.extend(deprecated::warnings(&matches));
+    if let Some(running) = running_agent::over(&file, &command, &matches) {
+        (command, file) = (running.as_defaults(plain), running);
+        matches = command.clone().try_get_matches_from(&arguments)?;
+    }
     Ok(Parsed {
         matches,
         command,

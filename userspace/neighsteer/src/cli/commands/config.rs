@@ -61,7 +61,8 @@ pub(crate) fn show(
     Ok(())
 }
 
-/// The settings that `neighsteer config show` prints without flags: from the environment and the configuration file.
+/// The settings that `neighsteer config show` prints without flags: from the environment, and from the running
+/// agent or the configuration file.
 pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Setting>> {
     let arguments = ["neighsteer", "config", "show"];
     all(
@@ -109,9 +110,7 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
             let variable = arg.get_env().unwrap_or_default().to_string_lossy();
             format!("environment: {variable}")
         }
-        _ => file
-            .source_of(name)
-            .map_or("default".to_owned(), |path| path.display().to_string()),
+        _ => file.source_of(name).unwrap_or_else(|| "default".to_owned()),
     };
     Some(Setting {
         name: name.to_owned(),

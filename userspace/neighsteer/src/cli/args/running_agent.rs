@@ -1,0 +1,203 @@
+//! The running agent's settings, which replace the configuration file for the commands that describe the node.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    path::{Path, PathBuf},
+};
+
+use clap::{ArgMatches, Command, parser::ValueSource};
+
+use super::{config_file::ConfigFile, gates};
+use crate::agent::{
+    api::{
+        socket::{self, ControlError},
+        status::AgentStatus,
+    },
+    messages::{Message, Settings},
+};
+
+/// The commands that take the running agent's settings. `agent` and `config show` are about the next agent.
+const COMMANDS: [&str; 11] = [
+    "attach", "audit", "bindings", "bundle", "cleanup", "doctor", "flows", "stats", "topology",
+    "trace", "why",
+];
+/// Settings, each with the setting without which it is invalid.
+const DEPENDENT: [(&str, &str); 4] = [
+    ("host-interface", "mode"),
+    ("host-representor", "mode"),
+    ("kube-context", "kubeconfig"),
+    ("tag", "datapath"),
+];
+const PATHS: [&str; 8] = [
+    "bpffs",
+    "ca-cert",
+    "certificate",
+    "kubeconfig",
+    "nodes",
+    "ovs-rundir",
+    "private-key",
+    "sysfs",
+];
+
+/// The settings that the agent's command line, environment and file give; `None` for another command.
+pub(crate) fn given(
+    command: &Command,
+    matches: &ArgMatches,
+    file: &ConfigFile,
+) -> Option<Settings> {
+    let matches = matches.subcommand_matches("agent")?;
+    let gate = |id| gates::set_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
+    let flags = command.find_subcommand("agent")?.get_arguments();
+    let values = flags.filter(|flag| !flag.is_hide_set()).filter_map(|flag| {
+        let (id, name) = (flag.get_id().as_str(), flag.get_long()?);
+        let raw = matches.try_get_raw(id).ok()??;
+        let values = match id {
+            // These override each other by their sources, which are lost on the way.
+            gates::STEER | gates::STEERING => vec![gate(gates::STEERING).to_string()],
+            gates::SEGMENTATION => vec![gate(gates::SEGMENTATION).to_string()],
+            _ if is_given(matches, id) || file.source_of(name).is_some() => raw
+                .map(|value| value.to_string_lossy().into_owned())
+                .collect(),
+            _ => return None,
+        };
+        Some((name.to_owned(), values))
+    });
+    Some(Settings {
+        directory: env::current_dir().unwrap_or_default(),
+        values: values.collect(),
+    })
+}
+
+/// Whether the command line or the environment sets a flag.
+fn is_given(matches: &ArgMatches, id: &str) -> bool {
+    matches.ids().any(|known| known == id)
+        && matches.value_source(id) > Some(ValueSource::DefaultValue)
+}
+
+/// `file` with the running agent's settings; `None` if no agent answers, or the command does not take them. `command`
+/// has the file's values as defaults.
+pub(super) fn over(
+    file: &ConfigFile,
+    command: &Command,
+    matches: &ArgMatches,
+) -> Option<ConfigFile> {
+    let (name, own) = matches.subcommand()?;
+    let names_file = matches.value_source("config") == Some(ValueSource::CommandLine);
+    if !COMMANDS.contains(&name) || names_file || is_given(own, "bundle") {
+        return None;
+    }
+    let agent = command.find_subcommand("agent")?;
+    let (settings, is_complete) = query(&state_directory(agent, own)?)?;
+    let (mut file, mut values) = (file.clone(), BTreeMap::new());
+    let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    // `attach` changes the node, so it takes only the settings that describe the machine.
+    let is_taken = |setting: &str| {
+        setting != "state-dir"
+            && (name != "attach" || ["bpffs", "host-representor", "sysfs"].contains(&setting))
+    };
+    for (setting, texts) in &settings.values {
+        let is_overridden = DEPENDENT.iter().any(|(dependent, needed)| {
+            let raw = own.try_get_raw(needed).ok().flatten().into_iter().flatten();
+            let agents = settings.values.get(*needed).into_iter().flatten();
+            dependent == setting && is_given(own, needed) && !raw.eq(agents.map(String::as_str))
+        });
+        let lacks_account = setting == "nodes"
+            && *texts == ["kubernetes"]
+            && !is_in_pod
+            && !settings.values.contains_key("kubeconfig");
+        let texts = texts
+            .iter()
+            .map(|text| usable_here(setting, text, &settings.directory));
+        if is_taken(setting)
+            && !is_overridden
+            && !lacks_account
+            && let Some(texts) = texts.collect::<Option<Vec<_>>>()
+        {
+            values.insert(setting.clone(), texts);
+        }
+    }
+    if is_complete {
+        // The file may have changed since the agent has read it.
+        file.retain(|setting| !is_taken(setting) || settings.values.contains_key(setting));
+    }
+    file.add_running(values, agent);
+    Some(file)
+}
+
+/// The value of `--state-dir`. For a command without that flag, its variable and the file count.
+fn state_directory(agent: &Command, own: &ArgMatches) -> Option<PathBuf> {
+    let of = |matches: &ArgMatches| matches.try_get_one("state_dir").ok()?.cloned();
+    let flag = agent
+        .get_arguments()
+        .filter(|flag| flag.get_id() == "state_dir");
+    of(own).or_else(|| {
+        of(&Command::new("")
+            .args(flag)
+            .try_get_matches_from([""])
+            .ok()?)
+    })
+}
+
+/// The agent's settings, and whether they are complete. Agents up to 0.2.0 show only two, in their status.
+fn query(directory: &Path) -> Option<(Settings, bool)> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().build().ok()?.block_on(async {
+        match socket::send(directory, &Message::Settings).await {
+            Ok(Some(settings)) => return Some((settings, true)),
+            Ok(None) | Err(ControlError::Refused { .. }) => {}
+            Err(_) => return None,
+        }
+        let status: AgentStatus = socket::request_as(directory, socket::Command::Status)
+            .await
+            .ok()?;
+        let mut values = BTreeMap::from([("mode".to_owned(), vec![status.mode.to_string()])]);
+        // Unlike `steer`, the gates leave the default of `node-bindings` to the file.
+        let gates = [gates::SEGMENTATION, gates::STEERING];
+        values
+            .extend(gates.map(|id| (id.replace('_', "-"), vec![status.steering_gate.to_string()])));
+        Some((
+            Settings {
+                directory: PathBuf::new(),
+                values,
+            },
+            false,
+        ))
+    })
+}
+
+/// A value with absolute paths; `None` if a path does not exist here, as outside the agent's container.
+fn usable_here(setting: &str, text: &str, directory: &Path) -> Option<String> {
+    if PATHS.contains(&setting) && (setting, text) != ("nodes", "kubernetes") {
+        let path = directory.join(text);
+        return path.exists().then(|| path.display().to_string());
+    }
+    let parts = text.split(',').map(|part| {
+        let Some(path) = part.strip_prefix("unix:").map(|path| directory.join(path)) else {
+            return Some(part.to_owned());
+        };
+        // The socket of a stopped server is missing.
+        path.parent()?
+            .exists()
+            .then(|| format!("unix:{}", path.display()))
+    });
+    Some(parts.collect::<Option<Vec<_>>>()?.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_of_the_agents_container_is_not_used_outside_it() {
+        let here = |setting, text| usable_here(setting, text, Path::new("/"));
+        assert_eq!(here("sysfs", "sys").unwrap(), "/sys");
+        assert_eq!(
+            here("ovn-nb", "unix:nb.sock,tcp:a:1").unwrap(),
+            "unix:/nb.sock,tcp:a:1"
+        );
+        assert_eq!(here("nodes", "kubernetes").unwrap(), "kubernetes");
+        assert_eq!(here("sysfs", "/no-such-host/sys"), None);
+        assert_eq!(here("ovn-nb", "unix:/no-such-host/nb.sock"), None);
+    }
+}
