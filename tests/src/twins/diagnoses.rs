@@ -16,6 +16,8 @@ use crate::lab::Network;
 const INCIDENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an incident may take to appear after the last step.
 const LAST_LOOK: u8 = 5;
+/// Replacements of the flows a second, throughout each history.
+const CHURN: u8 = 8;
 const ALL: [Fault; 4] = [
     Fault::NoOwner,
     Fault::TwoOwners,
@@ -75,12 +77,14 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         index: 0,
         result: Diagnoses::default(),
     };
+    play.step(&Step::Churn(CHURN))?;
     let end = [Step::Wait(LAST_LOOK), Step::Agent(AgentStep::Stop)];
     for (index, step) in history.steps.iter().chain(&end).enumerate() {
         play.index = index;
         play.faults.note(step);
         match step {
             Step::Ping(address, networks, _) => play.ping(*address, networks)?,
+            Step::Churn(_) => {}
             Step::Agent(_) => {
                 play.check_incidents()?;
                 play.step(step)?;
@@ -88,6 +92,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
             _ => drop(play.step(step)?),
         }
     }
+    play.step(&Step::Churn(0))?;
     Ok(play.result)
 }
 
@@ -143,6 +148,7 @@ impl Play<'_> {
                 is_lost
                     || lost.contains(&network)
                     || self.faults.has(address, named_faults(&answer))
+                        && !(names_two_replies(&answer) && self.faults.owners(address) < 2)
                     || names_rate_limit(&answer) && self.is_rate_limited()?
             }
             _ => true,
@@ -167,6 +173,7 @@ impl Play<'_> {
             let mut open = incidents["open"].as_array().into_iter().flatten();
             if open.any(|incident| incident["subject"] == ip) {
                 self.result.named_losses += 1;
+                self.check_passive(address, &lost)?;
                 break;
             }
             if start.elapsed() > INCIDENT_TIMEOUT {
@@ -177,6 +184,22 @@ impl Play<'_> {
             lost = self.step(&Step::Talk(address, lost, 1))?;
         }
         Ok(first)
+    }
+
+    /// While an incident names a loss, `why` must fail without a probe too.
+    fn check_passive(&mut self, address: Address, lost: &Networks) -> Result<()> {
+        let network = *lost.first().context("no network")?;
+        let destination = self.node.numbering().destination(address).to_string();
+        let name = Network(network.into()).name();
+        let (answer, code) = self.node.json(&["why", &name, &destination, "--passive"])?;
+        if code == 0
+            && !self
+                .step(&Step::Ping(address, [network].into(), 1))?
+                .is_empty()
+        {
+            self.is_false(format!("why --passive ends with 0 for network {network}, whose loss is an incident: {answer}"));
+        }
+        Ok(())
     }
 
     /// Each incident so far must be about an address with a fault.
@@ -220,6 +243,12 @@ fn wrong_step(answer: &Value) -> Option<&Value> {
 fn names_rate_limit(answer: &Value) -> bool {
     let found = wrong_step(answer).and_then(|step| step["found"].as_str());
     found.is_some_and(|found| found.starts_with("rate-limit is open"))
+}
+
+/// Whether `why` fails for an incident of two replies. That outlasts its fault, and the probe must show the repair.
+fn names_two_replies(answer: &Value) -> bool {
+    let found = wrong_step(answer).and_then(|step| step["found"].as_str());
+    found.is_some_and(|found| found.contains("each replies to the same request"))
 }
 
 /// The faults that the first wrong step of an answer can mean.

@@ -97,6 +97,11 @@ impl Faults {
         self.injected.extend(is_so.then_some((address, fault)));
     }
 
+    /// How many hosts have an address now.
+    pub(super) fn owners(&self, address: Address) -> usize {
+        self.hosts.owners(address).len()
+    }
+
     /// Whether no host has an address now.
     pub(super) fn is_vacant(&self, address: Address) -> bool {
         self.hosts.owners(address).is_empty()
