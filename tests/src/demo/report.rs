@@ -122,6 +122,29 @@ impl Report {
         broken
     }
 
+    /// One sentence that says what the agent has gained in this run.
+    fn verdict(&self) -> String {
+        if !self.broken_promises().is_empty() {
+            return "This run does not show all the gains that the agent should bring.".to_owned();
+        }
+        let (before, after) = (
+            self.legacy.arp_reply,
+            thousands(self.steered.arp_reply.lookups),
+        );
+        let routers = usize::from(self.udns) + 1;
+        match routers.saturating_sub(before.routers_that_learn) {
+            missed @ 1.. if before.over_limit => format!(
+                "Without the agent, {missed} of {routers} networks never get an ARP reply; with it, no network is cut off, and a reply takes {after} resubmits instead of more than {}.",
+                thousands(LIMIT)
+            ),
+            _ => format!(
+                "With the agent, an ARP reply takes {after} resubmits instead of {}, and more networks no longer bring it nearer to the limit of {}.",
+                thousands(before.lookups),
+                thousands(LIMIT)
+            ),
+        }
+    }
+
     /// The table's lines: what, legacy, steered.
     fn lines(&self) -> Vec<[String; 3]> {
         let both = |what: &str, of: &dyn Fn(&Mode) -> String| {
@@ -137,15 +160,17 @@ impl Report {
         let routers = usize::from(self.udns) + 1;
         let pods = together::networks(self.udns).count();
         vec![
-            both("OVS lookups, unicast ARP reply", &|mode| {
+            both("OVS resubmits, unicast ARP reply", &|mode| {
                 limit(mode.arp_reply)
             }),
-            both("OVS lookups, unicast NA", &|mode| limit(mode.advertisement)),
-            both("gateway routers that learn from the ARP reply", &|mode| {
-                format!("{} of {routers}", mode.arp_reply.routers_that_learn)
+            both("OVS resubmits, unicast NA", &|mode| {
+                limit(mode.advertisement)
             }),
-            both("gateway routers that learn from the NA", &|mode| {
-                format!("{} of {routers}", mode.advertisement.routers_that_learn)
+            both("copies of one ARP reply that OVN must process", &|mode| {
+                mode.arp_reply.routers_that_learn.to_string()
+            }),
+            both("copies of one NA that OVN must process", &|mode| {
+                mode.advertisement.routers_that_learn.to_string()
             }),
             both("new neighbours known after a frame of each", &|mode| {
                 format!("{} of {FRAMES}", mode.neighbours_known)
@@ -184,7 +209,11 @@ impl Report {
 impl Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let title = format!("one node, {} UDNs and the default network", self.udns);
-        let mut lines = vec![[title, "legacy".to_owned(), "steered".to_owned()]];
+        let mut lines = vec![[
+            title,
+            "without the agent".to_owned(),
+            "with the agent".to_owned(),
+        ]];
         lines.extend(self.lines());
         let width = |column: usize| {
             let cells = lines.iter().filter_map(|line| line.get(column));
@@ -227,7 +256,8 @@ impl Display for Report {
             formatter,
             "versions: OVN {ovn}, Open vSwitch {open_vswitch}, the bridge of OVN-Kubernetes {}",
             self.ovnkube
-        )
+        )?;
+        writeln!(formatter, "\n{}", self.verdict())
     }
 }
 
@@ -319,6 +349,20 @@ mod tests {
     fn fan_out_while_steered_breaks_promises() {
         let broken = report(mode(81, 4097, Some(1.0))).broken_promises();
         assert_eq!(broken.len(), 4, "{broken:?}");
+    }
+
+    #[test]
+    fn the_last_sentence_says_what_was_gained_and_only_if_it_was() {
+        let last = |ping| {
+            report(mode(1, 51, ping))
+                .to_string()
+                .lines()
+                .last()
+                .unwrap()
+                .to_owned()
+        };
+        assert!(last(Some(1.0)).starts_with("Without the agent, 20 of 101 networks never get"));
+        assert!(last(None).starts_with("This run does not show"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod doctor;
 mod kubectl;
 mod page;
 mod read_only;
+mod running_agent;
 mod why;
 
 use neighsteer_tests::rig;

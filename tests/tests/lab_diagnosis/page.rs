@@ -40,6 +40,7 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
     let rig = Rig::start(3, &[1]);
     let lab = &rig.lab;
     name_network(lab, 1, "team-a_blue");
+    name_network(lab, 2, "u\u{202e}dn");
     name_network(lab, 3, MARKUP);
     let _agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
     let mut browser = Browser::open(lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
@@ -65,10 +66,17 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
 
     let title = format!("neighsteer on {}", rig.status()["node"].as_str().unwrap());
     assert_eq!(texts(&mut browser, "h1, head title"), json!([title, title]));
-    let networks = json!([MARKUP, "default", "team-a/blue", "tenant-2"]);
+    let networks = json!([MARKUP, "default", "team-a/blue", "u\\u202edn"]);
     assert_eq!(texts(&mut browser, ".networks li"), networks);
     let hosts = texts(&mut browser, ".hosts li").to_string();
     assert!(!hosts.contains("169.254."), "{hosts}");
+    let rows = texts(&mut browser, "tbody tr").to_string();
+    assert!(!rows.contains("this node"), "{rows}");
+    let links = texts(&mut browser, "a[href*=troubleshooting]").to_string();
+    assert!(
+        links.contains("Manual") && links.contains("no-answer in the manual"),
+        "{links}"
+    );
     assert_eq!(texts(&mut browser, "img"), json!([]));
 
     for width in [360, 1100] {

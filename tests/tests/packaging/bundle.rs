@@ -187,3 +187,16 @@ fn a_newer_format_and_a_damaged_part_end_with_exit_code_2_and_the_reason() {
         assert_eq!((output.status.code(), &*output.stdout), (Some(2), &[][..]));
     }
 }
+
+#[test]
+fn the_fan_out_of_the_hosts_replies_beside_an_agent_of_0_1_0_is_explained_and_no_fault() {
+    let last = "cookie=0x0, priority=0, table=0, actions=NORMAL";
+    let fan_out = "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:4,output:2,output:3,NORMAL";
+    let both = format!("{last}\nn_packets=0, n_bytes=0, {fan_out}");
+    let output = changed("audit", &["switch/br-ex.flows"], (last, &both));
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && text.contains("does not steer the host's ARP replies"),
+        "{output:?}"
+    );
+}

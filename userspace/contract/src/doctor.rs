@@ -20,7 +20,10 @@ pub struct Check<T = Text> {
 
 impl<T: fmt::Display> fmt::Display for Check<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.check, self.found)?;
+        // JSON keeps the released name.
+        let check = self.check.to_string();
+        let check = if check == "gates" { "steering" } else { &check };
+        write!(f, "{check}: {}", self.found)?;
         (self.advice.iter()).try_for_each(|advice| write!(f, "; to do: {advice}"))
     }
 }

@@ -1,11 +1,16 @@
 //! `neighsteer attach`, `detach` and `stats`: the eBPF program alone, without OVN.
 
-use std::{io, path::Path, time::Duration};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use neighsteer_common::Validate;
+use neighsteer_common::{Decision, Validate};
 use serde::Serialize;
 
 use crate::{
+    agent::dpu::sysfs,
     cli::{
         args::policy::{self, BpffsArgs, PolicyArgs},
         output::{Finding, Output},
@@ -13,6 +18,7 @@ use crate::{
     datapath::{
         self, AttachOptions, Attachment, Checks, Counter, Direction, Hook, State, pins, read,
     },
+    representor::HostRepresentor,
 };
 
 /// The flags of `neighsteer attach`.
@@ -43,11 +49,45 @@ pub struct AttachArgs {
     /// What happens to invalid NDP, which every receiver must discard (RFC 4861, RFC 6980)
     #[arg(long, value_name = "ACTION", default_value_t, value_parser = policy::validate())]
     validate: Validate,
+    /// A DPU's port that leads to the host. What the host sends counts as egress there. Repeatable [default: found in sysfs]
+    #[arg(
+        long,
+        value_name = "[BRIDGE=]INTERFACE",
+        value_delimiter = ',',
+        env = "NEIGHSTEER_HOST_REPRESENTOR"
+    )]
+    host_representor: Vec<HostRepresentor>,
+    /// The mount point of sysfs
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        default_value = "/sys",
+        env = "NEIGHSTEER_SYSFS"
+    )]
+    sysfs: PathBuf,
     #[command(flatten)]
     bpffs: BpffsArgs,
     /// Use the clsact qdisc although the kernel has TCX
     #[arg(long, hide = true)]
     clsact: bool,
+}
+
+impl AttachArgs {
+    /// The direction of the frames that the interface receives. Those on a representor are leaving the host.
+    fn direction(&self) -> Direction {
+        let is_named = self
+            .host_representor
+            .iter()
+            .any(|port| *port.name == *self.interface);
+        let port = sysfs::read(&self.sysfs, &self.interface).ok().flatten();
+        let is_representor = is_named || port.is_some_and(|port| port.name.is_representor());
+        // Only an uplink has a policy.
+        if is_representor && self.policy.policy().is_none() {
+            Direction::Egress
+        } else {
+            Direction::Ingress
+        }
+    }
 }
 
 /// The flags of `neighsteer detach`.
@@ -87,7 +127,7 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
     let attached = datapath::attach(&AttachOptions {
         interface: args.interface.clone(),
         hook: args.hook,
-        direction: Direction::Ingress,
+        direction: args.direction(),
         policy: args.policy.policy(),
         tag: args.tag,
         validate: args.validate,
@@ -221,7 +261,11 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
             [
                 counter.direction.to_string(),
                 counter.kind.to_string(),
-                counter.decision.to_string(),
+                // Steering decides only about frames that come in by an uplink.
+                match counter.decision {
+                    Decision::Undecided => "-".to_owned(),
+                    decision => decision.to_string(),
+                },
                 counter.packets.to_string(),
                 counter.bytes.to_string(),
                 age(now_ns, counter.last_seen_ns),
@@ -348,6 +392,23 @@ mod tests {
             assert_eq!(validate(&["--validate", wanted.name()]), wanted);
         }
         assert!(parse(&["--validate", "all"]).is_err());
+    }
+
+    #[test]
+    fn what_the_host_sends_to_its_representor_is_egress_as_for_the_agent() {
+        let root = tempfile::tempdir().unwrap();
+        let port = root.path().join("class/net/eth0");
+        std::fs::create_dir_all(&port).unwrap();
+        std::fs::write(port.join("phys_switch_id"), "aabb").unwrap();
+        for (name, direction) in [("p0", Direction::Ingress), ("pf0", Direction::Egress)] {
+            std::fs::write(port.join("phys_port_name"), name).unwrap();
+            let arguments = parse(&["--sysfs", root.path().to_str().unwrap()]).unwrap();
+            assert_eq!(arguments.direction(), direction, "{name}");
+        }
+        assert_eq!(
+            parse(&["--host-representor=eth0"]).unwrap().direction(),
+            Direction::Egress
+        );
     }
 
     #[test]

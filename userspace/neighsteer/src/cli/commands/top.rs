@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     io::IsTerminal as _,
     path::Path,
     time::{Duration, Instant},
@@ -15,7 +15,7 @@ use ratatui::{
     layout::{Constraint, Layout},
     style::Style,
     text::Line,
-    widgets::{Block, Paragraph, Row, Sparkline, Table, TableState, Wrap},
+    widgets::{Block, Paragraph, Row, Sparkline, Table, TableState},
 };
 
 use super::neighbors::{last_seen, or_dash, role_name};
@@ -39,6 +39,10 @@ use crate::{
 /// How often the agent is polled.
 const PERIOD: Duration = Duration::from_secs(2);
 
+/// The number of samples over which the rate of sent frames is averaged.
+const SAMPLES: usize = 4;
+/// The most lines for incidents.
+const INCIDENT_LINES: usize = 8;
 const HEADER: [&str; 6] = ["address", "mac", "frames", "last seen", "routers", ""];
 
 /// The flags of `neighsteer top`.
@@ -61,6 +65,8 @@ struct View {
     /// For each bridge, samples of (time in ms, ARP and NDP frames per second), oldest first.
     rates: BTreeMap<String, Vec<(i64, u64)>>,
     now_ms: i64,
+    /// For each bridge, samples of the time in ms and the total of frames that this node has sent, oldest first.
+    sent: BTreeMap<String, VecDeque<(i64, u64)>>,
     table: TableState,
 }
 
@@ -124,28 +130,113 @@ fn shown<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> 
     cells.filter_map(|(cell, width)| width.map(|_| cell))
 }
 
+/// Breaks a text into lines of at most `width` characters, between words if possible.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ').map(|word| Vec::from_iter(word.chars())) {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.len() < width => {
+                line.extend([' '].into_iter().chain(word))
+            }
+            _ => lines.extend(word.chunks(width.max(1)).map(String::from_iter)),
+        }
+    }
+    lines
+}
+
+fn height(lines: &[String]) -> u16 {
+    u16::try_from(lines.len()).unwrap_or_default()
+}
+
+fn paragraph(lines: Vec<String>) -> Paragraph<'static> {
+    Paragraph::new(Vec::from_iter(lines.into_iter().map(Line::from)))
+}
+
+fn has_incident(neighbour: &Neighbor, open: &[Incident]) -> bool {
+    let mut here = open
+        .iter()
+        .filter(|incident| incident.issue.bridge.as_ref() == Some(&neighbour.bridge));
+    neighbour.is_disputed
+        || here.any(|incident| incident.issue.subject.parse() == Ok(neighbour.address))
+}
+
 impl View {
     async fn update(&mut self, directory: &Path) -> anyhow::Result<()> {
         self.status = request_as(directory, Command::Status).await?;
         self.rates = request_as(directory, Command::Rates).await?;
         self.neighbours = request_as(directory, Command::Neighbours).await?;
-        let order = |neighbour: &Neighbor| Reverse((neighbour.is_disputed, frames(neighbour)));
-        self.neighbours.sort_by_key(order);
+        let order = |neighbour: &Neighbor| {
+            Reverse((
+                has_incident(neighbour, &self.status.incidents),
+                frames(neighbour),
+            ))
+        };
+        self.neighbours.sort_by_cached_key(order);
         self.now_ms = Clock::start().now().wall_ms;
+        self.sample_sent();
         Ok(())
     }
 
+    fn sample_sent(&mut self) {
+        for bridge in self.rates.keys() {
+            let here = self
+                .neighbours
+                .iter()
+                .filter(|neighbour| *neighbour.bridge == **bridge);
+            let own = here
+                .flat_map(|neighbour| neighbour.claims.iter())
+                .filter(|claim| claim.port.is_none());
+            let total = own
+                .map(|claim| claim.asked + claim.answered + claim.announced)
+                .sum();
+            let samples = self.sent.entry(bridge.clone()).or_default();
+            samples.push_back((self.now_ms, total));
+            if samples.len() > SAMPLES {
+                samples.pop_front();
+            }
+        }
+    }
+
+    /// The frames a second that this node sends, rounded; `None` until there are two samples, or if none are counted.
+    fn sent_rate(&self, bridge: &str) -> Option<u64> {
+        let samples = self.sent.get(bridge)?;
+        let ((from, before), (to, total)) = (samples.front()?, samples.back()?);
+        let ms = to.abs_diff(*from);
+        (total.saturating_sub(*before) * 1_000 + ms / 2)
+            .checked_div(ms)
+            .filter(|_| *total > 0)
+    }
+
+    fn incident_lines(&self, width: usize) -> Vec<String> {
+        let texts = self
+            .status
+            .incidents
+            .iter()
+            .map(|incident| format!("! {}", on_one_line(&incident.issue.what)));
+        let mut lines = Vec::from_iter(texts.flat_map(|text| wrapped(&text, width)));
+        if lines.is_empty() {
+            lines.push("none".to_owned());
+        } else if lines.len() > INCIDENT_LINES {
+            lines.truncate(INCIDENT_LINES - 1);
+            lines.push("... `neighsteer incidents` shows the rest".to_owned());
+        }
+        lines
+    }
+
     fn draw(&mut self, frame: &mut Frame<'_>) {
-        let incidents =
-            u16::try_from(self.status.incidents.len() * 2).map_or(8, |lines| lines.clamp(1, 8));
+        let width = usize::from(frame.area().width);
+        let (heading, incidents) = (
+            wrapped(&self.head(), width),
+            self.incident_lines(width.saturating_sub(2)),
+        );
         let [head, rates, incidents_area, table_area] = Layout::vertical([
-            Constraint::Length(1),
+            Constraint::Length(height(&heading)),
             Constraint::Length(4),
-            Constraint::Length(incidents + 2),
+            Constraint::Length(height(&incidents) + 2),
             Constraint::Min(4),
         ])
         .areas(frame.area());
-        frame.render_widget(Paragraph::new(self.head()), head);
+        frame.render_widget(paragraph(heading), head);
 
         let bridges = &self.rates;
         let areas = Layout::horizontal(bridges.iter().map(|_| Constraint::Fill(1))).split(rates);
@@ -154,32 +245,40 @@ impl View {
             let width = usize::from(area.width.saturating_sub(2));
             let (_, last) = points.split_at(points.len().saturating_sub(width));
             let now = points.last().copied().unwrap_or_default();
-            let title = format!("{}: {now} ARP and NDP frames a second", on_one_line(bridge));
-            let block = Block::bordered().title(title);
+            let sent = self.sent_rate(bridge).map(|sent| format!(", {sent} sent"));
+            let title = format!(
+                "{}: {now} received{}",
+                on_one_line(bridge),
+                sent.unwrap_or_default()
+            );
+            let block = Block::bordered()
+                .title(title)
+                .title_bottom("ARP and NDP frames/s");
             frame.render_widget(Sparkline::default().data(last).block(block), *area);
         }
 
-        let line = |incident: &Incident| format!("! {}", on_one_line(&incident.issue.what)).into();
-        let lines: Vec<Line<'_>> = match self.status.incidents.as_slice() {
-            [] => vec!["none".into()],
-            incidents => incidents.iter().map(line).collect(),
-        };
         let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
-        let paragraph = Paragraph::new(lines).wrap(Wrap { trim: true });
-        frame.render_widget(paragraph.block(block), incidents_area);
+        frame.render_widget(paragraph(incidents).block(block), incidents_area);
 
         let rows = Vec::from_iter(self.neighbours.iter().map(|neighbour| self.row(neighbour)));
         let longest = rows.iter().map(|[address, ..]| address.len()).max();
         let longest = u16::try_from(longest.unwrap_or_default()).unwrap_or(u16::MAX);
         let widths = widths(longest, table_area.width.saturating_sub(2));
         let rows = rows.into_iter().map(|cells| Row::new(shown(cells, widths)));
+        let hidden = if widths.contains(&None) {
+            " (a wider terminal shows more columns)"
+        } else {
+            ""
+        };
         let header = Row::new(shown(HEADER, widths));
         let widths = widths.into_iter().flatten().map(Constraint::Length);
         let bold = Style::new().bold();
         let table = Table::new(rows, widths)
             .header(header.style(bold))
             .row_highlight_style(Style::new().reversed())
-            .block(Block::bordered().title(format!("Neighbours: {}", self.neighbours.len())));
+            .block(
+                Block::bordered().title(format!("Neighbours: {}{hidden}", self.neighbours.len())),
+            );
         frame.render_stateful_widget(table, table_area, &mut self.table);
     }
 
@@ -192,7 +291,11 @@ impl View {
             .filter_map(|mirror| mirror.lag_ms)
             .max();
         let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
-        format!("neighsteer: {doing}{lag}; q ends")
+        let on = if status.node.is_empty() { "" } else { " on " };
+        format!(
+            "neighsteer{on}{}: {doing}{lag}; q ends",
+            on_one_line(&status.node)
+        )
     }
 
     fn row(&self, neighbour: &Neighbor) -> [String; 6] {
@@ -202,8 +305,13 @@ impl View {
         } else {
             neighbour.role.map_or("", role_name)
         };
+        let mark = if has_incident(neighbour, &self.status.incidents) {
+            "!"
+        } else {
+            ""
+        };
         [
-            neighbour.address.to_string(),
+            format!("{mark}{}", neighbour.address),
             or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
             frames(neighbour).to_string(),
             last_seen(claim, self.now_ms),
@@ -235,18 +343,51 @@ mod tests {
             neighbours: vec![serde_json::from_value(neighbour).unwrap()],
             rates: [("br-ex".to_owned(), vec![(0, 1), (1, 8), (2, 3)])].into(),
             now_ms: 5_000,
-            table: TableState::default(),
+            ..View::default()
         };
         let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
         terminal.draw(|frame| view.draw(frame)).unwrap();
         let text = terminal.backend().to_string();
         for part in [
             "steering and mirroring, mirror 12 ms behind",
-            "br-ex: 3 ARP and NDP frames a second",
+            "br-ex: 3 received",
             "! 172.18.0.9 is claimed in turn by \\u001b[31m two hosts",
-            "172.18.0.9",
+            "!172.18.0.9",
             "4 s ago",
             "disputed",
+        ] {
+            assert!(text.contains(part), "{part}\n{text}");
+        }
+    }
+
+    #[test]
+    fn the_screen_names_the_node_counts_what_it_sends_and_says_what_is_cut() {
+        let incident = serde_json::json!({ "what": "word ".repeat(50) + "end" });
+        let status = serde_json::json!({ "node": "worker-7", "incidents": vec![incident; 3] });
+        let mut view = View {
+            status: serde_json::from_value(status).unwrap(),
+            rates: [("br-ex".to_owned(), vec![(0, 0)])].into(),
+            ..View::default()
+        };
+        for (now_ms, asked) in [(0, 5), (2_010, 7)] {
+            let neighbour = serde_json::json!({
+                "bridge": "br-ex", "vlan": 0, "address": "2001:1db8:aaaa:bbbb:cccc:dddd:eeee:1111",
+                "is_disputed": false, "routers": 0, "others": 0,
+                "claims": [{ "mac": "52:00:00:00:00:0a", "asked": asked, "answered": 0, "announced": 0, "first_ms": 0, "last_ms": 0 }],
+            });
+            (view.now_ms, view.neighbours) =
+                (now_ms, vec![serde_json::from_value(neighbour).unwrap()]);
+            view.sample_sent();
+        }
+        let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
+        terminal.draw(|frame| view.draw(frame)).unwrap();
+        let text = terminal.backend().to_string();
+        for part in [
+            "neighsteer on worker-7",
+            "0 received, 1 sent",
+            "word end",
+            "shows the rest",
+            "more columns",
         ] {
             assert!(text.contains(part), "{part}\n{text}");
         }

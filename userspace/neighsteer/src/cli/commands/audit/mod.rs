@@ -133,9 +133,21 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         let status = source.agent::<AgentStatus>(Command::Status).await;
         status.is_ok_and(|status| !status.steering_gate)
     };
+    let is_of_first_release =
+        has_faults(&audits) && audits.iter().all(lacks_only_inner_steering) && {
+            let status = source.agent::<serde_json::Value>(Command::Status).await;
+            status.is_ok_and(|status| {
+                status
+                    .get("version")
+                    .is_some_and(|version| version == "0.1.0")
+            })
+        };
     output.report(&Vec::from_iter(audits.iter().map(Report::json)), |output| {
         print(&audits, output)?;
-        if !is_expected {
+        if is_of_first_release {
+ writeln!(output, "\nthe agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out is no fault of the node, and an upgrade ends it")?;
+}
+if !is_expected {
             return Ok(());
         }
         writeln!(output)?;
@@ -144,7 +156,9 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             "the agent only observes, and no frame exceeds the limit: the fan-out is no fault yet"
         )
     })?;
-    Ok(Finding::if_any(has_faults(&audits) && !is_expected))
+    Ok(Finding::if_any(
+        has_faults(&audits) && !is_expected && !is_of_first_release,
+    ))
 }
 
 /// Whether a bridge has no fault, or is not steered and has only `NotSteered` and `FanOut` findings.
@@ -159,6 +173,15 @@ fn is_as_without_steering(report: &Report) -> bool {
                         audit::Finding::NotSteered | audit::Finding::FanOut(_)
                     )
             })
+}
+
+/// Whether a steered bridge has no finding but the fan-out of unicast ARP from inside the node.
+fn lacks_only_inner_steering(report: &Report) -> bool {
+    /// The priority of OVN-Kubernetes' flow for the shared MAC. The steering flows take all frames from outside before it.
+    const SHARED_MAC: u16 = 10;
+    report.audit.steered && report.findings().iter().all(|finding| {
+  matches!(finding, AnyFinding::Released(audit::Finding::FanOut(fan_out)) if fan_out.flow.priority == SHARED_MAC)
+ })
 }
 
 fn has_faults(audits: &[Report]) -> bool {

@@ -105,10 +105,10 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     for bridge in &report.bridges {
         writeln!(
             output,
-            "bridge {}: {} deleted, {} restored, {} deleted, {} deleted",
+            "bridge {}: {} deleted, flooding turned on again for {}, {} deleted, {} deleted",
             bridge.bridge,
             count(bridge.flows_deleted, "flow"),
-            count(bridge.no_flood_flags_restored, "no-flood flag"),
+            count(bridge.no_flood_flags_restored, "port"),
             count(bridge.static_fdb_entries_deleted, "static FDB entry"),
             count(bridge.meters_deleted, "meter")
         )?;

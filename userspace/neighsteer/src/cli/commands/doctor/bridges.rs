@@ -11,7 +11,7 @@ use crate::{
     incidents::BlindSpot,
     openflow::{InstalledFlow, Switch},
     plan::{COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
-    topology::{BridgeGroup, HostEndpoint, UplinkPath},
+    topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
 };
 
 /// Whether `doctor` expects the bridges to be steered, with which flows, and whether an agent runs.
@@ -36,7 +36,21 @@ pub(super) async fn check(
     for left_out in audit::left_out(topology, model.rows()) {
         let check = format!("bridge {}", left_out.bridge);
         for finding in &left_out.findings {
-            let advice = "correct that; `neighsteer topology` lists all that was left out";
+            let skipped = topology
+                .skipped
+                .iter()
+                .find(|skipped| skipped.object == left_out.bridge);
+            let advice = match skipped.map(|skipped| &skipped.reason) {
+                Some(SkipReason::NoUplink(_)) => {
+                    "add the uplink to the bridge, or name the right port in the bridge's external_ids:bridge-uplink"
+                }
+                Some(SkipReason::NoRepresentor(_)) => {
+                    "add the host's representor to the bridge, or name it with --host-representor"
+                }
+                _ => {
+                    "compare the bridge in `ovs-vsctl show` with that of a working node, and read the log of ovnkube-node, which sets it up"
+                }
+            };
             report.error(&check, finding, advice);
         }
     }
@@ -175,7 +189,7 @@ pub(super) fn check_steering(
     let (found, advice) = if foreign > 0 && steering {
         (
             format!("another program has {foreign_flows} with the same match and priority as ours"),
-            "turn the gate off in neighsteer or in that program; until then the agent does not steer this bridge",
+            "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
         )
     } else if ours == 0 && foreign == 0 && steering {
         let advice = if expected.is_running {
@@ -186,9 +200,7 @@ pub(super) fn check_steering(
         ("the bridge has no steering flow of ours".to_owned(), advice)
     } else if ours > 0 && foreign == 0 && !steering && expected.install == Install::Overlay {
         (
-            format!(
-                "the bridge has {our_flows} of ours, although the gate is off or the agent is paused"
-            ),
+            format!("the bridge has {our_flows} of ours, although the agent observes or is paused"),
             "if the agent has `--flows complete`, run `doctor` with it too; otherwise see `neighsteer status`",
         )
     } else if foreign > 0 {

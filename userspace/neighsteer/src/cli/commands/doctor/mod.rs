@@ -35,7 +35,8 @@ use crate::{
 /// The flags of `neighsteer doctor`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Use the same flags as for the agent. The exit code is 1 if a check finds an error.
+This command checks the running agent's settings, or without an agent those of the configuration file. Flags override
+them. The exit code is 1 if a check finds an error.
 
 Examples:
   neighsteer doctor

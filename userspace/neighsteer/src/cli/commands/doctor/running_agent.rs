@@ -87,18 +87,17 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
         report.warn("agent", found, format!("run `doctor` with --mode {mode}"));
     }
     if other_gate && is_on {
-        let advice = "run `doctor` with --steer";
+        let advice = "run `doctor` with --steer, or without flags, to check the running agent";
         report.warn(
             "agent",
-            "it runs with the gate on, and this check has it off",
+            "it steers, and this check is for an agent that observes",
             advice,
         );
     } else if other_gate {
-        let advice =
-            "run `doctor` without --steer and the feature gates, or restart the agent with them";
+        let advice = "run `doctor` without flags to check the running agent, or restart the agent with --steer";
         report.warn(
             "agent",
-            "it runs with the gate off, and this check has it on",
+            "it observes, and this check is for an agent that steers",
             advice,
         );
     }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{audit::chosen, plural::count};
 use crate::{
     cli::{
-        args::connection::ConnectionArgs,
+        args::connection::{ConnectionArgs, StateArgs},
         client::live,
         output::{Finding, Output},
     },
@@ -39,6 +39,8 @@ pub struct FlowsArgs {
     /// the match and priority of a desired flow
     #[arg(long)]
     diff: bool,
+    #[command(flatten)]
+    _state: StateArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -110,6 +112,13 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
         writeln!(output, "# bridge {bridge}, {}", count(flows.len(), "flow"))?;
         return output.lines("", flows);
     };
+    if changes.is_empty() && changes.foreign.is_empty() {
+        return writeln!(
+            output,
+            "# bridge {bridge}: no difference in {}",
+            count(flows.len(), "flow")
+        );
+    }
     writeln!(output, "--- {bridge}, installed")?;
     writeln!(output, "+++ {bridge}, desired")?;
     output.lines("-", &changes.delete)?;
@@ -123,8 +132,8 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
             None => writeln!(output, "+{flow}")?,
             Some(there) if changes.foreign.contains(there) => writeln!(output, "!{there}")?,
             // Another program's flow, which the plan accepts in place of ours.
-            Some(there) if there.cookie != COOKIE => writeln!(output, " {there}")?,
-            Some(there) if there == flow => writeln!(output, " {flow}")?,
+            Some(there) if there.cookie != COOKIE => {}
+            Some(there) if there == flow => {}
             Some(there) => {
                 writeln!(output, "-{there}")?;
                 writeln!(output, "+{flow}")?;

@@ -56,7 +56,7 @@ async fn installed_flows_that_are_the_desired_ones_are_no_difference() {
     let (differs, text) = shown(true, Format::Text, &installed.join("\n")).await;
     assert!(!differs);
     assert!(
-        text.lines().skip(2).all(|line| line.starts_with(' ')),
+        text.lines().count() == 1 && text.contains("no difference"),
         "{text}"
     );
 }

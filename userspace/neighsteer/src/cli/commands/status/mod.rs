@@ -32,7 +32,7 @@ use crate::{
 /// The flags of `neighsteer status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The exit code is 1 if a problem is listed, and 2 if no agent answers.
+The exit code is 1 if a problem of the agent or an incident is listed, and 2 if no agent answers.
 
 Examples:
   neighsteer status
@@ -51,7 +51,10 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     status.set("problems", serde_json::to_value(&problems)?);
     output.report(&status, |output| {
         print(&status, &status.get(lasting::STATUS_FIELD), output)?;
-        output.lines("problem: ", &problems)
+        let (incidents, others): (Vec<_>, Vec<_>) =
+            problems.iter().partition(|problem| problem.is_incident);
+        output.lines("problem: ", others)?;
+        output.lines("incident: ", incidents)
     })?;
     Ok(Finding::if_any(!problems.is_empty()))
 }

@@ -14,7 +14,7 @@ use crate::{
     agent::monitor::resubmits::{observe, translate},
     audit::{DatapathPorts, Fields, Observed, Question, disagreements, is_steered},
     cli::{
-        args::connection::ConnectionArgs,
+        args::connection::{ConnectionArgs, StateArgs},
         capture::read::hex,
         client::live,
         output::{Finding, Output},
@@ -43,6 +43,8 @@ pub struct TraceArgs {
     /// Show the flows of the other bridges, too
     #[arg(long)]
     all: bool,
+    #[command(flatten)]
+    _state: StateArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
 }

@@ -1,6 +1,6 @@
 //! The output of `trace` for one frame.
 
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{collections::BTreeSet, io, ops::RangeInclusive, sync::Arc};
 
 use serde::Serialize;
 
@@ -10,6 +10,9 @@ use crate::{
     openflow::Cookie,
     plan::COOKIE,
 };
+
+/// The tables of the learnt flows and of the leases.
+const OUR_TABLES: RangeInclusive<u8> = 52..=58;
 
 /// The result of tracing one frame, with the fields of `--output json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -114,6 +117,15 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
     let by = by.map_or_else(String::new, |port| format!(" by {port}"));
     writeln!(output, "{indent}{}{by}", visit.bridge)?;
     for step in &visit.steps {
+        // `ofproto/trace` prints "drop" for a resubmit that finds no flow, although the other actions still apply.
+        if visit.depth == 0 && OUR_TABLES.contains(&step.table) && step.actions == ["drop"] {
+            writeln!(
+                output,
+                "{indent}  table {} (ours): no further output",
+                step.table
+            )?;
+            continue;
+        }
         let matched = match step.matched.as_str() {
             "" => "any",
             matched => matched,

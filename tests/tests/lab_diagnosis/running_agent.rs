@@ -1,0 +1,97 @@
+//! Commands without flags describe the running agent, and a healthy node reads as healthy.
+
+use neighsteer_tests::lab::{Daemon, GATEWAY_IPV4, Network};
+
+use crate::rig::{PING, Rig, eventually};
+
+/// The output of a command that gets only the state directory, once it ends with 0.
+fn plain(rig: &Rig, line: &str) -> String {
+    let mut command = rig
+        .lab
+        .neighsteer(&Vec::from_iter(line.split(' ')))
+        .unwrap();
+    command.env("NEIGHSTEER_STATE_DIR", rig.lab.state_directory());
+    eventually(line, || {
+        let output = command.output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        println!("$ {line}\n{text}");
+        if output.status.success() {
+            Ok(text)
+        } else {
+            Err(text)
+        }
+    })
+}
+
+#[test]
+fn commands_take_the_agents_settings_unless_a_flag_overrides_them() {
+    let rig = Rig::start(2, &[1]);
+    let _agent = rig.steering_agent_with(&["--steer", "--no-lasting-flows"]);
+    rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
+    for (line, has, lacks) in [
+        ("doctor", "steering: on", "the agent observes"),
+        (
+            "doctor --steer=false",
+            "it steers, and this check is for an agent that observes",
+            "the gate ",
+        ),
+        ("audit", "no findings", "fan-out"),
+        ("flows --diff", "no difference", "priority"),
+        (
+            "trace --arp-reply --from 172.18.0.9/02:00:00:00:00:09",
+            "steer-arp",
+            "drop",
+        ),
+        ("stats", "egress", "undecided"),
+        (
+            "why tenant-1 172.18.0.1 --passive",
+            "a reply would reach",
+            "its replies",
+        ),
+        ("cleanup --dry-run", "flooding turned on again", "restored"),
+    ] {
+        let text = plain(&rig, line);
+        assert!(
+            text.contains(has) && !text.contains(lacks),
+            "{line}: {text}"
+        );
+    }
+}
+
+#[test]
+fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
+    let mut rig = Rig::start(1, &[]);
+    let used = rig.lab.southbound_remote();
+    let others = (0..8).map(|number| format!("{used}.never{number},"));
+    let mut agent = rig.lab.neighsteer(&["agent", "--datapath=none"]).unwrap();
+    let remotes = String::from_iter(others) + &used;
+    let flags = rig.lab.agent_flags();
+    agent.args(
+        flags
+            .iter()
+            .map(|flag| if *flag == used { &remotes } else { flag }),
+    );
+    let log = rig.lab.directory().join("observer.log");
+    agent
+        .arg("--bpffs")
+        .arg(rig.bpffs())
+        .stderr(std::fs::File::create(&log).unwrap());
+    let mut agent = agent.spawn().unwrap();
+    rig.wait_for_status("an agent", |status| status["pid"].as_u64());
+    rig.lab.kill_daemon(Daemon::Southbound).unwrap();
+    let error = rig.wait_for_status("a failed reconnect", |status| {
+        let error = status["databases"]["OVN_Southbound"]["last_error"].as_str()?;
+        error.contains("socket").then(|| error.to_owned())
+    });
+    let line = eventually("the log line", || {
+        let log = std::fs::read_to_string(&log).unwrap();
+        let line = log
+            .lines()
+            .find(|line| line.contains("lost the connection"));
+        line.map(str::to_owned).ok_or(log)
+    });
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+    assert!(!error.contains("never"), "{error}");
+    assert!(line.contains(&used) && !line.contains("never"), "{line}");
+}
