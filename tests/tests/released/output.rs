@@ -285,7 +285,6 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         "topology",
         "audit",
         trace,
-        "doctor",
         "why default 172.18.0.1 --passive",
     ] {
         steps.command("with an agent", line);
@@ -302,6 +301,8 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         for line in ["neighbors", "incidents", "events --recent"] {
             steps.command("with an incident", line);
         }
+        // A healthy node gets no advice.
+        steps.command("with an agent", "doctor");
         for path in [
             "/",
             "/metrics",

@@ -75,6 +75,10 @@ pub(super) fn with_duplicate(
     for (host, _) in hosts {
         host.ip(&format!("link del {HOST_INTERFACE}\n"))?;
     }
+    // The probe shows each agent the repair.
+    for node in &scene.cluster.nodes {
+        scene.on_node(node, &format!("why default {DUPLICATE}"))?;
+    }
     result.and(until_healthy(scene))
 }
 

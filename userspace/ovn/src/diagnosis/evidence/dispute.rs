@@ -59,7 +59,7 @@ impl Dispute {
             has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
         });
         let present = BTreeSet::from_iter(present.map(|claim| claim.mac));
-        self.is_repaired |= present.len() == 1 && claims.iter().any(has_replied);
+        self.is_repaired |= present.len() <= usize::from(claims.iter().any(has_replied));
         true
     }
 }

@@ -110,7 +110,7 @@ impl NeighborTable {
         }
     }
 
-    /// Ends the disputes in which only one host has replied to a request to all. `host` is the kernel's neighbour table.
+    /// Ends the disputes in which at most one host has replied to a request to all. `host` is the kernel's neighbour table.
     #[doc(hidden)]
     pub fn follow_repairs(
         &mut self,

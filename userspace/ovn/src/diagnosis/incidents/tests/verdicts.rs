@@ -42,8 +42,8 @@ fn a_duplicate_outlasts_unicast_probes_until_its_evidence_is_as_old_as_a_binding
 }
 
 #[test]
-fn a_duplicate_ends_if_only_one_host_replies_to_a_broadcast() {
-    for (repliers, open) in [(&[B][..], 0), (&[A, B], 1)] {
+fn a_duplicate_ends_if_at_most_one_host_replies_to_a_broadcast() {
+    for (repliers, open) in [(&[B][..], 0), (&[], 0), (&[A, B], 1)] {
         in_each_case(|mut segment, address| {
             segment.resolve(address, &[A, B]);
             segment.learn(address, B, 3);
@@ -169,7 +169,7 @@ fn drops_while_256_addresses_move_are_a_loss_only_for_rows_that_stay_old() {
         if last == B {
             assert_eq!(segment.open(), []);
         } else {
-            let effect = &segment.only_incident().effect;
+            let effect = &segment.incidents.open().last().unwrap().issue.effect;
             assert!(effect.contains("MAC of 172.18.7.255:"), "{effect}");
         }
     }
