@@ -781,6 +781,36 @@ data:
               "legendFormat": "{{instance}} {{bridge}} skipped"
             }
           ]
+        },
+        {
+          "id": 21,
+          "type": "timeseries",
+          "title": "Resubmits left",
+          "description": "Of 4,096, for the most expensive ARP or NDP frame. At 0, networks lose frames.",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 7,
+            "w": 12,
+            "x": 12,
+            "y": 50
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "short",
+              "min": 0
+            },
+            "overrides": []
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "expr": "neighsteer_resubmits_left{instance=~\"$instance\"}",
+              "legendFormat": "{{instance}} {{bridge}}"
+            }
+          ]
         }
       ]
     }
@@ -817,7 +847,7 @@ spec:
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
         summary: '{{ $labels.instance }}: {{ $labels.cause }}'
-      expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier"}
+      expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"}
         > 0
       for: 1m
       labels:
@@ -840,9 +870,20 @@ spec:
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
         summary: '{{ $labels.instance }}: {{ $labels.cause }}'
-      expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier"}
+      expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"}
         > 0
       for: 15m
+      labels:
+        severity: warning
+    - alert: NeighsteerNearResubmitLimit
+      annotations:
+        description: At the limit, networks lose ARP and NDP. `neighsteer status` on
+          the node says what uses the resubmits.
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernearresubmitlimit
+        summary: '{{ $labels.instance }}: a frame on {{ $labels.bridge }} has {{ $value
+          }} of 4096 resubmits left'
+      expr: neighsteer_resubmits_left < 820
+      for: 5m
       labels:
         severity: warning
     - alert: NeighsteerNotConverged

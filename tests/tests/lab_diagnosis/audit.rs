@@ -90,7 +90,15 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
     steer(&rig);
     steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 2);
     rig.lab.set_flows(FlowSet::Base).unwrap();
-    assert_eq!(kinds(&findings(&rig)), ["not-steered", "follower-no-flood"]);
+    assert_eq!(
+        kinds(&findings(&rig)),
+        [
+            "node-fault",
+            "node-fault",
+            "not-steered",
+            "follower-no-flood"
+        ]
+    );
     steer(&rig);
     steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 1);
     tampering_is_found(&rig);

@@ -1,9 +1,11 @@
 //! What is wrong on the external network is found, explained and closed: on a lab, with frames of real hosts.
 
+mod alerts;
 mod faults;
 mod healthy;
 mod identity;
 mod incidents;
+mod node_checks;
 mod ordinary;
 mod other_mirror;
 mod services;
@@ -323,7 +325,7 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
         Some("answer")
     );
     assert_eq!(wrong(&rig, &["default", &gateway]), None);
-    rig.lab.set_flows(FlowSet::Base).unwrap();
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
     wait_for(&rig, &[], || {});
 }
 

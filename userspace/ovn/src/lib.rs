@@ -24,7 +24,7 @@ mod resolving;
 mod steering;
 
 #[doc(hidden)]
-pub use self::{model::constants, resolving::resolver};
+pub use self::{diagnosis::node_checks, model::constants, resolving::resolver};
 use neighsteer_common::ids;
 use neighsteer_openflow as openflow;
 use neighsteer_ovsdb as ovsdb;

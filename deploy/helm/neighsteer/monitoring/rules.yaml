@@ -3,7 +3,7 @@ groups:
   - name: neighsteer
     rules:
       - alert: NeighsteerNodeAtRisk
-        expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier"} > 0
+        expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"} > 0
         for: 1m
         labels:
           severity: critical
@@ -21,7 +21,7 @@ groups:
           description: Whole networks of this node lose what is routed through this next hop. `neighsteer incidents` on the node names it.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
-        expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier"} > 0
+        expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"} > 0
         for: 15m
         labels:
           severity: warning
@@ -29,6 +29,16 @@ groups:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
           description: "`neighsteer incidents` on the node says what is wrong, and what to do."
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
+      - alert: NeighsteerNearResubmitLimit
+        # From 80 % of the limit of 4,096.
+        expr: neighsteer_resubmits_left < 820
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a frame on {{ $labels.bridge }} has {{ $value }} of 4096 resubmits left"
+          description: At the limit, networks lose ARP and NDP. `neighsteer status` on the node says what uses the resubmits.
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernearresubmitlimit"
       - alert: NeighsteerNotConverged
         expr: neighsteer_converged == 0
         for: 5m

@@ -184,8 +184,8 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
     why(
         &rig,
         "tenant-1 172.18.0.9",
-        2,
-        &["has created no MAC_Binding row", "ovn-controller"],
+        1,
+        &["ovn-controller is not running"],
     );
     ping(&rig, 1, "172.18.0.9", false);
     rig.lab

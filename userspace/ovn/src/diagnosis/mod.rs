@@ -3,4 +3,5 @@
 pub mod audit;
 mod evidence;
 pub mod incidents;
+pub mod node_checks;
 pub mod why;

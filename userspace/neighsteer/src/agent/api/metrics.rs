@@ -188,6 +188,16 @@ const RESOLVER_DROPS: Metric = counter(
     &["bridge", "kind"],
     "Requests, packet-ins, packet-outs and reports that a meter or a full queue of the resolver has dropped",
 );
+pub(crate) const RESUBMITS: Metric = gauge(
+    "neighsteer_resubmits",
+    &["bridge"],
+    "Resubmits of the most expensive ARP or NDP frame from the uplink, on any VLAN; at most 4096",
+);
+pub(crate) const RESUBMITS_LEFT: Metric = gauge(
+    "neighsteer_resubmits_left",
+    &["bridge"],
+    "Resubmits that the most expensive frame has left before Open vSwitch's limit; 0 if it exceeds the limit",
+);
 const MEMORY: Metric = gauge(
     "process_resident_memory_bytes",
     &[],
@@ -200,17 +210,20 @@ const CPU: Metric = counter(
 );
 
 /// Every metric, in the order of the output.
-pub(crate) fn all() -> impl Iterator<Item = Metric> {
-    let resolver = [
+#[doc(hidden)]
+pub fn all() -> impl Iterator<Item = Metric> {
+    let added = [
         RESOLVER_LEASE,
         BROADCAST_PACKET_INS,
         RESOLVER_REQUESTS,
         RESOLVER_DROPS,
+        RESUBMITS,
+        RESUBMITS_LEFT,
     ];
-    ALL.into_iter().chain(resolver)
+    ALL.into_iter().chain(added)
 }
 
-/// Every metric except the resolver's. The array's length is part of the released API, so it cannot
+/// The metrics of the first releases. The array's length is part of the released API, so it cannot
 /// grow.
 pub const ALL: [Metric; 26] = [
     BUILD_INFO,

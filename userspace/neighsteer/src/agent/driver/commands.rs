@@ -11,7 +11,7 @@ use crate::agent::{
         socket::{Command, IncidentsAnswer, PauseAnswer},
         status::{AgentStatus, Parts, node_name},
     },
-    monitor::Known,
+    monitor::{Known, node_checks},
     steering::lasting,
 };
 use crate::statics::northd_version;
@@ -32,6 +32,8 @@ impl Driver {
                 if let Some(fields) = status.as_object_mut() {
                     let resolvers = serde_json::to_value(self.resolvers.status())?;
                     fields.insert("resolver".to_owned(), resolvers);
+                    let resubmits = serde_json::to_value(&self.neighbours.node_checks.resubmits)?;
+                    fields.insert(node_checks::STATUS_FIELD.to_owned(), resubmits);
                     let is_on = self.config.switch().has_lasting_flows();
                     let verdicts =
                         (self.losses).verdicts(&self.steering.borrow(), is_on, Instant::now());

@@ -2,9 +2,11 @@
 
 mod bridge;
 mod counters;
+pub(crate) mod daemons;
 pub(crate) mod frame_log;
 mod incident_log;
 pub(crate) mod kernel;
+pub(crate) mod node_checks;
 mod poller;
 pub(crate) mod resubmits;
 mod samples;
@@ -14,12 +16,15 @@ pub(super) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
+use neighsteer_ovn::node_checks::not_mirrored;
+
 pub(crate) use self::switch::{SwitchStats, fdb_size};
 use self::{
     bridge::{Bridge, Rates},
     counters::at,
     frame_log::{Events, KeptEvent},
     incident_log::IncidentLog,
+    node_checks::NodeChecks,
     poller::Poller,
     resubmits::Missed,
     southbound::Southbound,
@@ -51,8 +56,6 @@ use crate::{
 
 pub use crate::released::monitor::*;
 
-/// The fan-out of a group with fewer followers than this is not traced: it never exceeds the resubmit limit.
-const FEW_ROUTERS: usize = 20;
 /// The time without a successful FDB read after which ovs-vswitchd or the agent counts as stalled, in ms. The FDBs are
 /// read every 2 s.
 const STALL_MS: u64 = 4_000;
@@ -99,6 +102,7 @@ enum Pending {
 pub struct Neighbours {
     clock: Clock,
     pub(crate) poller: Poller,
+    pub(super) node_checks: NodeChecks,
     pending: Option<Pending>,
     /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any group is not steered.
     southbound: Option<Southbound>,
@@ -129,6 +133,7 @@ impl Neighbours {
     pub fn new(config: &AgentConfig, clock: Clock) -> Self {
         let now = clock.now().at;
         Self {
+            node_checks: NodeChecks::new(&config.connection, clock.clone()),
             clock,
             poller: Poller::new(config),
             pending: None,
@@ -175,6 +180,8 @@ impl Neighbours {
                 self.start_reads(known.topology, rows, mode_of);
                 self.follow_routes(known, routing);
                 self.follow_bindings(known.topology, southbound);
+                self.node_checks.poll_daemons(southbound);
+                self.check_rows(known, rows, routing);
             }
             Some(Pending::Poll(PollResult::Reading(reading))) => {
                 update.has_new_counters = true;
@@ -213,12 +220,30 @@ impl Neighbours {
         self.poller.read_counters(groups);
         let names = self.bridges.keys().cloned().collect();
         self.poller.read_switch(names, rows, self.dropped.as_ref());
-        let mut fanning_out = self.unsteered(topology);
-        fanning_out.retain(|group| group.followers.len() >= FEW_ROUTERS);
+        if let Some(missed) = self.node_checks.poll(topology, rows) {
+            self.apply_trace(missed);
+        }
+        // On a bridge that the agent steers, a trace may have met a short gap of the steering flows.
+        let fanning_out = self.unsteered(topology);
         self.missed
             .retain(|bridge, _| fanning_out.iter().any(|group| group.bridge == *bridge));
-        self.poller
-            .trace(fanning_out.into_iter(), rows, &self.missed);
+    }
+
+    fn check_rows(&mut self, known: Known<'_>, rows: &Rows, routing: &Routing) {
+        let mirroring = known.topology.groups.iter().filter_map(|group| {
+            self.bridges
+                .get(&group.bridge)
+                .filter(|bridge| bridge.mode == AgentMode::StandingDown)?;
+            let nodes = known.nodes.and_then(|nodes| nodes.of_bridge(&group.bridge));
+            let nodes = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
+            not_mirrored(
+                group,
+                bindings(group, known, self.southbound.as_ref())?,
+                routing,
+                nodes.copied(),
+            )
+        });
+        self.node_checks.check_rows(known.topology, rows, mirroring);
     }
 
     /// The groups that this agent neither steers nor mirrors.
@@ -254,7 +279,6 @@ impl Neighbours {
 
     pub(crate) fn apply_trace(&mut self, missed: Missed) {
         self.missed = missed;
-        self.poller.trace_ended();
     }
 
     pub(crate) fn apply_switch_stats(&mut self, stats: SwitchStats, rows: &Rows) {
@@ -351,6 +375,7 @@ impl Neighbours {
                 .any(|failover| is_same(failover, &found.diagnosis))
         });
         findings.extend(failovers.into_iter().map(Finding::from));
+        (self.node_checks.history).explain(&mut findings, &self.incidents, now);
         for group in &known.topology.groups {
             if let Some(bridge) = self.bridges.get(&group.bridge) {
                 let sees_requests = bridge.requests.is_some();

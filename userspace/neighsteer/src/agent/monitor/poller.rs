@@ -5,29 +5,21 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, Interval, MissedTickBehavior, interval, sleep},
+    time::{Interval, MissedTickBehavior, interval, sleep},
 };
 
 use super::{
     counters::{Interfaces, Reading, read_all},
-    resubmits::{Missed, missed},
+    resubmits::Missed,
     services,
     switch::{self, Dropped, SwitchStats, integration_bridge},
 };
-use crate::{
-    agent::{config::AgentConfig, errors::chain},
-    audit::PortNames,
-    rows::Rows,
-    topology::BridgeGroup,
-};
+use crate::{agent::config::AgentConfig, rows::Rows, topology::BridgeGroup};
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
 /// A warning is logged once a read of the eBPF counters has run for this many periods.
 const MAX_SKIPPED: u32 = 15;
-/// Minimum and maximum pause between two traces of the fan-out. Within them, the pause is 20 times the last trace's
-/// duration, because ovs-vswitchd does nothing else while it traces.
-const TRACE_PAUSES: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(12)];
 
 /// The result of a background read.
 #[derive(Debug)]
@@ -38,7 +30,7 @@ pub enum PollResult {
     Reading(Reading),
     /// The FDBs and meters of Open vSwitch.
     Tables(SwitchStats),
-    /// The gateway routers that a fanned-out frame does not reach.
+    /// The gateway routers that a fanned-out frame does not reach. Never returned: the monitor applies these itself.
     Missed(Missed),
 }
 
@@ -55,9 +47,6 @@ pub(crate) struct Poller {
     switch: JoinSet<PollResult>,
     /// The service flows that the next read of the switch dumps. Each reading of the counters sets them.
     pub(super) service_scopes: watch::Sender<services::Scopes>,
-    trace: JoinSet<PollResult>,
-    trace_began: Instant,
-    next_trace: Instant,
 }
 
 impl Poller {
@@ -73,9 +62,6 @@ impl Poller {
             skipped: 0,
             switch: JoinSet::new(),
             service_scopes: watch::Sender::default(),
-            trace: JoinSet::new(),
-            trace_began: Instant::now(),
-            next_trace: Instant::now(),
         }
     }
 
@@ -84,7 +70,6 @@ impl Poller {
         loop {
             let done = tokio::select! {
                 Some(done) = self.counters.join_next() => done,
-                Some(done) = self.trace.join_next() => done,
                 Some(done) = self.switch.join_next() => done,
                 _ = self.tick.tick() => return PollResult::Due,
             };
@@ -144,38 +129,5 @@ impl Poller {
             stats.services = services::read(&run_directory, scopes).await;
             PollResult::Tables(stats)
         });
-    }
-
-    /// Starts a trace of these groups' fan-out, if one is due and none runs. A failed trace yields `last` again.
-    pub(super) fn trace<'a>(
-        &mut self,
-        groups: impl Iterator<Item = &'a BridgeGroup>,
-        rows: &Rows,
-        last: &Missed,
-    ) {
-        if !self.trace.is_empty() || Instant::now() < self.next_trace {
-            return;
-        }
-        let groups = groups.map(|group| (group.clone(), PortNames::of(rows, &group.bridge)));
-        let groups: Vec<_> = groups.collect();
-        if groups.is_empty() {
-            return;
-        }
-        self.trace_began = Instant::now();
-        let (run_directory, last) = (self.ovs_run_directory.clone(), last.clone());
-        self.trace.spawn(async move {
-            let missed = missed(&groups, &run_directory).await;
-            PollResult::Missed(missed.unwrap_or_else(|error| {
-                tracing::debug!(error = %chain(&*error), "resubmits not measured");
-                last
-            }))
-        });
-    }
-
-    /// Schedules the next fan-out trace after 20 times the last one's duration, clamped to [`TRACE_PAUSES`].
-    pub(super) fn trace_ended(&mut self) {
-        let [shortest, longest] = TRACE_PAUSES;
-        let pause = (self.trace_began.elapsed() * 20).clamp(shortest, longest);
-        self.next_trace = Instant::now() + pause;
     }
 }

@@ -2,21 +2,18 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
     sync::Arc,
 };
 
 use anyhow::Context as _;
+use neighsteer_ovn::node_checks::{Subject, Traces};
 
 use crate::{
     audit::{
         DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind, Translation,
         deliveries, probes, unrequested,
     },
-    openflow::{
-        Port, Switch,
-        unixctl::{UnixCtl, UnixCtlSession},
-    },
+    openflow::{Port, Switch, unixctl::UnixCtlSession},
     rows::Rows,
     topology::BridgeGroup,
 };
@@ -29,6 +26,26 @@ pub(crate) trait Tracing {
 impl Tracing for UnixCtlSession {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
         Ok(self.trace(bridge, flow).await?)
+    }
+}
+
+/// Traces each frame of one bridge only once.
+pub(crate) struct Cached<'a, T>(&'a mut T, BTreeMap<String, String>);
+
+impl<'a, T> Cached<'a, T> {
+    pub(crate) const fn new(control: &'a mut T) -> Self {
+        Self(control, BTreeMap::new())
+    }
+}
+
+impl<T: Tracing> Tracing for Cached<'_, T> {
+    async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
+        if let Some(text) = self.1.get(flow) {
+            return Ok(text.clone());
+        }
+        let text = self.0.trace_text(bridge, flow).await?;
+        self.1.insert(flow.to_owned(), text.clone());
+        Ok(text)
     }
 }
 
@@ -92,37 +109,35 @@ pub(crate) async fn measure_frames(
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Traces sample frames. Returns for each bridge the external ports of the routers that are cut off by the resubmit
-/// limit, for the first frame that has any.
-pub(crate) async fn missed(
-    groups: &[(BridgeGroup, PortNames)],
-    run_directory: &Path,
-) -> anyhow::Result<Missed> {
-    let mut control = UnixCtl::of_vswitchd(run_directory)?.connect().await?;
-    let (mut missed, datapath) = (BTreeMap::new(), DatapathPorts::default());
-    for (group, names) in groups {
-        let uplink = Port::Number(group.uplink.ofport);
-        for (_, frame) in probes(group) {
-            let fields = Fields::of(&frame);
-            let translated = translate(group, names, uplink, &fields, &datapath, &mut control);
+/// Traces a bridge's probes, those with the oldest traces first, until they have taken `budget` resubmits. A probe whose
+/// frame was lost is always traced, so that no old trace keeps a fault open.
+pub(crate) async fn trace_probes(
+    subject: &Subject,
+    traces: &mut Traces,
+    mut budget: usize,
+    control: &mut impl Tracing,
+) -> anyhow::Result<()> {
+    let (group, datapath) = (&subject.group, DatapathPorts::default());
+    let mut probes = subject.probes();
+    traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
+    probes.sort_by_key(|(probe, ..)| traces.turn(*probe));
+    let lost = traces.lost(group);
+    for (probe, port, fields) in probes {
+        if budget > 0 || lost.contains(&probe) {
+            let translated = translate(
+                group,
+                &subject.names,
+                port.into(),
+                &fields,
+                &datapath,
+                control,
+            );
             let (translation, deliveries) = translated.await?;
-            if translation.over_limit {
-                let deliveries = deliveries.into_iter().filter(|delivery| !delivery.cut_off);
-                let seen: BTreeSet<_> = deliveries.filter_map(|delivery| delivery.router).collect();
-                let routers = std::iter::once(&group.source).chain(&group.followers);
-                let routers = routers.filter(|router| !seen.contains(&router.name));
-                let ports: Vec<_> = routers
-                    .map(|router| Arc::clone(&router.external_port))
-                    .collect();
-                if !ports.is_empty() {
-                    missed.insert(Arc::clone(&group.bridge), ports);
-                    // One such frame is enough: each takes long.
-                    break;
-                }
-            }
+            budget = budget.saturating_sub(translation.lookups);
+            traces.insert(subject, probe, &translation, &deliveries);
         }
     }
-    Ok(missed)
+    Ok(())
 }
 
 /// Traces a frame, and returns its translation and the gateway routers that would get it.

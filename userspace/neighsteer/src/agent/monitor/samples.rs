@@ -34,6 +34,10 @@ impl Neighbours {
             let opened = self.incidents.opened_of(cause);
             samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
         }
+        for (bridge, resubmits) in &self.node_checks.resubmits {
+            samples.add(metrics::RESUBMITS, [bridge], resubmits.used as f64);
+            samples.add(metrics::RESUBMITS_LEFT, [bridge], resubmits.left as f64);
+        }
         for (
             bridge,
             Bridge {

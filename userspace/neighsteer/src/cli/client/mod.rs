@@ -2,5 +2,6 @@
 
 pub(crate) mod answer;
 pub(crate) mod live;
+pub(crate) mod node_checks;
 pub(crate) mod node_objects;
 pub(crate) mod source;

@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use super::TrafficKind;
+use super::{TrafficKind, next_tables::action_name};
 use crate::{
     base::text::names,
     ids::{Mac, OfPort},
-    openflow::Flow,
+    openflow::{Action, Flow, Port},
 };
 
 /// A difference between a bridge and the steering design (OKEP-6691), as `neighsteer audit` reports it.
@@ -184,9 +184,9 @@ pub enum Finding {
 /// A flow that hands neighbour or multicast traffic to several gateway routers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error(
-    "fan-out to {outputs} ports, {routers} gateway routers, of {} by {}: {}",
+    "fan-out to {routers} gateway routers of {} from {}; flow: {}",
     list(traffic),
-    list(in_ports),
+    senders(in_ports),
     brief(flow)
 )]
 pub struct FanOut {
@@ -254,12 +254,39 @@ pub struct Lookups {
     pub source: bool,
 }
 
+/// Lists ingress ports. Several patch ports are summed up: their names are long, and one follower stands for all.
+fn senders(ports: &BTreeSet<Arc<str>>) -> String {
+    let (patches, mut others): (Vec<_>, Vec<_>) = ports
+        .iter()
+        .map(|port| &**port)
+        .partition(|port| port.starts_with("patch-"));
+    others.extend(if patches.len() > 1 {
+        vec!["patch ports"]
+    } else {
+        patches
+    });
+    list(others)
+}
+
 /// Formats a flow, with a long list of actions cut short.
 fn brief(flow: &Flow) -> String {
     const LONG: usize = 60;
     let comma = if flow.matches.is_empty() { "" } else { ", " };
-    let actions = flow.actions_text();
-    let short = actions.get(..LONG).filter(|_| actions.len() > LONG);
+    let is_output = |action: &Action| matches!(action, Action::Output(Port::Number(_)));
+    let runs = flow
+        .actions
+        .chunk_by(|one, next| is_output(one) && is_output(next));
+    let runs = runs.map(|run| match run {
+        [Action::Other(text)] => action_name(text, flow.table),
+        [_, _, _, ..] => format!("output:({} ports)", run.len()),
+        _ => Vec::from_iter(run.iter().map(ToString::to_string)).join(","),
+    });
+    let actions = runs
+        .reduce(|all, run| format!("{all},{run}"))
+        .unwrap_or_else(|| "drop".to_owned());
+    let short = actions
+        .get(..actions.floor_char_boundary(LONG))
+        .filter(|_| actions.len() > LONG);
     let short = short.and_then(|start| start.rsplit_once(','));
     let actions = short.map_or(actions.clone(), |(whole, _)| format!("{whole},…"));
     format!(

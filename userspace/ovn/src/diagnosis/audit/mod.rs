@@ -39,7 +39,10 @@ use crate::{
         topology::{BridgeGroup, Topology},
     },
     openflow::Flow,
-    steering::plan::{BridgePlan, COOKIE, ManagerSigns, RESOLVER_LEASE, ServiceScope, is_steering},
+    steering::plan::{
+        BridgePlan, COOKIE, FALLBACK_COOKIE, ManagerSigns, RESOLVER_LEASE, ServiceScope,
+        is_steering,
+    },
 };
 
 /// The sender MAC of the traced frames: a locally administered address that no host has.
@@ -68,10 +71,12 @@ pub fn audit(
     lookups: Vec<Lookups>,
 ) -> BridgeAudit {
     let steered = is_steered(observed);
+    let needs_floods = needs_floods(observed);
     let mut findings = Vec::new();
     if steered {
         findings.extend(rules::flows(group, plan, observed));
         findings.extend(rules::flood_flags(group, observed));
+        findings.retain(|found| !(needs_floods && matches!(found, Finding::FollowerFloods { .. })));
         let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
         findings.extend(rules::forwarding_entry(&adapted, observed));
     } else {
@@ -83,7 +88,9 @@ pub fn audit(
     findings.extend(fan_outs.into_iter().map(Finding::FanOut));
     findings.extend(shadowed);
     if steered {
-        let receivers = rules::receivers(&lookups, &findings);
+        let mut judged = lookups.clone();
+        judged.retain(|cost| !(needs_floods && cost.frame.is_multicast() && cost.source));
+        let receivers = rules::receivers(&judged, &findings);
         findings.extend(receivers);
     }
     let over = lookups.iter().filter(|cost| cost.over_limit);
@@ -123,6 +130,18 @@ pub fn left_out(topology: &Topology, rows: &Rows) -> Vec<BridgeAudit> {
 pub fn is_steered(observed: &Observed) -> bool {
     let mut flows = observed.flows.iter();
     flows.any(|installed| is_steering(&installed.flow))
+}
+
+/// Whether no-flood on a follower's port would cut it off as soon as the steering flows are gone: ovnkube-node reaches
+/// the routers by floods, and there are no fallback flows, as with `--no-lasting-flows`.
+#[doc(hidden)]
+#[must_use]
+pub fn needs_floods(observed: &Observed) -> bool {
+    ManagerSigns::of(&observed.flows).relies_on_floods()
+        && observed
+            .flows
+            .iter()
+            .all(|installed| installed.flow.cookie != FALLBACK_COOKIE)
 }
 
 /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows of ours that depend on it.
@@ -199,7 +218,7 @@ pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficK
 }
 
 /// The node's address with its lowest bit flipped, which is in any subnet that has room for a neighbour.
-fn neighbour_of(node: IpAddr) -> IpAddr {
+pub(super) fn neighbour_of(node: IpAddr) -> IpAddr {
     match node {
         IpAddr::V4(address) => IpAddr::V4((address.to_bits() ^ 1).into()),
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() ^ 1).into()),

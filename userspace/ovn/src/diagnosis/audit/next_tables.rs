@@ -20,6 +20,33 @@ pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
     Some(tables)
 }
 
+/// An action of a flow in table `own` for people: a Nicira action that was read as bytes gets its name in ovs-actions(7).
+pub(super) fn action_name(text: &str, own: u8) -> String {
+    let Some(hex) = text.strip_prefix("action(65535,0x2320") else {
+        return text.to_owned();
+    };
+    let name = match hex
+        .get(..4)
+        .and_then(|subtype| u16::from_str_radix(subtype, 16).ok())
+    {
+        Some(1 | 14 | 44) => "resubmit",
+        Some(6) => "move",
+        Some(7 | 33) => "load",
+        Some(8) => "note",
+        Some(16) => "learn",
+        Some(20 | 37) => "controller",
+        Some(35) => "ct",
+        Some(42) => "clone",
+        Some(43) => return "ct_clear".to_owned(),
+        Some(49) => "check_pkt_larger",
+        _ => "extension",
+    };
+    match nicira(hex, own).flatten() {
+        Some(table) => format!("{name}(table={table})"),
+        None => format!("{name}(…)"),
+    }
+}
+
 /// The table in which an action of a flow in table `own` continues. `Some(None)` if there is no such table; `None` if
 /// the action is unknown.
 fn read(text: &str, own: u8) -> Option<Option<u8>> {

@@ -39,7 +39,7 @@ pub enum Cause {
     Scan,
     /// Hosts send more ARP and NDP than a network needs.
     Flood,
-    /// One frame for all gateway routers needs more resubmits than Open vSwitch allows.
+    /// A frame for all gateway routers, or for all localnet ports, needs more resubmits than Open vSwitch allows.
     LookupLimit,
     /// A MAC address goes back and forth between ports of the bridge.
     MacMoves,
@@ -90,6 +90,18 @@ pub enum AddedCause {
     BfdDown,
     /// Gateway routers collect MAC bindings that no pod needs.
     BindingTableGrows,
+    /// ovn-controller, ovs-vswitchd or the southbound database is not running or hangs.
+    DaemonDown,
+    /// The uplink or a gateway router's patch port is gone from the bridge.
+    PortMissing,
+    /// The flows of ovnkube-node are missing, or name old port numbers.
+    StaleFlows,
+    /// The flows drop a gateway router's ARP requests or NS, or the replies to them.
+    FramesDropped,
+    /// No-flood flags keep NAs or announcements from gateway routers on a bridge that is not steered.
+    NoFlood,
+    /// Another program steers the bridge, and does not mirror.
+    NotMirrored,
 }
 
 /// Any cause that this version reports: a [`Cause`] or an [`AddedCause`].

@@ -25,7 +25,7 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!(
-                "a frame for all gateway routers misses {count} of {all}, since Open vSwitch stops at 4,096 resubmits: {networks}"
+                "ARP or NDP from the uplink does not reach {count} of {all} networks, because copying a frame to every gateway router exceeds Open vSwitch's limit of 4,096 resubmits: {networks}"
             ),
             effect: "these networks cannot reach new neighbours".to_owned(),
             advice: advice.to_owned(),

@@ -153,7 +153,7 @@ impl Routes {
     }
 
     /// The addresses of the cluster's nodes, from OVN-Kubernetes' address sets and the tunnel endpoints.
-    fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.nodes.values().flatten().copied()
     }
 }

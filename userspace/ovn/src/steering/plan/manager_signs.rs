@@ -110,6 +110,11 @@ impl ManagerSigns {
         self.relies_on_floods() && self.routers.contains(&port)
     }
 
+    /// Whether ovnkube-node has a fan-out, and that lacks this port.
+    pub(crate) fn leaves_out(&self, port: OfPort) -> bool {
+        !self.routers.is_empty() && !self.routers.contains(&port)
+    }
+
     /// Whether the signs must be read again after this event. A fan-out in another order changes none.
     #[must_use]
     pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {

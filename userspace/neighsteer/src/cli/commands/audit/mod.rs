@@ -6,19 +6,24 @@ mod tests;
 use std::{io, sync::Arc, time::Duration};
 
 use neighsteer_contract::audit::Audit;
+use neighsteer_ovn::node_checks::{Fault, Subject};
 use tokio::time::sleep;
 
 use crate::{
     agent::{
         api::{answers::bridge_audit, socket::Command, status::AgentStatus},
-        monitor::resubmits::{measure, measure_frames},
+        monitor::resubmits::{Cached, measure, measure_frames},
     },
     audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
-        client::source::{FromArgs, NotTraced, Source},
+        client::{
+            node_checks::{bridge_faults, controller_fault},
+            source::{FromArgs, NotTraced, Source},
+        },
         output::{Finding, Output, terminal::say},
     },
+    incidents::AddedCause,
     mirror::GroupMembers,
     plan::{Gates, Install, is_steered_by_others, plan},
     topology::{BridgeGroup, Topology},
@@ -58,15 +63,20 @@ struct Report {
     /// is no finding: the bridge is still what the design wants.
     resolver_lease: Option<bool>,
     no_flood: Option<FollowerNoFlood>,
+    node_faults: Vec<Fault>,
+    /// Whether the bridge is steered, and followers rightly lack no-flood.
+    keeps_floods: bool,
     /// Whether another program steers, and all findings are ARP bypasses of services within the resubmit limit.
     /// OVN-Kubernetes' own steering keeps these flows.
     has_only_bypasses: bool,
 }
 
-/// A finding of either type.
+/// A finding of any type.
 #[derive(Debug, PartialEq, serde::Serialize, thiserror::Error)]
 #[serde(untagged)]
 enum AnyFinding<'a> {
+    #[error("{0}")]
+    Node(&'a Fault),
     #[error("{0}")]
     NoFlood(&'a FollowerNoFlood),
     #[error("{0}")]
@@ -79,6 +89,8 @@ impl From<BridgeAudit> for Report {
             audit,
             resolver_lease: None,
             no_flood: None,
+            node_faults: Vec::new(),
+            keeps_floods: false,
             has_only_bypasses: false,
         }
     }
@@ -87,7 +99,8 @@ impl From<BridgeAudit> for Report {
 impl Report {
     fn findings(&self) -> Vec<AnyFinding<'_>> {
         let released = self.audit.findings.iter().map(AnyFinding::Released);
-        released
+        (self.node_faults.iter().map(AnyFinding::Node))
+            .chain(released)
             .chain(self.no_flood.iter().map(AnyFinding::NoFlood))
             .collect()
     }
@@ -129,6 +142,12 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             break;
         }
     }
+    if let Some(fault) = controller_fault(&source).await {
+        for report in &mut audits {
+            report.node_faults.insert(0, fault.clone());
+            report.has_only_bypasses = false;
+        }
+    }
     let is_expected = has_faults(&audits) && audits.iter().all(is_as_without_steering) && {
         let status = source.agent::<AgentStatus>(Command::Status).await;
         status.is_ok_and(|status| !status.steering_gate)
@@ -166,6 +185,7 @@ fn is_as_without_steering(report: &Report) -> bool {
     let audit = &report.audit;
     report.has_only_bypasses
         || report.no_flood.is_none()
+            && report.node_faults.is_empty()
             && audit.findings.iter().all(|finding| {
                 !audit.steered
                     && matches!(
@@ -204,6 +224,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
         let observed = control.observe(group, &model).await?;
+        let mut control = Cached::new(&mut control);
         let lookups = match measure(group, &observed.names, &mut control).await {
             Err(error) if error.is::<NotTraced>() => {
                 let bridge = &group.bridge;
@@ -245,12 +266,25 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
                 });
             }
         }
+        let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
+        let subject = Subject::new(group, model.rows());
+        let (_, mut node_faults) =
+            bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
+        // The rules for a steered bridge say more exactly why it loses frames.
+        if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
+            node_faults.retain(|fault| !fault.is(AddedCause::FramesDropped));
+        }
+        let is_flooded = |cost: &audit::Lookups| cost.frame.is_multicast() && cost.routers > 1;
+        let keeps_floods =
+            audit.steered && audit::needs_floods(&observed) && audit.lookups.iter().any(is_flooded);
         let resolver_lease = audit::resolver_lease(&observed);
         audits.push(Report {
             audit,
             resolver_lease,
-            no_flood: FollowerNoFlood::find(group, &observed.flows, &observed.ports),
-            has_only_bypasses,
+            no_flood,
+            has_only_bypasses: has_only_bypasses && node_faults.is_empty(),
+            node_faults,
+            keeps_floods,
         });
     }
     audits.extend(left_out.into_iter().map(Report::from));
@@ -298,6 +332,13 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
                 output,
                 "  note: another program steers, and keeps the ARP bypass of services; no request exceeds the limit, so \
                  this fan-out is no fault yet"
+            )?;
+        }
+        if report.keeps_floods {
+            writeln!(
+                output,
+                "  note: broadcasts still reach the followers, as with --no-lasting-flows; do not set no-flood by hand, \
+                 because this ovnkube-node needs floods whenever the steering flows are absent"
             )?;
         }
         if report.lacks_lease() {

@@ -6,16 +6,18 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
-use neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE;
+use neighsteer_ovn::{
+    constants::DEFAULT_INTEGRATION_BRIDGE,
+    node_checks::{self, Subject},
+};
 
 use super::add_part::{add, reason};
 use crate::{
     agent::{
         Connection,
         model::Model,
-        monitor::resubmits::{Tracing, measure},
+        monitor::resubmits::{Tracing, trace_probes},
     },
-    audit::PortNames,
     cli::{
         bundle::{
             Bundle,
@@ -125,7 +127,14 @@ impl Recorder {
         addresses: &[IpAddr],
     ) -> anyhow::Result<()> {
         for group in &model.topology().groups {
-            measure(group, &PortNames::of(model.rows(), &group.bridge), self).await?;
+            let subject = Subject::new(group, model.rows());
+            trace_probes(
+                &subject,
+                &mut node_checks::Traces::default(),
+                usize::MAX,
+                self,
+            )
+            .await?;
         }
         let record = async |bridge: &str, flow: &str| {
             // The time limit starts at the first trace: parsing the rows before it costs ovs-vswitchd nothing.

@@ -1,6 +1,8 @@
 //! `doctor`'s checks of the bridges that gateway routers share: their ports, and which program steers.
 
-use super::report::Report;
+use neighsteer_ovn::node_checks::Subject;
+
+use super::{node_checks, report::Report};
 use crate::{
     agent::{
         AgentConfig, Connection, NodeMode, chain, ebpf::drop_support::why_tc_cannot_drop,
@@ -82,6 +84,16 @@ pub(super) async fn check(
         ) {
             Ok((flows, ports)) => {
                 check_steering(report, &check, group, &flows, expected);
+                let subject = Subject::new(group, model.rows());
+                let will_steer = expected.steering && !expected.is_running;
+                node_checks::check_bridge(
+                    report,
+                    connection,
+                    &subject,
+                    (&flows, &ports),
+                    will_steer,
+                )
+                .await;
                 if let Some(flags) = audit::FollowerNoFlood::find(group, &flows, &ports) {
                     let check = format!("no-flood on {}", group.bridge);
                     // The flags are harmless as soon as the agent steers.

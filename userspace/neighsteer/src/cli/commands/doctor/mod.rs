@@ -3,6 +3,7 @@
 mod bridges;
 mod kernel;
 mod mirror;
+mod node_checks;
 mod nodes;
 mod northd;
 mod report;
@@ -151,6 +152,7 @@ async fn check_ovs_and_ovn(
     }
     let model = check_databases(report, connection).await?;
     northd::check(report, connection, &model).await;
+    node_checks::check_controller(report, connection).await;
     bridges::check(report, &model, connection, config, expected).await;
     table_sizes::check_bridges(report, connection, &model).await;
     if let Some(config) = config {

@@ -10,10 +10,9 @@ use tokio::time::sleep;
 
 use super::report::Report;
 use crate::{
-    agent::{Connection, chain, model::Model},
+    agent::{Connection, chain, model::Model, monitor::daemons::ovn_directories},
     cli::client::live,
     openflow::unixctl::{UnixCtl, UnixCtlError},
-    ovsdb::Remote,
     rows::StringMap,
 };
 
@@ -36,7 +35,7 @@ enum Northd {
 }
 
 pub(super) async fn check(report: &mut Report, connection: &Connection, model: &Model) {
-    let directories = directories(connection);
+    let directories = ovn_directories(connection);
     let mut found = probe(&directories, connection, model).await;
     for _ in 1..TRIES {
         if !matches!(found, Northd::Fails(_)) {
@@ -65,19 +64,6 @@ pub(super) async fn check(report: &mut Report, connection: &Connection, model: &
             report.warn(DAEMON, found, advice);
         }
     }
-}
-
-/// The directories that may have northd's control socket: those of OVN's database sockets, and that of Open vSwitch.
-fn directories(connection: &Connection) -> BTreeSet<PathBuf> {
-    let southbound = connection.southbound.iter().flatten();
-    let sockets = connection.northbound.iter().chain(southbound);
-    let beside = sockets.filter_map(|remote| match remote {
-        Remote::Unix(path) => path.parent().map(PathBuf::from),
-        Remote::Tcp { .. } | Remote::Ssl { .. } => None,
-    });
-    let directories = beside.chain([connection.ovs_run_directory.clone()]);
-    // In a pod, one directory may have two names.
-    BTreeSet::from_iter(directories.map(|path| path.canonicalize().unwrap_or(path)))
 }
 
 async fn probe(directories: &BTreeSet<PathBuf>, connection: &Connection, model: &Model) -> Northd {

@@ -1,6 +1,7 @@
 //! `neighsteer status`: the state of the running agent.
 
 pub(crate) mod nodes;
+mod resubmits;
 
 use std::{collections::BTreeMap, io};
 
@@ -51,6 +52,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     status.set("problems", serde_json::to_value(&problems)?);
     output.report(&status, |output| {
         print(&status, &status.get(lasting::STATUS_FIELD), output)?;
+        output.lines("", resubmits::lines(&status))?;
         let (incidents, others): (Vec<_>, Vec<_>) =
             problems.iter().partition(|problem| problem.is_incident);
         output.lines("problem: ", others)?;

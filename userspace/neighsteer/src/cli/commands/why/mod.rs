@@ -2,6 +2,7 @@
 
 mod examiner;
 mod frames;
+mod node_checks;
 mod probe;
 mod question;
 pub(super) mod record;
@@ -162,7 +163,8 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
             steps.push(wire.check(group, gateway, neighbor));
             wire
         } else {
-            let (wire, checks) = examiner.examine(neighbor, route.source).await?;
+            let (wire, mut checks) = examiner.examine(neighbor, route.source).await?;
+            node_checks::explain(&examiner, neighbor, &mut checks).await?;
             steps.extend(checks);
             wire
         };

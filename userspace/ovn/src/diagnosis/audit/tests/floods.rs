@@ -48,7 +48,7 @@ fn a_flood_of_arp_or_ndp_is_a_fan_out_and_no_flag_is_expected() {
         let texts = bridge.texts();
         assert_eq!(texts.len(), 1 + expected.len(), "{texts:#?}");
         assert!(
-            texts[4].starts_with("fan-out to 3 ports, 3 gateway routers"),
+            texts[4].starts_with("fan-out to 3 gateway routers"),
             "{texts:#?}"
         );
         assert_eq!(missed(&bridge), None);

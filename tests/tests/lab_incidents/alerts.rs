@@ -1,0 +1,93 @@
+//! The chart's alerts fire for the metrics that an agent serves during a fault.
+
+use std::{collections::BTreeSet, fs, process::Command};
+
+use neighsteer_tests::{
+    frames::arp_announcement,
+    lab::{Daemon, EXTERNAL_INTERFACE, GATEWAY_IPV4, Lab, NODE_IPV4, Network, wait_until},
+    monitoring::{Prometheus, folder},
+};
+use serde_json::json;
+
+use crate::{
+    HTTP, OTHER,
+    faults::{Mode, node, send, send_from_pod},
+    get,
+    rig::{Rig, TIMEOUT},
+};
+
+/// Asserts that an alert with these labels fires, if the agent keeps serving its current metrics for 16 minutes.
+#[track_caller]
+pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
+    let metrics = get(rig, "/metrics");
+    let samples = metrics
+        .lines()
+        .filter(|line| line.starts_with("neighsteer_"));
+    let series = samples.map(|line| {
+        let (series, value) = line.rsplit_once(' ').unwrap();
+        json!({"series": series, "values": format!("{value}+0x20")})
+    });
+    let test = json!({
+        "rule_files": [folder().join("rules.yaml")],
+        "tests": [{"interval": "1m", "input_series": Vec::from_iter(series), "promql_expr_test": [{
+            "expr": format!("count(ALERTS{{alertstate='firing',alertname='{alert}',{labels}}})"),
+            "eval_time": "16m",
+            "exp_samples": [{"labels": "{}", "value": 1}],
+        }]}],
+    });
+    let file = rig.lab.directory().join("alert.json");
+    fs::write(&file, test.to_string()).unwrap();
+    let output = Command::new("promtool")
+        .args(["test", "rules"])
+        .arg(file)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Repeats a fault until a real Prometheus fires exactly these alerts, each as its name and cause.
+fn wait_for_alerts(rig: &Rig, expected: &[&str], fault: impl Fn()) {
+    let prometheus = Prometheus::start(&rig.lab, HTTP).unwrap();
+    let expected = BTreeSet::from_iter(expected.iter().map(ToString::to_string));
+    wait_until(TIMEOUT * 5, format!("{expected:?}"), || {
+        fault();
+        let firing = prometheus
+            .query("ALERTS{alertstate='firing'}")
+            .unwrap_or_default();
+        let firing = BTreeSet::from_iter(firing.iter().map(|alert| {
+            ["alertname", "cause"]
+                .map(|label| alert["metric"][label].as_str().unwrap_or_default())
+                .join(" ")
+        }));
+        (firing == expected)
+            .then_some(())
+            .ok_or(format!("{firing:?}"))
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_dead_gateway_and_a_taken_address_fire_their_alerts() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let mut ip = rig.lab.external_netns().command("ip");
+    ip.args(["-4", "addr", "flush", "dev", EXTERNAL_INTERFACE]);
+    assert!(ip.status().unwrap().success());
+    let expected = [
+        "NeighsteerNodeAtRisk node-address-taken",
+        "NeighsteerNextHopFails no-answer",
+    ];
+    wait_for_alerts(&rig, &expected, || {
+        send(&rig, &[arp_announcement(OTHER, NODE_IPV4)]);
+        send_from_pod(&rig, Network(1), &[GATEWAY_IPV4.into()]);
+    });
+    assert_fires(&rig, "NeighsteerIncident", "cause='no-answer'");
+}
+
+#[test]
+fn a_dead_ovn_controller_fires_one_alert() {
+    let (mut rig, _agent) = node(Lab::builder(), Mode::Observing);
+    rig.lab.kill_daemon(Daemon::Controller).unwrap();
+    wait_for_alerts(&rig, &["NeighsteerNodeAtRisk daemon-down"], || {
+        send_from_pod(&rig, Network(1), &[GATEWAY_IPV4.into()]);
+    });
+}

@@ -1,0 +1,351 @@
+//! While the node itself loses pods' new connections, `status` names the part at fault. Afterwards it is green.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::atomic::{AtomicU16, Ordering},
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::lab::{
+    AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, wait_until,
+};
+use nix::sys::signal::Signal;
+
+use crate::{
+    HTTP,
+    alerts::assert_fires,
+    faults::{Mode, all, node},
+    open,
+    rig::{Rig, STEER, TIMEOUT, eventually},
+};
+
+fn released(mode: Mode) -> (Rig, AgentProcess) {
+    node(Lab::builder().release(Release::V1_3), mode)
+}
+
+fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
+    static NEXT: AtomicU16 = AtomicU16::new(0x4001);
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    let [high, low] = number.to_be_bytes();
+    let host = match is_ipv4 {
+        true => Ipv4Addr::new(172, 18, high, low).into(),
+        false => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, number).into(),
+    };
+    rig.lab.add_external_host(host).unwrap();
+    host
+}
+
+/// Whether a UDN's pod reaches a new neighbour in both families.
+fn connects(rig: &Rig) -> bool {
+    [true, false].into_iter().all(|is_ipv4| {
+        let reply = rig
+            .lab
+            .ping(Network(1), new_host(rig, is_ipv4), Duration::from_secs(1));
+        matches!(reply, Ok(Some(_)))
+    })
+}
+
+fn status(rig: &Rig) -> (bool, String) {
+    let output = rig.query(&["status"]).output().unwrap();
+    (
+        output.status.success(),
+        String::from_utf8(output.stdout).unwrap(),
+    )
+}
+
+#[track_caller]
+fn wait_for_loss(rig: &Rig, words: &str) {
+    let start = Instant::now();
+    wait_until(TIMEOUT * 2, words, || {
+        let (works, (is_green, text)) = (connects(rig), status(rig));
+        (!works && !is_green && text.contains(words))
+            .then_some(())
+            .ok_or(format!("works: {works}\n{text}"))
+    })
+    .unwrap();
+    println!("{words}: after {:.0?}, {:?}", start.elapsed(), open(rig));
+}
+
+#[track_caller]
+fn wait_for_green(rig: &Rig) {
+    wait_until(TIMEOUT * 2, "a new connection", || {
+        connects(rig).then_some(()).ok_or("lost")
+    })
+    .unwrap();
+    wait_until(TIMEOUT * 2, "a green status", || {
+        let (is_green, text) = status(rig);
+        is_green.then_some(()).ok_or(text)
+    })
+    .unwrap();
+}
+
+#[track_caller]
+fn prints(rig: &Rig, command: &[&str], code: i32, words: &str) {
+    let output = rig.run(command);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.code() == Some(code) && text.contains(words),
+        "{command:?}: {text}{}",
+        output.status
+    );
+}
+
+/// Waits for the only incident, and checks that its alert, `audit`, `doctor` and `why` agree.
+#[track_caller]
+fn is_named_everywhere(rig: &Rig, cause: &str, words: &str) {
+    wait_for_loss(rig, words);
+    eventually("no other cause", || {
+        let open = open(rig);
+        open.iter()
+            .all(|key| key.starts_with(cause))
+            .then_some(())
+            .ok_or(format!("{open:?}"))
+    });
+    assert_fires(rig, "NeighsteerNodeAtRisk", &format!("cause='{cause}'"));
+    let host = new_host(rig, false).to_string();
+    for command in [
+        &["audit"][..],
+        &["doctor"],
+        &["why", "tenant-1", &host, "--passive"],
+    ] {
+        prints(rig, command, 1, words);
+    }
+}
+
+/// Stalls and then kills a daemon. `words` name it in each case; `None` if pods do not need it.
+fn stall_and_kill(rig: &mut Rig, daemon: Daemon, words: Option<[&str; 2]>) {
+    let check = |rig: &Rig, case: usize| match words {
+        Some(words) => wait_for_loss(rig, words[case]),
+        None => eventually(daemon.name(), || connects(rig).then_some(()).ok_or("lost")),
+    };
+    rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
+    check(rig, 0);
+    rig.lab.signal_daemon(daemon, Signal::SIGCONT).unwrap();
+    wait_for_green(rig);
+    rig.lab.kill_daemon(daemon).unwrap();
+    check(rig, 1);
+    rig.lab.start_daemon(daemon).unwrap();
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(rig);
+}
+
+#[test]
+fn a_stalled_or_dead_ovn_controller_is_named() {
+    let (mut rig, _agent) = released(Mode::Steering);
+    let words = [
+        "ovn-controller does not answer",
+        "ovn-controller is not running",
+    ];
+    stall_and_kill(&mut rig, Daemon::Controller, Some(words));
+}
+
+#[test]
+fn a_stalled_or_dead_ovs_vswitchd_is_named() {
+    let (mut rig, _agent) = released(Mode::Observing);
+    let words = [
+        "ovs-vswitchd does not answer",
+        "ovs-vswitchd is not running",
+    ];
+    stall_and_kill(&mut rig, Daemon::Vswitchd, Some(words));
+}
+
+#[test]
+fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_other() {
+    let (mut rig, _agent) = released(Mode::Observing);
+    stall_and_kill(
+        &mut rig,
+        Daemon::Southbound,
+        Some([
+            "OVN_Southbound does not answer",
+            "not connected to the southbound database",
+        ]),
+    );
+    for daemon in [Daemon::Northbound, Daemon::Northd, Daemon::OvsDatabase] {
+        stall_and_kill(&mut rig, daemon, None);
+    }
+}
+
+#[test]
+fn restarts_of_all_daemons_are_no_fault_of_the_node() {
+    let (mut rig, _agent) = released(Mode::Steering);
+    for daemon in [
+        Daemon::Controller,
+        Daemon::Northd,
+        Daemon::Northbound,
+        Daemon::Southbound,
+        Daemon::OvsDatabase,
+        Daemon::Vswitchd,
+    ] {
+        rig.lab.restart_daemon(daemon).unwrap();
+        rig.lab.set_flows(FlowSet::Legacy).unwrap();
+        wait_for_green(&rig);
+    }
+    assert!(all(&rig).is_empty(), "{:?}", all(&rig));
+}
+
+#[test]
+fn a_stopped_ovn_controller_fails_why_only_without_a_binding_also_in_a_bundle() {
+    let (mut rig, _agent) = released(Mode::Steering);
+    let known = new_host(&rig, true);
+    rig.ping(Network(1), known);
+    rig.lab.stop_daemon(Daemon::Controller).unwrap();
+    let words = "ovn-controller is not running";
+    is_named_everywhere(&rig, "daemon-down", words);
+    rig.ping(Network(1), known);
+    prints(&rig, &["why", "tenant-1", &known.to_string()], 0, words);
+    let bundle = rig
+        .lab
+        .directory()
+        .join("case.tar.gz")
+        .display()
+        .to_string();
+    rig.run(&["bundle", &bundle]);
+    prints(&rig, &["audit", "--from", &bundle], 1, words);
+}
+
+#[test]
+fn an_uplink_that_is_gone_and_then_has_another_number_is_named() {
+    let (rig, _agent) = released(Mode::Steering);
+    let uplink = rig.lab.uplink();
+    let old = rig.lab.ofport(&uplink).unwrap();
+    rig.lab.vsctl(["del-port", BRIDGE, &uplink]).unwrap();
+    wait_for_loss(&rig, "is not a working port of br-ex");
+    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='port-missing'");
+    rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
+    is_named_everywhere(&rig, "stale-flows", &format!("stale port number {old},"));
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
+fn a_patch_port_with_another_number_is_named() {
+    let (rig, _agent) = node(
+        Lab::builder().release(Release::V1_1).vlan(100),
+        Mode::Observing,
+    );
+    rig.lab
+        .vsctl([
+            "set",
+            "Interface",
+            &Network(1).patch_port(),
+            "ofport_request=77",
+        ])
+        .unwrap();
+    is_named_everywhere(
+        &rig,
+        "stale-flows",
+        "lack the patch port (77) of network tenant-1",
+    );
+    prints(
+        &rig,
+        &["why", "tenant-2", "172.18.0.1"],
+        0,
+        "nothing is wrong",
+    );
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
+fn flows_that_drop_replies_or_requests_are_named() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    for flow in [
+        "priority=998,arp,arp_op=2",
+        "priority=999,icmp6,icmp_type=135",
+    ] {
+        rig.lab
+            .ofctl_on(BRIDGE, &["add-flow"], &[&format!("{flow},actions=drop")])
+            .unwrap();
+    }
+    wait_for_loss(&rig, "priority=998");
+    wait_for_loss(&rig, "drops the neighbor solicitations");
+    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
+fn an_observer_names_harmful_no_flood_flags_and_leaves_them() {
+    let (rig, _agent) = released(Mode::Observing);
+    rig.lab.set_no_flood(Network(1), true).unwrap();
+    let before = rig.lab.bridge_state().unwrap();
+    is_named_everywhere(&rig, "no-flood", "ovs-ofctl mod-port br-ex");
+    assert_eq!(rig.lab.bridge_state().unwrap(), before);
+    rig.lab.clear_no_flood().unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
+fn audit_does_not_advise_no_flood_without_lasting_flows() {
+    let rig = Rig::build(Lab::builder().release(Release::V1_3), 2, &[]);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&[&STEER[..], &["--no-lasting-flows"]].concat());
+    rig.wait_for_lease(true);
+    prints(&rig, &["audit"], 0, "do not set no-flood by hand");
+}
+
+#[test]
+fn a_dead_mirror_is_named_although_no_pod_tries_a_neighbour_twice() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    rig.lab.set_flows(FlowSet::Steering).unwrap();
+    wait_for_loss(&rig, "no program mirrors");
+    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
+    let host = new_host(&rig, true).to_string();
+    prints(&rig, &["why", "tenant-1", &host], 1, "no program mirrors");
+    prints(&rig, &["why", "default", &host], 0, "nothing is wrong");
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
+fn a_crowded_localnet_is_named_on_each_vlan() {
+    let (mut rig, _agent) = released(Mode::Steering);
+    for (vlan, key) in [
+        (Some(200), "lookup-limit localnet on VLAN 200"),
+        (None, "lookup-limit localnet"),
+    ] {
+        let network = rig.lab.crowd_localnet(300, vlan).unwrap().network();
+        let words = format!(
+            "localnet networks {}",
+            network.trim_start_matches("cluster_udn_")
+        );
+        wait_until(TIMEOUT * 3, key, || {
+            open(&rig)
+                .contains(&key.to_owned())
+                .then_some(())
+                .ok_or_else(|| status(&rig).1)
+        })
+        .unwrap();
+        let (_, text) = status(&rig);
+        assert!(
+            text.contains(&words) && text.contains("steering does not cure"),
+            "{text}"
+        );
+        prints(&rig, &["audit"], 1, &words);
+    }
+    assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='lookup-limit'");
+}
+
+#[test]
+fn a_warning_comes_before_the_first_network_is_lost() {
+    let mut rig = Rig::build(Lab::builder().release(Release::V1_3), 5, &[]);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    let _agent = rig.agent(&["--http", HTTP]);
+    let room = rig.wait_for_status("the room left", |status| {
+        status["resubmits"][BRIDGE]["networks_left"].as_u64()
+    });
+    assert!(!status(&rig).1.contains("near the resubmit limit"));
+    for id in 6..6 + u16::try_from(room * 9 / 10).unwrap() {
+        rig.lab.add_udn(id).unwrap();
+    }
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_until(TIMEOUT * 3, "a warning that is no problem", || {
+        let (is_green, text) = status(&rig);
+        (is_green && text.contains("warning: bridge br-ex is near the resubmit limit"))
+            .then_some(())
+            .ok_or(text)
+    })
+    .unwrap();
+    assert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
+    prints(&rig, &["doctor"], 0, "turn steering on");
+}

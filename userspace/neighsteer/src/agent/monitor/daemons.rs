@@ -1,0 +1,163 @@
+//! Queries the node's daemons on their sockets. A pod sees these sockets, but not the processes.
+
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use neighsteer_ovn::node_checks::{Daemon, DaemonState};
+use tokio::task::JoinSet;
+
+use crate::{
+    agent::config::{Connection, OPENSHIFT_RUN_DIRECTORY, OVN_RUN_DIRECTORIES},
+    openflow::unixctl::{UnixCtl, UnixCtlError, UnixCtlSession},
+    ovsdb::Remote,
+};
+
+/// The directories that may have the control sockets of OVN's daemons: those of OVN's database sockets, and that of
+/// Open vSwitch.
+pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
+    let southbound = connection.southbound.iter().flatten();
+    let sockets = connection.northbound.iter().chain(southbound);
+    let beside = sockets.filter_map(|remote| match remote {
+        Remote::Unix(path) => path.parent().map(PathBuf::from),
+        Remote::Tcp { .. } | Remote::Ssl { .. } => None,
+    });
+    let directories = beside.chain([connection.ovs_run_directory.clone()]);
+    // In a pod, one directory may have two names.
+    BTreeSet::from_iter(directories.map(|path| path.canonicalize().unwrap_or(path)))
+}
+
+/// A client for one daemon, which finds the socket again after a restart.
+#[derive(Debug)]
+pub(crate) struct DaemonClient {
+    pub(crate) daemon: Daemon,
+    directories: BTreeSet<PathBuf>,
+    /// The current remotes of the southbound database.
+    pub(super) southbound: Vec<Remote>,
+    timeout: Duration,
+    /// Kept open, because each connect and close makes the daemon run its whole main loop.
+    session: Option<UnixCtlSession>,
+    has_answered: bool,
+}
+
+impl DaemonClient {
+    pub(crate) fn new(daemon: Daemon, connection: &Connection, timeout: Duration) -> Self {
+        let mut directories = match daemon {
+            Daemon::Switch => [connection.ovs_run_directory.clone()].into(),
+            Daemon::Controller => ovn_directories(connection),
+            Daemon::Southbound => BTreeSet::new(),
+        };
+        let is_local = connection
+            .northbound
+            .iter()
+            .any(|remote| matches!(remote, Remote::Unix(_)));
+        if daemon == Daemon::Controller && !is_local {
+            let usual = OVN_RUN_DIRECTORIES
+                .into_iter()
+                .chain([OPENSHIFT_RUN_DIRECTORY]);
+            directories.extend(usual.filter_map(|path| Path::new(path).canonicalize().ok()));
+        }
+        Self {
+            daemon,
+            directories,
+            southbound: Vec::new(),
+            timeout,
+            session: None,
+            has_answered: false,
+        }
+    }
+
+    pub(crate) async fn state(&mut self) -> DaemonState {
+        if self.daemon == Daemon::Southbound {
+            return self.database_state().await;
+        }
+        if let Some(session) = self.session.take() {
+            match self.query(session).await {
+                DaemonState::Gone => {}
+                state => return state,
+            }
+        }
+        // A daemon that exits removes its pid file. ovn-northd's shows that OVN's run directory is visible here.
+        let mut is_visible = self.has_answered || self.daemon == Daemon::Switch;
+        for directory in self.directories.clone() {
+            is_visible |= UnixCtl::of_daemon(&directory, "ovn-northd").is_ok();
+            let state = match UnixCtl::of_daemon(&directory, self.daemon.name()) {
+                Ok(control) => {
+                    is_visible = true;
+                    match control.with_timeout(self.timeout).connect().await {
+                        Ok(session) => self.query(session).await,
+                        Err(error) => state_after(&error),
+                    }
+                }
+                Err(error) => state_after(&error),
+            };
+            if state != DaemonState::Gone {
+                return state;
+            }
+        }
+        if is_visible {
+            DaemonState::Gone
+        } else {
+            DaemonState::Unknown
+        }
+    }
+
+    /// Only finds a server that hangs behind a Unix socket. ovn-controller has no inactivity probe there, and the agent's
+    /// takes two minutes. Any other failure ends their connections.
+    async fn database_state(&self) -> DaemonState {
+        // All at once, because a pod has several paths to one socket.
+        let mut calls = JoinSet::new();
+        for remote in &self.southbound {
+            let (Remote::Unix(path), [method]) = (remote, self.daemon.commands()) else {
+                return DaemonState::Unknown;
+            };
+            let control = UnixCtl::new(path).with_timeout(self.timeout);
+            calls.spawn(async move { control.call(method, &[]).await });
+        }
+        let replies = calls.join_all().await;
+        let mut errors = replies.iter().filter_map(|reply| reply.as_ref().err());
+        if replies.iter().any(Result::is_ok) {
+            DaemonState::Works
+        } else if errors.any(|error| state_after(error) == DaemonState::Stalled) {
+            DaemonState::Stalled
+        } else {
+            DaemonState::Unknown
+        }
+    }
+
+    async fn query(&mut self, mut session: UnixCtlSession) -> DaemonState {
+        let mut state = DaemonState::Works;
+        for command in self.daemon.commands() {
+            match session.call(command, &[]).await {
+                Ok(reply) if state == DaemonState::Works => state = DaemonState::of_reply(&reply),
+                // A version without this command has still answered.
+                Ok(_) | Err(UnixCtlError::Command { .. }) => {}
+                Err(error) => return state_after(&error),
+            }
+        }
+        (self.session, self.has_answered) = (Some(session), true);
+        state
+    }
+}
+
+fn state_after(error: &UnixCtlError) -> DaemonState {
+    match error {
+        UnixCtlError::Timeout { .. } => DaemonState::Stalled,
+        UnixCtlError::SocketMissing { .. } | UnixCtlError::Closed { .. } => DaemonState::Gone,
+        UnixCtlError::PidFile { source, .. } | UnixCtlError::Connection { source, .. } => {
+            match source.kind() {
+                // The socket's backlog is full.
+                ErrorKind::WouldBlock => DaemonState::Stalled,
+                ErrorKind::NotFound
+                | ErrorKind::ConnectionRefused
+                | ErrorKind::ConnectionReset
+                | ErrorKind::BrokenPipe => DaemonState::Gone,
+                _ => DaemonState::Unknown,
+            }
+        }
+        UnixCtlError::Malformed { .. } | UnixCtlError::Command { .. } => DaemonState::Unknown,
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs the agent's checks of the node itself once, for `audit`, `doctor` and `why`.
+
+use std::time::Duration;
+
+use neighsteer_ovn::node_checks::{Daemon, DaemonState, Fault, Subject, Traces, port_faults};
+use tokio::time::sleep;
+
+use super::source::{NotTraced, Source};
+use crate::{
+    agent::{
+        Connection,
+        api::socket::{Command, IncidentsAnswer},
+        monitor::{
+            daemons::DaemonClient,
+            resubmits::{Tracing, trace_probes},
+        },
+    },
+    audit::FollowerNoFlood,
+    incidents::AddedCause,
+    openflow::InstalledFlow,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// A daemon's `--monitor` process restarts it within this time.
+const RESTART: Duration = Duration::from_secs(1);
+
+pub(crate) async fn controller_state(connection: &Connection) -> DaemonState {
+    let mut client = DaemonClient::new(Daemon::Controller, connection, TIMEOUT);
+    match client.state().await {
+        DaemonState::Gone | DaemonState::Disconnected => {
+            sleep(RESTART).await;
+            client.state().await
+        }
+        state => state,
+    }
+}
+
+/// The fault of ovn-controller, if any. For a bundle, or without access to the daemon, the agent's incident decides.
+pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
+    let state = match source {
+        Source::Live { connection, .. } => controller_state(connection).await,
+        Source::Recorded { .. } => DaemonState::Unknown,
+    };
+    if state != DaemonState::Unknown {
+        return Daemon::Controller.fault(state);
+    }
+    let mut open = open_faults(source, AddedCause::DaemonDown)
+        .await
+        .into_iter();
+    open.find(|fault| fault.subject == Daemon::Controller.name())
+}
+
+/// The agent's open incidents with this cause.
+pub(crate) async fn open_faults(source: &Source, cause: AddedCause) -> Vec<Fault> {
+    let answer = source.agent::<IncidentsAnswer>(Command::Incidents).await;
+    let open = answer
+        .unwrap_or_default()
+        .open
+        .0
+        .into_iter()
+        .map(Fault::from);
+    open.filter(|fault| fault.is(cause)).collect()
+}
+
+/// The traces and faults of one bridge, except the fault of `flags`, which commands report in a released form.
+pub(crate) async fn bridge_faults(
+    subject: &Subject,
+    flows: &[InstalledFlow],
+    flags: Option<&FollowerNoFlood>,
+    control: &mut impl Tracing,
+) -> anyhow::Result<(Traces, Vec<Fault>)> {
+    let mut traces = Traces::default();
+    match trace_probes(subject, &mut traces, usize::MAX, control).await {
+        // An earlier version has recorded only the first probes.
+        Err(error) if error.is::<NotTraced>() => {}
+        traced => traced?,
+    }
+    let mut faults = port_faults(subject, flows);
+    traces.add_faults(subject, flags, &mut faults);
+    faults.retain(|fault| !fault.is(AddedCause::NoFlood));
+    Ok((traces, faults))
+}

@@ -1,0 +1,70 @@
+//! `doctor`'s lines for the checks of the node itself: ovn-controller, the paths on a bridge, and its resubmits.
+
+use neighsteer_ovn::node_checks::{Daemon, DaemonState, Subject};
+
+use super::report::Report;
+use crate::{
+    agent::Connection,
+    audit::FollowerNoFlood,
+    cli::client::{
+        live,
+        node_checks::{bridge_faults, controller_state},
+    },
+    incidents::{AddedCause, Cause},
+    openflow::{InstalledFlow, PortDescription},
+    plan::awaits_manager,
+};
+
+pub(super) async fn check_controller(report: &mut Report, connection: &Connection) {
+    let (check, state) = (
+        Daemon::Controller.name(),
+        controller_state(connection).await,
+    );
+    match Daemon::Controller.fault(state) {
+        Some(fault) => report.error(check, format!("{}; {}", fault.what, fault.effect), fault.advice),
+        None if state == DaemonState::Works => report.ok(check, "answers, and is connected to the southbound database"),
+        None => report.warn(
+            check,
+            "its state is not known: its control socket is not accessible beside the sockets of OVN or Open vSwitch",
+            "run `ovn-appctl -t ovn-controller connection-status` in its container",
+        ),
+    }
+}
+
+/// `will_steer`: an agent with these settings is about to replace the paths of ARP and NDP.
+pub(super) async fn check_bridge(
+    report: &mut Report,
+    connection: &Connection,
+    subject: &Subject,
+    (flows, ports): (&[InstalledFlow], &[PortDescription]),
+    will_steer: bool,
+) {
+    let bridge = &subject.group.bridge;
+    let flags = FollowerNoFlood::find(&subject.group, flows, ports);
+    // The check of ovs-vswitchd has reported a control socket that does not answer.
+    let Ok(mut control) = live::control(connection).await else {
+        return;
+    };
+    let check = format!("flows on {bridge}");
+    let (traces, faults) = match bridge_faults(subject, flows, flags.as_ref(), &mut control).await {
+        Ok(checked) => checked,
+        Err(error) => {
+            return report.warn(check, format!("{error:#}"), "read the log of ovs-vswitchd");
+        }
+    };
+    for fault in faults.iter().filter(|fault| !fault.is(Cause::LookupLimit)) {
+        let found = format!("{}; {}", fault.what, fault.effect);
+        if will_steer && (fault.is(AddedCause::FramesDropped) || awaits_manager(flows)) {
+            report.warn(&check, found, &fault.advice);
+        } else {
+            report.error(&check, found, &fault.advice);
+        }
+    }
+    if let Some(resubmits) = traces.resubmits(subject) {
+        let check = format!("resubmits on {bridge}");
+        match &resubmits.advice {
+            Some(advice) => report.warn(check, &resubmits, advice),
+            None => report.ok(check, resubmits),
+        }
+    }
+}

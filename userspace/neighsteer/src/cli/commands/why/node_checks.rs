@@ -1,0 +1,66 @@
+//! Adds the faults of the node itself to the checks of one neighbor.
+
+use std::net::IpAddr;
+
+use neighsteer_ovn::node_checks::{Fault, Subject, port_faults};
+
+use super::examiner::Examiner;
+use crate::{
+    cli::client::node_checks::{controller_fault, open_faults},
+    incidents::AddedCause,
+    why::{Check, Outcome, Part},
+};
+
+/// A fault that this path depends on replaces the check that shows its effect. Any other fault is a note.
+pub(super) async fn explain(
+    examiner: &Examiner<'_>,
+    neighbor: IpAddr,
+    checks: &mut Vec<Check>,
+) -> anyhow::Result<()> {
+    let Examiner {
+        source,
+        group,
+        router,
+        ..
+    } = *examiner;
+    // A bundle may lack the flows.
+    let flows = source.flows(&group.bridge).await.unwrap_or_default();
+    let stale = port_faults(&Subject::new(group, examiner.model.rows()), &flows);
+    if let Some(fault) = stale
+        .iter()
+        .find(|fault| !flows.is_empty() && fault.affects(router))
+    {
+        report(checks, fault, |check| {
+            check.outcome == Outcome::Wrong && matches!(check.part, Part::Flows | Part::Answer)
+        });
+    }
+    let mut unmirrored = open_faults(source, AddedCause::NotMirrored)
+        .await
+        .into_iter();
+    let unmirrored = unmirrored
+        .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
+    if let Some(fault) = controller_fault(source).await.or(unmirrored) {
+        let must_learn = !examiner.has_binding(neighbor).await?;
+        report(checks, &fault, |check| {
+            must_learn && check.part == Part::Binding
+        });
+    }
+    Ok(())
+}
+
+fn report(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
+    let effect = checks
+        .iter()
+        .enumerate()
+        .find(|(_, check)| is_effect(check));
+    let Some((position, part)) = effect.map(|(position, check)| (position, check.part)) else {
+        return checks.push(Part::Incident.note(fault.to_string()));
+    };
+    let later = checks.split_off(position);
+    checks.push(part.wrong(format!("{}; {}", fault.what, fault.effect), &fault.advice));
+    checks.extend(
+        later
+            .into_iter()
+            .filter(|check| matches!(check.part, Part::Probe | Part::Incident)),
+    );
+}

@@ -1,0 +1,110 @@
+//! `daemon-down`: a daemon that each first packet needs does not work.
+
+use super::Fault;
+use crate::diagnosis::incidents::AddedCause;
+
+/// A daemon that handles a pod's first packet to a neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Daemon {
+    /// ovs-vswitchd.
+    Switch,
+    /// ovn-controller.
+    Controller,
+    /// The ovsdb-server of the southbound database, in which ovn-controller stores each MAC binding.
+    Southbound,
+}
+
+/// What a daemon's control socket shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DaemonState {
+    /// The daemon answers, and reports no fault.
+    Works,
+    /// This process cannot see or open the socket.
+    Unknown,
+    /// No process listens.
+    Gone,
+    /// A process listens, and does not answer in time.
+    Stalled,
+    /// `debug/pause` has stopped ovn-controller's main loop.
+    Paused,
+    /// ovn-controller has no connection to the southbound database.
+    Disconnected,
+}
+
+impl Daemon {
+    /// All daemons.
+    pub const ALL: [Self; 3] = [Self::Switch, Self::Controller, Self::Southbound];
+
+    /// The name of the database, or of the program and its pid file.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Switch => "ovs-vswitchd",
+            Self::Controller => "ovn-controller",
+            Self::Southbound => "OVN_Southbound",
+        }
+    }
+
+    /// The read-only JSON-RPC methods whose replies show the daemon's state.
+    #[must_use]
+    pub const fn commands(self) -> &'static [&'static str] {
+        match self {
+            Self::Switch => &["version"],
+            Self::Controller => &["debug/status", "connection-status"],
+            Self::Southbound => &["get_server_id"],
+        }
+    }
+
+    /// The fault that this state is, if any.
+    #[must_use]
+    pub fn fault(self, state: DaemonState) -> Option<Fault> {
+        let name = self.name();
+        let server = if self == Self::Southbound {
+            "the ovsdb-server of "
+        } else {
+            ""
+        };
+        let (what, advice) = match state {
+            DaemonState::Works | DaemonState::Unknown => return None,
+            DaemonState::Gone => ("is not running", "read its log on this node, and start it"),
+            DaemonState::Stalled => (
+                "does not answer on its socket",
+                "check its CPU use and its log on this node, and restart it if it hangs",
+            ),
+            DaemonState::Paused => (
+                "is paused",
+                "run `ovn-appctl -t ovn-controller debug/resume`",
+            ),
+            DaemonState::Disconnected => (
+                "is not connected to the southbound database",
+                "check that database's ovsdb-server, and `external_ids:ovn-remote` in the Open_vSwitch table",
+            ),
+        };
+        let effect = match self {
+            Self::Switch => "new connections of pods and of the host can fail",
+            Self::Controller | Self::Southbound => {
+                "gateway routers learn no new neighbour and no changed MAC"
+            }
+        };
+        Some(Fault {
+            cause: AddedCause::DaemonDown.into(),
+            subject: name.to_owned(),
+            what: format!("{server}{name} {what}"),
+            effect: effect.to_owned(),
+            advice: advice.to_owned(),
+            ..Fault::default()
+        })
+    }
+}
+
+impl DaemonState {
+    /// The state that a reply to one of [`Daemon::commands`] shows.
+    #[must_use]
+    pub fn of_reply(reply: &str) -> Self {
+        match reply.trim() {
+            "paused" => Self::Paused,
+            "not connected" => Self::Disconnected,
+            _ => Self::Works,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! A fault of the node itself.
+
+use std::{fmt::Display, sync::Arc};
+
+use serde::Serialize;
+
+use crate::{
+    base::text::names,
+    diagnosis::{
+        audit::FollowerNoFlood,
+        incidents::{AddedCause, AnyCause, Diagnosis, Figures, Finding, Incident},
+    },
+    model::{
+        gateway::network_name,
+        topology::{BridgeGroup, GatewayRouter},
+    },
+};
+
+/// A fault of the node itself, at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
+#[serde(tag = "finding", rename = "node-fault")]
+#[error("{what}; {effect}; to do: {advice}")]
+pub struct Fault {
+    /// The cause of the incident that the fault becomes.
+    pub cause: AnyCause,
+    /// The affected bridge; `None` for all bridges.
+    #[serde(skip)]
+    pub bridge: Option<Arc<str>>,
+    /// The daemon, port or kind of frame at fault.
+    pub subject: String,
+    /// What is wrong.
+    pub what: String,
+    /// How pods are affected.
+    pub effect: String,
+    /// How to repair the fault.
+    pub advice: String,
+    /// The affected networks by their names in Kubernetes; empty if the fault is not limited to some.
+    pub networks: Vec<String>,
+    /// The affected neighbours; empty if the fault is not limited to some.
+    #[serde(skip)]
+    pub(super) neighbours: Vec<String>,
+}
+
+impl Fault {
+    pub(super) fn on(bridge: &Arc<str>, cause: impl Into<AnyCause>, subject: impl Display) -> Self {
+        Self {
+            cause: cause.into(),
+            bridge: Some(Arc::clone(bridge)),
+            subject: subject.to_string(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn of_flags(group: &BridgeGroup, flags: &FollowerNoFlood) -> Self {
+        let flagged = group
+            .routers()
+            .filter(|router| flags.ofports.contains(&router.ofport));
+        let networks = networks_of(flagged);
+        Self {
+            what: flags.trouble(),
+            effect: format!("this affects {}", listed(&networks)),
+            advice: flags.advice(),
+            networks,
+            ..Self::on(&group.bridge, AddedCause::NoFlood, "followers")
+        }
+    }
+
+    /// Whether the fault has this cause.
+    #[must_use]
+    pub fn is(&self, cause: impl Into<AnyCause>) -> bool {
+        self.cause == cause.into()
+    }
+
+    /// Whether the fault concerns this router's network.
+    #[must_use]
+    pub fn affects(&self, router: &GatewayRouter) -> bool {
+        self.networks.is_empty()
+            || self
+                .networks
+                .contains(&network_name(router.network.as_deref()))
+    }
+}
+
+impl From<Fault> for Finding {
+    fn from(fault: Fault) -> Self {
+        let (count, unit) = match (fault.neighbours.len(), fault.networks.len()) {
+            (0, 0) => (1, "faults"),
+            (0, networks) => (networks, "networks"),
+            (neighbours, _) => (neighbours, "neighbours"),
+        };
+        let finding = Self {
+            diagnosis: Diagnosis {
+                bridge: fault.bridge,
+                subject: fault.subject,
+                what: fault.what,
+                effect: fault.effect,
+                advice: fault.advice,
+                ..Diagnosis::default()
+            },
+            figures: Some(Figures {
+                count: count as u64,
+                unit: unit.to_owned(),
+                networks: fault.networks,
+                ..Figures::default()
+            }),
+        };
+        finding.caused_by(fault.cause)
+    }
+}
+
+impl From<Incident> for Fault {
+    fn from(incident: Incident) -> Self {
+        Self {
+            cause: incident.cause(),
+            bridge: incident.issue.bridge,
+            subject: incident.issue.subject,
+            what: incident.issue.what,
+            effect: incident.issue.effect,
+            advice: incident.issue.advice,
+            networks: incident.figures.unwrap_or_default().networks,
+            neighbours: Vec::new(),
+        }
+    }
+}
+
+pub(super) fn networks_of<'a>(routers: impl IntoIterator<Item = &'a GatewayRouter>) -> Vec<String> {
+    let routers = routers.into_iter();
+    routers
+        .map(|router| network_name(router.network.as_deref()))
+        .collect()
+}
+
+/// «network blue», or «networks blue, red».
+pub(super) fn listed(networks: &[String]) -> String {
+    let plural = if networks.len() == 1 { "" } else { "s" };
+    format!("network{plural} {}", names(networks))
+}

@@ -1,0 +1,142 @@
+//! Decides when a fault of the node becomes an incident, and which other findings it explains.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{Daemon, Fault};
+use crate::{
+    base::time::{Millis, Now},
+    diagnosis::incidents::{AddedCause, AnyCause, Cause, Finding, Incidents},
+};
+
+/// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
+const GRACE_MS: u64 = 15_500;
+/// For how long a repaired fault still explains lost packets, in ms. `silent-host` counts attempts for 15 s.
+const AFTERMATH_MS: u64 = 16_000;
+/// An incident that opened this long before a fault was first found is not its effect, in ms.
+const EARLIER_MS: i64 = 10_000;
+
+/// The effects of routers that cannot learn.
+const NOT_LEARNING: [Cause; 3] = [Cause::AnswerLost, Cause::OldMac, Cause::RateLimit];
+/// The further effects of a bridge that does not forward.
+const NOT_FORWARDING: [Cause; 4] = [
+    Cause::NoAnswer,
+    Cause::SilentHost,
+    Cause::Scan,
+    Cause::NotLearnt,
+];
+
+/// A check whose result replaces its last one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// A daemon's control socket.
+    Daemon(Daemon),
+    /// The flows and traces of all bridges.
+    Flows,
+    /// The ports and MAC bindings in the databases.
+    Rows,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    fault: Fault,
+    /// Since when each network or neighbour has been affected. While networks are created, some always lack their flows.
+    parts: BTreeMap<String, Millis>,
+    since: Millis,
+    is_confirmed: bool,
+    repaired: Option<Millis>,
+}
+
+impl Entry {
+    fn explains(&self, finding: &Finding) -> bool {
+        let (fault, other) = (&self.fault, &finding.diagnosis);
+        let is_elsewhere =
+            fault.bridge.is_some() && other.bridge.is_some() && fault.bridge != other.bridge;
+        if is_elsewhere || fault.is(Cause::LookupLimit) || other.subject == "this node" {
+            return false;
+        }
+        if !fault.networks.is_empty() {
+            return self.is_confirmed && other.cause == Cause::AnswerLost;
+        }
+        NOT_LEARNING.contains(&other.cause)
+            || finding.cause() == AddedCause::BfdDown.into()
+            || (fault.bridge.is_some() || fault.subject == Daemon::Switch.name())
+                && NOT_FORWARDING.contains(&other.cause)
+    }
+}
+
+type Key = (Check, AnyCause, Option<Arc<str>>, String);
+
+/// The current faults of the node, and those that were just repaired.
+#[derive(Clone, Debug, Default)]
+pub struct FaultHistory(BTreeMap<Key, Entry>);
+
+impl FaultHistory {
+    /// Stores the result of a check that ran from `began` to `ended`.
+    pub fn update(
+        &mut self,
+        check: &Check,
+        faults: impl IntoIterator<Item = Fault>,
+        began: Millis,
+        ended: Millis,
+    ) {
+        let mut former = BTreeMap::from_iter(self.0.extract_if(.., |key, _| key.0 == *check));
+        for fault in faults {
+            let key = (
+                check.clone(),
+                fault.cause,
+                fault.bridge.clone(),
+                fault.subject.clone(),
+            );
+            let old = former.remove(&key).filter(|old| old.repaired.is_none());
+            let parts = [&fault.neighbours, &fault.networks]
+                .into_iter()
+                .find(|parts| !parts.is_empty());
+            let parts = parts.cloned().unwrap_or_else(|| vec![String::new()]);
+            let since = |part: &String| old.as_ref()?.parts.get(part).copied();
+            let has_lasted = parts
+                .iter()
+                .filter_map(since)
+                .any(|since| ended.since(since) >= GRACE_MS);
+            let entry = Entry {
+                // No restart causes too many resubmits.
+                is_confirmed: has_lasted || fault.is(Cause::LookupLimit),
+                parts: parts
+                    .iter()
+                    .map(|part| (part.clone(), since(part).unwrap_or(began)))
+                    .collect(),
+                since: old.as_ref().map_or(began, |old| old.since),
+                repaired: None,
+                fault,
+            };
+            self.0.insert(key, entry);
+        }
+        for (key, mut entry) in former {
+            let repaired = *entry.repaired.get_or_insert(ended);
+            if ended.since(repaired) < repaired.since(entry.since).min(AFTERMATH_MS) {
+                self.0.insert(key, entry);
+            }
+        }
+    }
+
+    /// Removes the findings that a fault explains, even one that may still be a restart, and adds the faults that have
+    /// lasted. A finding stays if its incident is older than the fault.
+    pub fn explain(&self, findings: &mut Vec<Finding>, incidents: &Incidents, now: Now) {
+        for entry in self.0.values() {
+            let is_older = |finding: &Finding| {
+                let new = &finding.diagnosis;
+                incidents.open().any(|open| {
+                    open.since_ms < now.wall_ms_of(entry.since) - EARLIER_MS
+                        && (open.cause(), &open.issue.bridge, &open.issue.subject)
+                            == (finding.cause(), &new.bridge, &new.subject)
+                })
+            };
+            findings.retain(|finding| !entry.explains(finding) || is_older(finding));
+        }
+        let lasting = self
+            .0
+            .values()
+            .filter(|entry| entry.is_confirmed && entry.repaired.is_none());
+        // First, because the number of open incidents is limited.
+        findings.splice(..0, lasting.map(|entry| entry.fault.clone().into()));
+    }
+}

@@ -1,0 +1,54 @@
+//! `not-mirrored`: another program steers replies to the source, and gives the followers no rows.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+
+use super::{Fault, fault::networks_of};
+use crate::{
+    base::text::names,
+    diagnosis::{evidence::Bindings, incidents::AddedCause},
+    mirroring::mirror::GroupMembers,
+    model::{routes::Routing, topology::BridgeGroup},
+};
+
+/// Fewer neighbours without rows may be lost rows of a running mirror. `answer-lost` reports those that pods need.
+const MIN_NEIGHBOURS: usize = 3;
+const MAX_ADDRESSES: usize = 20_000;
+
+/// Finds neighbours that only the source has a row for. `nodes` has the addresses in Node objects.
+#[must_use]
+pub fn not_mirrored(
+    group: &BridgeGroup,
+    bindings: Bindings<'_>,
+    routing: &Routing,
+    nodes: impl IntoIterator<Item = IpAddr>,
+) -> Option<Fault> {
+    if bindings.routers_not_read() >= group.followers.len() {
+        return None;
+    }
+    // For a node, OVN-Kubernetes gives followers static rows instead.
+    let nodes: BTreeSet<_> = nodes
+        .into_iter()
+        .chain(routing.routes().node_addresses())
+        .collect();
+    let (index, members) = (bindings.index(), GroupMembers::of(group, Arc::default()));
+    let mut addresses = index.addresses(MAX_ADDRESSES);
+    addresses.retain(|ip| {
+        let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        !is_link_local
+            && !nodes.contains(ip)
+            && matches!(index.macs(*ip).as_slice(), [(port, mac)]
+                if **port == group.source.external_port && members.refuse(*ip, *mac).is_none())
+    });
+    (addresses.len() >= MIN_NEIGHBOURS).then(|| Fault {
+        what: format!(
+            "another program steers {}, and no program mirrors: only the source has MAC bindings for {}",
+            group.bridge,
+            names(&addresses)
+        ),
+        effect: "the other networks cannot reach these or any new neighbours".to_owned(),
+        advice: "check that ovnkube-node runs on this node, and read its log".to_owned(),
+        networks: networks_of(&group.followers),
+        neighbours: addresses.iter().map(ToString::to_string).collect(),
+        ..Fault::on(&group.bridge, AddedCause::NotMirrored, "followers")
+    })
+}

@@ -1,0 +1,27 @@
+//! Checks of the node itself. A pod's first packet to a neighbour needs running daemons, flows that name existing ports,
+//! a path for the request and the reply, and on a steered bridge a program that mirrors.
+//!
+//! The agent, `audit`, `doctor` and `why` share these checks. Each check judges one moment; [`FaultHistory`] decides
+//! when a fault has outlasted a restart.
+
+mod daemons;
+mod fault;
+mod history;
+mod mirroring;
+mod ports;
+mod probes;
+mod resubmits;
+#[cfg(test)]
+mod tests;
+mod traces;
+
+pub use self::{
+    daemons::{Daemon, DaemonState},
+    fault::Fault,
+    history::{Check, FaultHistory},
+    mirroring::not_mirrored,
+    ports::{KnownPorts, manager_matches, port_faults},
+    probes::{Probe, Subject},
+    resubmits::Resubmits,
+    traces::Traces,
+};

@@ -1,0 +1,226 @@
+//! `stale-flows` and `port-missing`: ovnkube-node's flows and the bridge's ports do not fit together.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    Fault, Subject,
+    fault::{listed, networks_of},
+};
+use crate::{
+    base::text::names,
+    diagnosis::incidents::AddedCause,
+    ids::OfPort,
+    model::{
+        gateway::network_name,
+        rows::Rows,
+        topology::{BridgeGroup, Topology},
+    },
+    openflow::{Action, Flow, InstalledFlow, Match, Port},
+    steering::plan::{MANAGER_COOKIE, ManagerSigns},
+};
+
+const RESTART: &str =
+    "restart ovnkube-node on this node, so that it writes its flows for the current ports";
+
+/// The matches of all flows that [`port_faults`] needs. A whole bridge has dozens of flows for each network.
+#[must_use]
+pub fn manager_matches(group: &BridgeGroup) -> [Match; 2] {
+    [
+        Match {
+            in_port: Some(group.source.ofport.into()),
+            ..Match::default()
+        },
+        Match {
+            dl_dst: Some(group.bridge_mac),
+            ..Match::default()
+        },
+    ]
+}
+
+/// Compares the port numbers in ovnkube-node's flows with the bridge's ports.
+#[must_use]
+pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault> {
+    let group = &subject.group;
+    let (bridge, source) = (&group.bridge, Some(group.source.ofport.into()));
+    let flows = installed.iter().map(|installed| &installed.flow);
+    let of_source = Vec::from_iter(flows.filter(|flow| flow.matches.in_port == source));
+    let mut faults = Vec::from_iter(stale_uplink(subject, &of_source));
+    let manager = ManagerSigns::of(installed);
+    let left_out = Vec::from_iter(
+        group
+            .routers()
+            .filter(|router| manager.leaves_out(router.ofport)),
+    );
+    if !left_out.is_empty() {
+        let ports = names(left_out.iter().map(|router| router.ofport));
+        let networks = networks_of(left_out);
+        faults.push(Fault {
+            what: format!(
+                "the flows of ovnkube-node on {bridge} lack the patch port ({ports}) of {}",
+                listed(&networks)
+            ),
+            effect: "their pods cannot reach the external network through the gateway router"
+                .to_owned(),
+            advice: RESTART.to_owned(),
+            networks,
+            ..Fault::on(bridge, AddedCause::StaleFlows, "patch ports")
+        });
+    } else if of_source.is_empty() && group.is_default_bridge() && !group.followers.is_empty() {
+        faults.push(Fault {
+            what: format!(
+                "{bridge} has no flow of ovnkube-node for the default network's patch port"
+            ),
+            effect: "pods cannot reach the external network through their gateway routers"
+                .to_owned(),
+            advice: RESTART.to_owned(),
+            ..Fault::on(bridge, AddedCause::StaleFlows, "patch ports")
+        });
+    }
+    faults
+}
+
+fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {
+    let group = &subject.group;
+    let flows = of_source
+        .iter()
+        .filter(|flow| flow.cookie == MANAGER_COOKIE);
+    let outputs = flows
+        .flat_map(|flow| &flow.actions)
+        .filter_map(|action| match action {
+            Action::Output(Port::Number(port)) => Some(*port),
+            _ => None,
+        });
+    let mut outputs: BTreeSet<OfPort> = outputs.collect();
+    if outputs.contains(&group.uplink.ofport) {
+        return None;
+    }
+    // A new patch port may have taken the number. Any other port may be a bond's member, or the host's representor.
+    outputs.retain(|port| {
+        subject
+            .names
+            .printed(&group.bridge, &port.to_string())
+            .is_none()
+            || group.routers().any(|router| router.ofport == *port)
+    });
+    let (bridge, uplink) = (&group.bridge, group.uplink_name());
+    (!outputs.is_empty()).then(|| Fault {
+        what: format!(
+            "the flows of ovnkube-node on {bridge} output to the stale port number {}, and the uplink {uplink} is now port {}",
+            names(&outputs),
+            group.uplink.ofport
+        ),
+        effect: "packets that these flows send to the external network are lost".to_owned(),
+        advice: RESTART.to_owned(),
+        ..Fault::on(bridge, AddedCause::StaleFlows, uplink)
+    })
+}
+
+#[derive(Clone, Debug)]
+struct KnownPort {
+    bridge: Arc<str>,
+    name: Arc<str>,
+    /// The network of a patch port; `None` for an uplink.
+    network: Option<String>,
+}
+
+/// The uplink that each bridge had, and the patch port that each router had. The topology only leaves out what lacks
+/// its port, as it does for layouts that are healthy and not supported.
+#[derive(Clone, Debug, Default)]
+pub struct KnownPorts(BTreeMap<Arc<str>, KnownPort>);
+
+impl KnownPorts {
+    /// Notes the current ports, and returns a fault for those that have gone while their bridge or router remains.
+    pub fn check(&mut self, topology: &Topology, rows: &Rows) -> Vec<Fault> {
+        let skipped = BTreeSet::from_iter(topology.skipped.iter().map(|skipped| &skipped.object));
+        self.0.retain(|object, _| skipped.contains(object));
+        for bridge in rows
+            .bridges
+            .values()
+            .filter(|bridge| skipped.contains(&bridge.name))
+        {
+            if let Some(uplink) = bridge.external_ids.get("bridge-uplink") {
+                self.note(&bridge.name, &bridge.name, uplink, None);
+            }
+        }
+        let faults = if self.0.is_empty() {
+            Vec::new()
+        } else {
+            self.faults(rows)
+        };
+        for group in &topology.groups {
+            self.note(&group.bridge, &group.bridge, group.uplink_name(), None);
+            for router in group.routers().filter(|_| !group.is_egress_gateway) {
+                let network = network_name(router.network.as_deref());
+                self.note(
+                    &router.name,
+                    &group.bridge,
+                    &router.patch_port,
+                    Some(network),
+                );
+            }
+        }
+        faults
+    }
+
+    fn note(
+        &mut self,
+        object: &Arc<str>,
+        bridge: &Arc<str>,
+        name: &Arc<str>,
+        network: Option<String>,
+    ) {
+        let (bridge, name) = (Arc::clone(bridge), Arc::clone(name));
+        self.0.insert(
+            Arc::clone(object),
+            KnownPort {
+                bridge,
+                name,
+                network,
+            },
+        );
+    }
+
+    fn faults(&self, rows: &Rows) -> Vec<Fault> {
+        let mut existing = BTreeSet::new();
+        for port in rows.ports.values() {
+            let interfaces = port
+                .interfaces
+                .iter()
+                .filter_map(|uuid| rows.interfaces.get(uuid));
+            for interface in interfaces.filter(|interface| interface.ofport.is_some()) {
+                existing.extend([&port.name, &interface.name]);
+            }
+        }
+        let (mut faults, mut patches) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for KnownPort {
+            bridge,
+            name,
+            network,
+        } in self
+            .0
+            .values()
+            .filter(|port| !existing.contains(&port.name))
+        {
+            match network {
+                Some(network) => patches.entry(bridge).or_default().push(network.clone()),
+                None => faults.push(Fault {
+                    what: format!("the uplink {name} is not a working port of {bridge}"),
+                    effect: "all networks on this bridge are cut off from the external network".to_owned(),
+                    advice: format!("see `ovs-vsctl show`, put {name} back into the bridge, and restart ovnkube-node"),
+                    ..Fault::on(bridge, AddedCause::PortMissing, name)
+                }),
+            }
+        }
+        faults.extend(patches.into_iter().map(|(bridge, networks)| Fault {
+            what: format!("{bridge} has lost the patch port of {}", listed(&networks)),
+            effect: "their gateway routers are cut off from the external network".to_owned(),
+            advice: "ovn-controller creates these ports from `ovn-bridge-mappings`: see `neighsteer topology`, and its log".to_owned(),
+            networks,
+            ..Fault::on(bridge, AddedCause::PortMissing, "patch ports")
+        }));
+        faults
+    }
+}

@@ -1,0 +1,141 @@
+//! The frames that are traced on a bridge. They are never sent.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    diagnosis::audit::{Fields, PortNames, TrafficKind, neighbour_of, probes},
+    ids::OfPort,
+    model::{
+        constants::{LOCALNET_PORT_KEY, NETWORK_KEY},
+        frames::{Message, Neighbour},
+        gateway::network_name,
+        rows::Rows,
+        topology::BridgeGroup,
+    },
+};
+
+/// A bridge to check, with all that the checks need from the databases.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    /// The bridge's gateway routers.
+    pub group: BridgeGroup,
+    /// The names of the ports.
+    pub names: PortNames,
+    /// The name and VLAN of each secondary localnet network, by its patch port.
+    pub(super) localnets: BTreeMap<Arc<str>, (String, Option<u16>)>,
+}
+
+/// A frame to trace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Probe {
+    /// The patch port of the router that sends a request; `None` for a frame from the uplink.
+    pub(super) router: Option<OfPort>,
+    pub(super) kind: TrafficKind,
+    pub(super) vlan: Option<u16>,
+}
+
+impl Subject {
+    /// Collects the names and the localnet networks of a group's bridge.
+    #[must_use]
+    pub fn new(group: &BridgeGroup, rows: &Rows) -> Self {
+        Self {
+            group: group.clone(),
+            names: PortNames::of(rows, &group.bridge),
+            localnets: localnets(group, rows),
+        }
+    }
+
+    /// Replies and announcements from the uplink, announcements on each VLAN of a localnet network, and the requests of
+    /// the source and of one follower. Each comes with its ingress port and its fields.
+    #[must_use]
+    pub fn probes(&self) -> Vec<(Probe, OfPort, Fields)> {
+        let group = &self.group;
+        let vlans = self.localnets.values().map(|(_, vlan)| *vlan);
+        let others = BTreeSet::from_iter(vlans.filter(|vlan| *vlan != group.gateway_vlan));
+        let (mut all, mut on_vlan) = (Vec::new(), group.clone());
+        for vlan in [group.gateway_vlan].into_iter().chain(others) {
+            on_vlan.gateway_vlan = vlan;
+            for (kind, frame) in probes(&on_vlan) {
+                if kind.is_multicast() || vlan == group.gateway_vlan {
+                    all.push((
+                        Probe {
+                            router: None,
+                            kind,
+                            vlan,
+                        },
+                        group.uplink.ofport,
+                        Fields::of(&frame),
+                    ));
+                }
+            }
+        }
+        for (kind, message, is_ipv4) in [
+            (TrafficKind::BroadcastArp, Message::ArpRequest, true),
+            (
+                TrafficKind::MulticastNs,
+                Message::NeighborSolicitation,
+                false,
+            ),
+        ] {
+            let own = group
+                .node_addresses
+                .iter()
+                .find(|ip| ip.is_ipv4() == is_ipv4);
+            let request = own.map(|&ip| Neighbour {
+                message,
+                to: neighbour_of(ip),
+                ..Neighbour::answer(group, ip, group.bridge_mac)
+            });
+            let Some(Ok(frame)) = request.map(Neighbour::to_frame) else {
+                continue;
+            };
+            for port in group.routers().take(2).map(|router| router.ofport) {
+                all.push((
+                    Probe {
+                        router: Some(port),
+                        kind,
+                        vlan: group.gateway_vlan,
+                    },
+                    port,
+                    Fields::of(&frame),
+                ));
+            }
+        }
+        all
+    }
+}
+
+fn localnets(group: &BridgeGroup, rows: &Rows) -> BTreeMap<Arc<str>, (String, Option<u16>)> {
+    let mut found = BTreeMap::new();
+    let secondary = BTreeSet::from_iter(group.secondary.iter().map(|port| &port.name));
+    if secondary.is_empty() {
+        return found;
+    }
+    let patches = rows
+        .ports
+        .values()
+        .filter(|port| secondary.contains(&port.name));
+    let patches: BTreeMap<_, _> = patches
+        .filter_map(|port| Some((port.external_ids.get(LOCALNET_PORT_KEY)?, &port.name)))
+        .collect();
+    for switch in rows.switches.values() {
+        let topology = switch.external_ids.get("k8s.ovn.org/topology");
+        if topology.is_none_or(|topology| &**topology != "localnet") {
+            continue;
+        }
+        let network = switch.external_ids.get(NETWORK_KEY).unwrap_or(&switch.name);
+        for port in switch
+            .ports
+            .iter()
+            .filter_map(|uuid| rows.switch_ports.get(uuid))
+        {
+            if let Some(patch) = patches.get(&port.name) {
+                found.insert(Arc::clone(patch), (network_name(Some(network)), port.tag));
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,173 @@
+use super::*;
+use crate::{
+    base::time::{Millis, Now},
+    diagnosis::{
+        audit::{Delivery, Translation},
+        incidents::{AddedCause, Cause, Diagnosis, Finding, Incidents},
+    },
+    fixtures::{BRIDGE_MAC, Node, Recorded},
+    openflow::parse_dump,
+    steering::plan::{Gates, Install, plan},
+};
+
+/// The uplink is port 1, the source 2, and the followers are 3 and 4.
+fn subject() -> Subject {
+    let node = Node::with_two_followers(|_| {}, []);
+    Subject::new(node.topology().group("breth0").unwrap(), &node.rows())
+}
+
+fn at(second: u64) -> Now {
+    Now {
+        at: Millis(second * 1_000),
+        wall_ms: second.cast_signed() * 1_000,
+    }
+}
+
+fn finding(cause: Cause) -> Finding {
+    Diagnosis {
+        cause,
+        ..Diagnosis::default()
+    }
+    .into()
+}
+
+/// The causes that are reported after a check, if the wire shows `answer-lost` and `no-answer`.
+fn causes(
+    history: &mut FaultHistory,
+    open: &Incidents,
+    second: u64,
+    fault: Option<Fault>,
+) -> String {
+    history.update(&Check::Flows, fault, at(second).at, at(second).at);
+    let mut findings = vec![finding(Cause::AnswerLost), finding(Cause::NoAnswer)];
+    history.explain(&mut findings, open, at(second));
+    Vec::from_iter(findings.iter().map(|finding| finding.cause().to_string())).join(" ")
+}
+
+#[test]
+fn a_daemon_hides_its_effects_at_once_and_is_reported_only_if_it_stays_down() {
+    let (mut history, open) = (FaultHistory::default(), Incidents::default());
+    for (second, state, expected) in [
+        (0, DaemonState::Gone, "no-answer"),
+        (15, DaemonState::Disconnected, "no-answer"),
+        (16, DaemonState::Works, "no-answer"),
+        (20, DaemonState::Gone, "no-answer"),
+        (38, DaemonState::Stalled, "daemon-down no-answer"),
+        (40, DaemonState::Works, "no-answer"),
+        (56, DaemonState::Unknown, "answer-lost no-answer"),
+    ] {
+        assert_eq!(
+            causes(&mut history, &open, second, Daemon::Controller.fault(state)),
+            expected,
+            "{second}"
+        );
+    }
+}
+
+#[test]
+fn a_fault_does_not_end_an_incident_that_is_older() {
+    let (mut history, mut open) = (FaultHistory::default(), Incidents::default());
+    open.update([finding(Cause::NoAnswer)], at(0));
+    assert_eq!(
+        causes(
+            &mut history,
+            &open,
+            60,
+            Daemon::Switch.fault(DaemonState::Gone)
+        ),
+        "no-answer"
+    );
+}
+
+#[test]
+fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
+    let (mut history, open) = (FaultHistory::default(), Incidents::default());
+    for second in (0..120).step_by(6) {
+        let fault = Fault {
+            networks: vec![second.to_string(), (second + 6).to_string()],
+            ..Fault::on(&"br-ex".into(), AddedCause::StaleFlows, "patch ports")
+        };
+        assert_eq!(
+            causes(&mut history, &open, second, Some(fault)),
+            "answer-lost no-answer"
+        );
+    }
+}
+
+#[test]
+fn the_flows_and_ports_of_real_nodes_have_no_fault() {
+    for node in [
+        Recorded::WITHOUT_AGENT,
+        Recorded::STEERED,
+        Recorded::EGRESS_IP,
+        Recorded::LOCAL_GATEWAY,
+        Recorded::VLAN,
+        Recorded::SCAN_LIMIT,
+    ] {
+        let (topology, rows) = (node.topology(), node.rows());
+        assert_eq!(KnownPorts::default().check(&topology, &rows), []);
+        for group in &topology.groups {
+            let observed = node.observed(&plan(
+                group,
+                Gates::new(true, true).unwrap(),
+                Install::Overlay,
+            ));
+            let subject = Subject::new(group, &rows);
+            assert_eq!(port_faults(&subject, &observed.flows), []);
+            assert_eq!(subject.localnets.len(), group.secondary.len());
+        }
+    }
+}
+
+#[test]
+fn a_stale_number_of_the_uplink_or_of_a_patch_port_is_named() {
+    let found = |uplink: u16, follower: u16| {
+        let flows = format!(
+            "cookie=0xdeff105, priority=100, ip, in_port=2, actions=output:{uplink}
+             cookie=0xdeff105, priority=10, dl_dst={BRIDGE_MAC}, actions=output:2,output:3,output:{follower},output:77"
+        );
+        String::from_iter(
+            port_faults(&subject(), &parse_dump(&flows).unwrap())
+                .iter()
+                .map(ToString::to_string),
+        )
+    };
+    assert_eq!(found(1, 4), "");
+    assert!(found(9, 4).contains("stale port number 9"));
+    assert!(found(3, 4).contains("stale port number 3"));
+    assert!(found(1, 9).contains("lack the patch port (4)"));
+    assert!(
+        port_faults(&subject(), &[])[0]
+            .what
+            .contains("no flow of ovnkube-node")
+    );
+}
+
+#[test]
+fn the_room_left_is_counted_in_networks_and_is_a_warning_from_80_percent() {
+    let subject = subject();
+    let deliveries = Vec::from_iter(subject.group.followers.iter().map(|router| Delivery {
+        router: Some(router.name.clone()),
+        is_source: false,
+        port: router.patch_port.clone(),
+        lookups: 50,
+        learns: true,
+        cut_off: false,
+    }));
+    let room = |lookups, over_limit| {
+        let (mut traces, translation) = (
+            Traces::default(),
+            Translation {
+                lookups,
+                over_limit,
+                ..Translation::default()
+            },
+        );
+        traces.insert(&subject, subject.probes()[0].0, &translation, &deliveries);
+        let found = traces.resubmits(&subject).unwrap();
+        (found.left, found.networks_left, found.is_near_limit())
+    };
+    assert_eq!(room(3_276, false), (820, Some(16), false));
+    assert_eq!(room(3_277, false), (819, Some(16), true));
+    assert_eq!(room(4_120, true), (0, Some(0), false));
+}

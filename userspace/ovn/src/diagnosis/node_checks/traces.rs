@@ -1,0 +1,332 @@
+//! Judges the traces of a bridge's probes: `frames-dropped`, `no-flood`, `lookup-limit` and the resubmits that are left.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    Fault, Probe, Resubmits, Subject,
+    fault::{listed, networks_of},
+    resubmits::{is_near, on_vlan},
+};
+use crate::{
+    diagnosis::{
+        audit::{
+            Delivery, FollowerNoFlood, RESUBMIT_LIMIT, Step, TrafficKind, Translation, unrequested,
+        },
+        incidents::{AddedCause, Cause},
+    },
+    ids::OfPort,
+    model::topology::{BridgeGroup, GatewayRouter},
+    steering::plan::STEERING_PRIORITY,
+};
+
+/// The summary of one trace.
+#[derive(Clone, Debug, Default)]
+struct Traced {
+    /// The number of traces before this one.
+    turn: u64,
+    lookups: usize,
+    is_over_limit: bool,
+    /// Whether a steering flow took the frame.
+    is_steered: bool,
+    /// The routers that do not get a frame from the uplink, or the router whose request the bridge drops.
+    missed: BTreeSet<OfPort>,
+    /// The number of followers that get the frame, and their lookups together.
+    followers: (usize, usize),
+    localnet_lookups: usize,
+    /// The localnet networks on the frame's VLAN in which the frame is cut off, or does not arrive.
+    missed_localnets: Vec<String>,
+    /// Whether the bridge outputs the frame to a router that does not get it.
+    is_lost_behind_patch: bool,
+    /// The flow that outputs or drops the frame.
+    flow: Option<String>,
+}
+
+impl Traced {
+    const fn is_localnet_flood(&self) -> bool {
+        self.localnet_lookups * 2 > self.lookups
+    }
+
+    fn advice(&self) -> String {
+        const SPREAD: &str = "move pods or virtual machines of these networks to other nodes, or give the networks VLANs of their own";
+        match self.followers {
+            _ if !self.is_localnet_flood() => {
+                "turn steering on, or if it is on, see `neighsteer audit`".to_owned()
+            }
+            (0, _) => format!("steering does not cure localnet floods: {SPREAD}"),
+            (_, lookups) => format!(
+                "steering does not cure localnet floods, and saves only the UDNs' {lookups} resubmits: {SPREAD}"
+            ),
+        }
+    }
+}
+
+/// The latest trace of each probe of one bridge.
+#[derive(Clone, Debug, Default)]
+pub struct Traces {
+    traced: BTreeMap<Probe, Traced>,
+    turns: u64,
+}
+
+impl Traces {
+    /// Forgets the traces of all other probes.
+    pub fn retain(&mut self, probes: &BTreeSet<Probe>) {
+        self.traced.retain(|probe, _| probes.contains(probe));
+    }
+
+    /// When the probe was last traced, as a number that grows; `None` if it never was.
+    #[must_use]
+    pub fn turn(&self, probe: Probe) -> Option<u64> {
+        self.traced.get(&probe).map(|traced| traced.turn)
+    }
+
+    /// Stores a probe's trace in place of its last one.
+    pub fn insert(
+        &mut self,
+        subject: &Subject,
+        probe: Probe,
+        translation: &Translation,
+        deliveries: &[Delivery],
+    ) {
+        let group = &subject.group;
+        let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
+        let steps = Vec::from_iter(visits.flat_map(|visit| &visit.steps));
+        let actions = steps.iter().flat_map(|step| &step.actions);
+        let outputs =
+            BTreeSet::from_iter(actions.filter_map(|action| action.strip_prefix("output:")));
+        let whole = deliveries.iter().filter(|delivery| !delivery.cut_off);
+        let reached = BTreeSet::from_iter(whole.map(|delivery| &delivery.port));
+        let output = steps.iter().find(|step| has_output(step));
+        let missed = Vec::from_iter(group.routers().filter(|router| match probe.router {
+            Some(port) => {
+                router.ofport == port && output.is_none() && !translation.ends_at_resolver()
+            }
+            None => probe.vlan == group.gateway_vlan && !reached.contains(&router.patch_port),
+        }));
+        let followers = unrequested(translation, deliveries).filter(|delivery| !delivery.is_source);
+        let localnets = deliveries
+            .iter()
+            .filter(|delivery| subject.localnets.contains_key(&delivery.port));
+        let last = steps.iter().rfind(|step| step.priority.is_some());
+        let traced = Traced {
+            turn: self.turns,
+            lookups: translation.lookups,
+            is_over_limit: translation.over_limit,
+            is_steered: steps
+                .first()
+                .is_some_and(|step| step.priority == Some(STEERING_PRIORITY)),
+            is_lost_behind_patch: missed
+                .iter()
+                .any(|router| outputs.contains(&*router.patch_port)),
+            missed: missed.iter().map(|router| router.ofport).collect(),
+            followers: followers.fold((0, 0), |(count, sum), delivery| {
+                (count + 1, sum + delivery.lookups)
+            }),
+            localnet_lookups: localnets.map(|delivery| delivery.lookups).sum(),
+            missed_localnets: (subject.localnets.iter())
+                .filter(|(port, (_, vlan))| *vlan == probe.vlan && !reached.contains(port))
+                .map(|(_, (network, _))| network.clone())
+                .collect(),
+            flow: output.or(last).and_then(|step| flow_text(step)),
+        };
+        self.traced.insert(probe, traced);
+        self.turns += 1;
+    }
+
+    /// The routers that need a probe's frame and lose it. On a steered bridge, followers need no frame from the uplink.
+    fn losers<'a>(
+        &self,
+        group: &'a BridgeGroup,
+        probe: Probe,
+        traced: &Traced,
+    ) -> Vec<&'a GatewayRouter> {
+        let is_steered = traced.is_steered
+            || probe.kind.is_multicast() && self.traced.values().any(|other| other.is_steered);
+        let needing = if is_steered && probe.router.is_none() {
+            1
+        } else {
+            usize::MAX
+        };
+        let routers = group.routers().take(needing);
+        routers
+            .filter(|router| traced.missed.contains(&router.ofport))
+            .collect()
+    }
+
+    /// The probes whose frame is lost below the resubmit limit. No-flood flags may be the reason.
+    #[must_use]
+    pub fn lost(&self, group: &BridgeGroup) -> BTreeSet<Probe> {
+        let lost = (self.traced.iter()).filter(|(probe, traced)| {
+            !traced.is_over_limit && !self.losers(group, **probe, traced).is_empty()
+        });
+        lost.map(|(probe, _)| *probe).collect()
+    }
+
+    fn of_uplink(&self) -> impl DoubleEndedIterator<Item = (&Probe, &Traced)> {
+        self.traced
+            .iter()
+            .filter(|(probe, _)| probe.router.is_none())
+    }
+
+    /// The external ports of the routers that a fan-out misses at the resubmit limit, for the first frame that has any.
+    #[must_use]
+    pub fn beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
+        let over = self
+            .of_uplink()
+            .filter(|(_, traced)| traced.is_over_limit && !traced.is_localnet_flood());
+        let mut losers = over.map(|(probe, traced)| self.losers(group, *probe, traced));
+        let routers = losers
+            .find(|routers| !routers.is_empty())
+            .into_iter()
+            .flatten();
+        routers
+            .map(|router| Arc::clone(&router.external_port))
+            .collect()
+    }
+
+    /// The cost of the most expensive frame from the uplink; `None` before the first trace.
+    #[must_use]
+    pub fn resubmits(&self, subject: &Subject) -> Option<Resubmits> {
+        let used = |traced: &Traced| {
+            if traced.is_over_limit {
+                RESUBMIT_LIMIT
+            } else {
+                traced.lookups.min(RESUBMIT_LIMIT - 1)
+            }
+        };
+        let (probe, traced) = self
+            .of_uplink()
+            .rev()
+            .max_by_key(|(_, traced)| used(traced))?;
+        let (used, (followers, their_lookups)) = (used(traced), traced.followers);
+        let left = RESUBMIT_LIMIT - used;
+        Some(Resubmits {
+            frame: probe.kind.to_string(),
+            vlan: probe.vlan,
+            used,
+            left,
+            networks_left: (left * followers).checked_div(their_lookups),
+            localnets: if traced.is_localnet_flood() {
+                localnets_on(subject, probe.vlan)
+            } else {
+                Vec::new()
+            },
+            advice: is_near(used).then(|| traced.advice()),
+        })
+    }
+
+    /// Adds the faults that the traces and `flags` show. A lost frame that an earlier fault explains adds none.
+    pub fn add_faults(
+        &self,
+        subject: &Subject,
+        flags: Option<&FollowerNoFlood>,
+        faults: &mut Vec<Fault>,
+    ) {
+        let group = &subject.group;
+        let of_ports = faults.len();
+        for (&probe, traced) in &self.traced {
+            let mut losers = self.losers(group, probe, traced);
+            let fault = if traced.is_over_limit {
+                localnet_flood(subject, probe, traced, losers)
+            } else {
+                let flags = flags
+                    .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
+                losers.retain(|router| {
+                    flags.is_none_or(|flags| !flags.ofports.contains(&router.ofport))
+                        && !faults
+                            .iter()
+                            .take(of_ports)
+                            .any(|fault| fault.affects(router))
+                });
+                dropped(group, probe, traced, losers)
+            };
+            let is_new = |new: &Fault| {
+                faults
+                    .iter()
+                    .all(|old| (old.cause, &old.subject) != (new.cause, &new.subject))
+            };
+            let fault = fault.filter(is_new);
+            faults.extend(fault);
+        }
+        faults.extend(flags.map(|flags| Fault::of_flags(group, flags)));
+    }
+}
+
+fn dropped(
+    group: &BridgeGroup,
+    probe: Probe,
+    traced: &Traced,
+    routers: Vec<&GatewayRouter>,
+) -> Option<Fault> {
+    let (frames, family) = match (probe.router, probe.kind) {
+        _ if routers.is_empty() => return None,
+        (None, TrafficKind::UnicastArp) => ("ARP replies", "IPv4"),
+        (None, TrafficKind::UnicastNa) => ("neighbor advertisements", "IPv6"),
+        (Some(_), TrafficKind::BroadcastArp) => ("ARP requests", "IPv4"),
+        (Some(_), _) => ("neighbor solicitations", "IPv6"),
+        // A first packet needs no announcement; `old-mac` reports a missed one.
+        (None, _) => return None,
+    };
+    let (bridge, networks) = (&group.bridge, networks_of(routers));
+    Some(Fault {
+        what: match probe.router {
+            None => format!("{frames} from the uplink of {bridge} do not reach {}", listed(&networks)),
+            Some(_) => format!("{bridge} drops the {frames} of {}, and possibly of others", listed(&networks)),
+        },
+        effect: format!("their gateway routers resolve no new {family} neighbour"),
+        advice: match &traced.flow {
+            _ if traced.is_lost_behind_patch => {
+                "the frames are lost behind the patch port, where ovn-controller writes the flows: read its log, and restart it".to_owned()
+            }
+            Some(flow) => format!("they take the flow `{flow}`: remove it if it is foreign, or else restart ovnkube-node"),
+            None => "no flow matches them: restart ovnkube-node".to_owned(),
+        },
+        networks,
+        ..Fault::on(bridge, AddedCause::FramesDropped, frames)
+    })
+}
+
+fn localnet_flood(
+    subject: &Subject,
+    probe: Probe,
+    traced: &Traced,
+    routers: Vec<&GatewayRouter>,
+) -> Option<Fault> {
+    if probe.router.is_some() || !traced.is_localnet_flood() {
+        return None;
+    }
+    let (bridge, vlan) = (&subject.group.bridge, on_vlan(probe.vlan));
+    let networks = [traced.missed_localnets.clone(), networks_of(routers)].concat();
+    (!networks.is_empty()).then(|| Fault {
+        what: format!(
+            "a broadcast{vlan} exceeds Open vSwitch's limit of 4,096 resubmits, because this node has too many ports in the localnet {}",
+            listed(&localnets_on(subject, probe.vlan))
+        ),
+        effect: format!("ports of {} miss broadcasts, such as the announcement of a failover", listed(&networks)),
+        advice: traced.advice(),
+        networks,
+        ..Fault::on(bridge, Cause::LookupLimit, format!("localnet{vlan}"))
+    })
+}
+
+fn localnets_on(subject: &Subject, vlan: Option<u16>) -> Vec<String> {
+    let localnets = subject.localnets.values().filter(|(_, own)| *own == vlan);
+    localnets.map(|(network, _)| network.clone()).collect()
+}
+
+fn has_output(step: &Step) -> bool {
+    let mut actions = step.actions.iter();
+    actions.any(|action| {
+        action.starts_with("output:") || ["NORMAL", "FLOOD", "ALL"].contains(&&**action)
+    })
+}
+
+fn flow_text(step: &Step) -> Option<String> {
+    let text = format!(
+        "cookie={},table={},priority={},{}",
+        step.cookie, step.table, step.priority?, step.matched
+    );
+    Some(text.trim_end_matches(',').to_owned())
+}
