@@ -150,7 +150,7 @@ fn a_stalled_or_dead_ovs_vswitchd_is_named() {
 }
 
 #[test]
-fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_other() {
+fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_northd_or_northbound() {
     let (mut rig, _agent) = released(Mode::Observing);
     stall_and_kill(
         &mut rig,
@@ -160,9 +160,33 @@ fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_other() {
             "not connected to the southbound database",
         ]),
     );
-    for daemon in [Daemon::Northbound, Daemon::Northd, Daemon::OvsDatabase] {
+    for daemon in [Daemon::Northbound, Daemon::Northd] {
         stall_and_kill(&mut rig, daemon, None);
     }
+}
+
+/// Whether pods lose packets meanwhile depends on what ovn-controller was doing.
+#[test]
+fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
+    let (mut rig, _agent) = released(Mode::Steering);
+    let is_named = |rig: &Rig, words: &str| {
+        wait_until(TIMEOUT * 2, words, || {
+            let (is_green, text) = status(rig);
+            (!is_green && text.contains(words))
+                .then_some(())
+                .ok_or(text)
+        })
+        .unwrap();
+        println!("{words}; pods connect: {}", connects(rig));
+    };
+    rig.lab
+        .signal_daemon(Daemon::OvsDatabase, Signal::SIGSTOP)
+        .unwrap();
+    is_named(&rig, "Open_vSwitch does not answer");
+    rig.lab.kill_daemon(Daemon::OvsDatabase).unwrap();
+    is_named(&rig, "Open_vSwitch is disconnected");
+    rig.lab.start_daemon(Daemon::OvsDatabase).unwrap();
+    wait_for_green(&rig);
 }
 
 #[test]
@@ -288,6 +312,7 @@ fn audit_does_not_advise_no_flood_without_lasting_flows() {
 fn a_dead_mirror_is_named_although_no_pod_tries_a_neighbour_twice() {
     let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
+    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     wait_for_loss(&rig, "no program mirrors");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
     let host = new_host(&rig, true).to_string();

@@ -35,8 +35,8 @@ pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
 pub(crate) struct DaemonClient {
     pub(crate) daemon: Daemon,
     directories: BTreeSet<PathBuf>,
-    /// The current remotes of the southbound database.
-    pub(super) southbound: Vec<Remote>,
+    /// The current remotes of a database.
+    pub(super) remotes: Vec<Remote>,
     timeout: Duration,
     /// Kept open, because each connect and close makes the daemon run its whole main loop.
     session: Option<UnixCtlSession>,
@@ -48,7 +48,7 @@ impl DaemonClient {
         let mut directories = match daemon {
             Daemon::Switch => [connection.ovs_run_directory.clone()].into(),
             Daemon::Controller => ovn_directories(connection),
-            Daemon::Southbound => BTreeSet::new(),
+            Daemon::Southbound | Daemon::SwitchDatabase => BTreeSet::new(),
         };
         let is_local = connection
             .northbound
@@ -63,7 +63,11 @@ impl DaemonClient {
         Self {
             daemon,
             directories,
-            southbound: Vec::new(),
+            remotes: if daemon == Daemon::SwitchDatabase {
+                connection.ovs.clone()
+            } else {
+                Vec::new()
+            },
             timeout,
             session: None,
             has_answered: false,
@@ -71,7 +75,7 @@ impl DaemonClient {
     }
 
     pub(crate) async fn state(&mut self) -> DaemonState {
-        if self.daemon == Daemon::Southbound {
+        if self.daemon.is_database() {
             return self.database_state().await;
         }
         if let Some(session) = self.session.take() {
@@ -110,7 +114,7 @@ impl DaemonClient {
     async fn database_state(&self) -> DaemonState {
         // All at once, because a pod has several paths to one socket.
         let mut calls = JoinSet::new();
-        for remote in &self.southbound {
+        for remote in &self.remotes {
             let (Remote::Unix(path), [method]) = (remote, self.daemon.commands()) else {
                 return DaemonState::Unknown;
             };

@@ -143,7 +143,9 @@ impl NodeChecks {
             self.idle.push((client, pause));
         }
         for (mut client, pause) in self.idle.drain(..) {
-            client.southbound = southbound.to_vec();
+            if client.daemon == Daemon::Southbound {
+                client.remotes = southbound.to_vec();
+            }
             let clock = self.clock.clone();
             self.daemons.spawn(async move {
                 sleep(Duration::from_millis(pause)).await;

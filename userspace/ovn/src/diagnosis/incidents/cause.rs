@@ -90,7 +90,7 @@ pub enum AddedCause {
     BfdDown,
     /// Gateway routers collect MAC bindings that no pod needs.
     BindingTableGrows,
-    /// ovn-controller, ovs-vswitchd or the southbound database is not running or hangs.
+    /// ovn-controller, ovs-vswitchd or a database that they need is not running or hangs.
     DaemonDown,
     /// The uplink or a gateway router's patch port is gone from the bridge.
     PortMissing,

@@ -12,6 +12,8 @@ pub enum Daemon {
     Controller,
     /// The ovsdb-server of the southbound database, in which ovn-controller stores each MAC binding.
     Southbound,
+    /// The ovsdb-server of Open vSwitch, for which ovn-controller may wait.
+    SwitchDatabase,
 }
 
 /// What a daemon's control socket shows.
@@ -33,7 +35,12 @@ pub enum DaemonState {
 
 impl Daemon {
     /// All daemons.
-    pub const ALL: [Self; 3] = [Self::Switch, Self::Controller, Self::Southbound];
+    pub const ALL: [Self; 4] = [
+        Self::Switch,
+        Self::Controller,
+        Self::Southbound,
+        Self::SwitchDatabase,
+    ];
 
     /// The name of the database, or of the program and its pid file.
     #[must_use]
@@ -42,7 +49,14 @@ impl Daemon {
             Self::Switch => "ovs-vswitchd",
             Self::Controller => "ovn-controller",
             Self::Southbound => "OVN_Southbound",
+            Self::SwitchDatabase => "Open_vSwitch",
         }
+    }
+
+    /// Whether the daemon is queried on a database's socket, and not on a control socket.
+    #[must_use]
+    pub const fn is_database(self) -> bool {
+        matches!(self, Self::Southbound | Self::SwitchDatabase)
     }
 
     /// The read-only JSON-RPC methods whose replies show the daemon's state.
@@ -51,7 +65,7 @@ impl Daemon {
         match self {
             Self::Switch => &["version"],
             Self::Controller => &["debug/status", "connection-status"],
-            Self::Southbound => &["get_server_id"],
+            Self::Southbound | Self::SwitchDatabase => &["get_server_id"],
         }
     }
 
@@ -59,7 +73,7 @@ impl Daemon {
     #[must_use]
     pub fn fault(self, state: DaemonState) -> Option<Fault> {
         let name = self.name();
-        let server = if self == Self::Southbound {
+        let server = if self.is_database() {
             "the ovsdb-server of "
         } else {
             ""
@@ -82,6 +96,9 @@ impl Daemon {
         };
         let effect = match self {
             Self::Switch => "new connections of pods and of the host can fail",
+            Self::SwitchDatabase => {
+                "new pods get no port, and gateway routers may learn no new neighbour"
+            }
             Self::Controller | Self::Southbound => {
                 "gateway routers learn no new neighbour and no changed MAC"
             }

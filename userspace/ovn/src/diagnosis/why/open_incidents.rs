@@ -120,8 +120,11 @@ impl CheckedPath<'_> {
                     unresolved.any(|hop| limits_family_of(&issue.subject, hop.address)),
                     limits_family_of(&issue.subject, self.address),
                 ),
+                // A localnet flood loses broadcasts, and no reply.
                 Cause::LookupLimit => (
-                    has_network && unresolved.any(|hop| !hop.has_replied),
+                    has_network
+                        && issue.subject == "uplink"
+                        && unresolved.any(|hop| !hop.has_replied),
                     has_network,
                 ),
                 Cause::KernelTableFull => {
