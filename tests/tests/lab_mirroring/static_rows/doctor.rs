@@ -63,7 +63,7 @@ fn doctor_names_the_agents_flags_that_have_no_effect() {
         assert_eq!(errors.len(), 1, "and nothing else: {errors:?}");
     };
     is_named(
-        &["--validate", "drop"],
+        &["--datapath", "tc", "--validate", "drop"],
         "dropping on br-ex",
         "takes frames before tc",
     );
