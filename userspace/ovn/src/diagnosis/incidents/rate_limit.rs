@@ -202,8 +202,9 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
     let causes =
         causes.filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
     causes.max().map_or_else(
-  || "pods have sent many packets at once to neighbours without a MAC binding; senders retry, so a single burst needs no action".to_owned(),
-  |cause| format!("packets for addresses that stay unresolved use it up: see the `{cause}` incident"))
+        || "pods have sent many packets at once to neighbours without a MAC binding; senders retry, so a single burst needs no action".to_owned(),
+        |cause| format!("packets for addresses that stay unresolved use it up: see the `{cause}` incident"),
+    )
 }
 
 /// The advice for a meter that limits the frames from which routers learn.
@@ -260,10 +261,10 @@ impl Drops {
             (effect.to_owned(), advice_for_requests(meter, others))
         } else {
             let effect = match unlearnt {
-  None => "while it drops frames, gateway routers may learn new neighbours late".to_owned(),
-  Some([]) => "no gateway router lacks a MAC now; while it drops frames, routers may learn new neighbours late".to_owned(),
-  Some(addresses) => format!("gateway routers lack the current MAC of {}: packets to these addresses may be delayed or lost", names(addresses)),
- };
+                None => "while it drops frames, gateway routers may learn new neighbours late".to_owned(),
+                Some([]) => "no gateway router lacks a MAC now; while it drops frames, routers may learn new neighbours late".to_owned(),
+                Some(addresses) => format!("gateway routers lack the current MAC of {}: packets to these addresses may be delayed or lost", names(addresses)),
+            };
             (effect, advice_for_learning(mode, busiest))
         };
         let diagnosis = Diagnosis {
