@@ -271,6 +271,26 @@ fn a_patch_port_with_another_number_is_named() {
 }
 
 #[test]
+fn the_agents_own_flows_do_not_hide_that_those_of_ovnkube_are_gone() {
+    let (rig, _agent) = released(Mode::Steering);
+    // With these, the bridge does not look newly started, so the agent keeps steering.
+    for flow in [
+        "priority=3,tcp,actions=NORMAL",
+        "priority=3,udp,actions=NORMAL",
+    ] {
+        rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
+    }
+    rig.lab
+        .ofctl_on(BRIDGE, &["del-flows"], &["cookie=0xdeff105/-1"])
+        .unwrap();
+    let words = "has no flow of ovnkube-node";
+    wait_for_loss(&rig, words);
+    prints(&rig, &["doctor"], 1, words);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
 fn flows_that_drop_replies_or_requests_are_named() {
     let (rig, _agent) = node(Lab::builder(), Mode::Steering);
     for flow in [

@@ -46,6 +46,8 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     let group = &subject.group;
     let (bridge, source) = (&group.bridge, Some(group.source.ofport.into()));
     let flows = installed.iter().map(|installed| &installed.flow);
+    // Our flows for ARP, NDP and redirects replace none of ovnkube-node's. The catch-alls of `--flows complete` do.
+    let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
     let of_source = Vec::from_iter(flows.filter(|flow| flow.matches.in_port == source));
     let mut faults = Vec::from_iter(stale_uplink(subject, &of_source));
     let manager = ManagerSigns::of(installed);
