@@ -101,7 +101,7 @@ impl NodeChecks {
                 self.history
                     .update(&Check::Flows, results.faults, began, ended);
                 self.flows_due =
-                    began.after((ended.since(began) * 20).clamp(PAUSE_MS, MAX_PAUSE_MS));
+                    ended.after((ended.since(began) * 20).clamp(PAUSE_MS, MAX_PAUSE_MS));
                 (self.traces, self.resubmits) = (results.traces, results.resubmits);
                 results.missed
             });
