@@ -1,6 +1,9 @@
 //! Decides when a fault of the node becomes an incident, and which other findings it explains.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{Daemon, Fault};
 use crate::{
@@ -10,6 +13,8 @@ use crate::{
 
 /// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
 const GRACE_MS: u64 = 15_500;
+/// The same for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
+const BACKLOG_GRACE_MS: u64 = 300_000;
 /// For how long a repaired fault still explains lost packets, in ms. `silent-host` counts attempts for 15 s.
 const AFTERMATH_MS: u64 = 16_000;
 /// An incident that opened this long before a fault was first found is not its effect, in ms.
@@ -42,11 +47,27 @@ struct Entry {
     /// Since when each network or neighbour has been affected. While networks are created, some always lack their flows.
     parts: BTreeMap<String, Millis>,
     since: Millis,
+    /// When the last check that found the fault began.
+    checked: Millis,
+    /// The last check at which a network had recovered that several checks had found.
+    progressed: Option<Millis>,
     is_confirmed: bool,
     repaired: Option<Millis>,
 }
 
 impl Entry {
+    /// The last progress of a backlog of networks, given the fault as of `now`. Progress ends no incident.
+    fn progress(&self, fault: &Fault, now: Millis) -> Option<Millis> {
+        if self.is_confirmed || fault.networks.is_empty() || !fault.neighbours.is_empty() {
+            return None;
+        }
+        let waiting = BTreeSet::from_iter(&fault.networks);
+        let mut parts = self.parts.iter();
+        let has_progressed =
+            parts.any(|(part, since)| *since < self.checked && !waiting.contains(part));
+        has_progressed.then_some(now).or(self.progressed)
+    }
+
     fn explains(&self, finding: &Finding) -> bool {
         let (fault, other) = (&self.fault, &finding.diagnosis);
         let is_elsewhere =
@@ -93,10 +114,15 @@ impl FaultHistory {
                 .find(|parts| !parts.is_empty());
             let parts = parts.cloned().unwrap_or_else(|| vec![String::new()]);
             let since = |part: &String| old.as_ref()?.parts.get(part).copied();
+            let progressed = old.as_ref().and_then(|old| old.progress(&fault, ended));
+            let grace = match progressed {
+                Some(at) if ended.since(at) < GRACE_MS => BACKLOG_GRACE_MS,
+                _ => GRACE_MS,
+            };
             let has_lasted = parts
                 .iter()
                 .filter_map(since)
-                .any(|since| ended.since(since) >= GRACE_MS);
+                .any(|since| ended.since(since) >= grace);
             let entry = Entry {
                 // No restart causes too many resubmits.
                 is_confirmed: has_lasted || fault.is(Cause::LookupLimit),
@@ -105,6 +131,8 @@ impl FaultHistory {
                     .map(|part| (part.clone(), since(part).unwrap_or(began)))
                     .collect(),
                 since: old.as_ref().map_or(began, |old| old.since),
+                checked: began,
+                progressed,
                 repaired: None,
                 fault,
             };

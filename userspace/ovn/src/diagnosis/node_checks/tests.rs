@@ -95,6 +95,28 @@ fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
 }
 
 #[test]
+fn a_backlog_of_networks_is_an_incident_once_it_stalls_or_after_five_minutes() {
+    let reported_at = |waiting: fn(u64) -> Vec<u64>| {
+        let (mut history, open) = (FaultHistory::default(), Incidents::default());
+        (0..400).step_by(6).find(|&second| {
+            let fault = Fault {
+                networks: waiting(second).iter().map(u64::to_string).collect(),
+                ..Fault::on(&"br-ex".into(), AddedCause::StaleFlows, "patch ports")
+            };
+            causes(&mut history, &open, second, Some(fault)).contains("stale-flows")
+        })
+    };
+    assert_eq!(reported_at(|second| (second..second + 100).collect()), None);
+    assert_eq!(
+        reported_at(|second| (second.min(60)..100).collect()),
+        Some(78)
+    );
+    assert_eq!(reported_at(|second| (second..500).collect()), Some(300));
+    // Networks that get their flows at once are no backlog.
+    assert_eq!(reported_at(|second| vec![second, 999]), Some(18));
+}
+
+#[test]
 fn the_flows_and_ports_of_real_nodes_have_no_fault() {
     for node in [
         Recorded::WITHOUT_AGENT,
