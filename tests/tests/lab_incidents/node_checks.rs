@@ -208,7 +208,7 @@ fn restarts_of_all_daemons_are_no_fault_of_the_node() {
 }
 
 #[test]
-fn a_stopped_ovn_controller_fails_why_only_without_a_binding_also_in_a_bundle() {
+fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
     let (mut rig, _agent) = released(Mode::Steering);
     let known = new_host(&rig, true);
     rig.ping(Network(1), known);
@@ -216,7 +216,9 @@ fn a_stopped_ovn_controller_fails_why_only_without_a_binding_also_in_a_bundle() 
     let words = "ovn-controller is not running";
     is_named_everywhere(&rig, "daemon-down", words);
     rig.ping(Network(1), known);
-    prints(&rig, &["why", "tenant-1", &known.to_string()], 0, words);
+    let (known, unknown) = (known.to_string(), "unknown  binding");
+    prints(&rig, &["why", "tenant-1", &known], 2, words);
+    prints(&rig, &["why", "tenant-1", &known, "--passive"], 2, unknown);
     let bundle = rig
         .lab
         .directory()
@@ -225,6 +227,12 @@ fn a_stopped_ovn_controller_fails_why_only_without_a_binding_also_in_a_bundle() 
         .to_string();
     rig.run(&["bundle", &bundle]);
     prints(&rig, &["audit", "--from", &bundle], 1, words);
+    prints(
+        &rig,
+        &["why", "tenant-1", &known, "--from", &bundle],
+        2,
+        unknown,
+    );
 }
 
 #[test]

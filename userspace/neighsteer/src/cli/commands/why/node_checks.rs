@@ -41,9 +41,22 @@ pub(super) async fn explain(
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
     if let Some(fault) = controller_fault(source).await.or(unmirrored) {
         let must_learn = !examiner.has_binding(neighbor).await?;
-        report(checks, &fault, |check| {
-            must_learn && check.part == Part::Binding
-        });
+        let passed = checks
+            .iter_mut()
+            .find(|check| check.part == Part::Binding && check.outcome <= Outcome::Ok);
+        match passed {
+            // Only ovn-controller turns a row into flows, and the row may have changed since it stopped.
+            Some(check) if !must_learn && fault.is(AddedCause::DaemonDown) => {
+                let found = format!(
+                    "{}, but {}, so the router's flows may have an older MAC or none",
+                    check.found, fault.what
+                );
+                *check = Part::Binding.unknown(found, fault.advice);
+            }
+            _ => report(checks, &fault, |check| {
+                must_learn && check.part == Part::Binding
+            }),
+        }
     }
     Ok(())
 }
