@@ -240,9 +240,22 @@ fn an_uplink_that_is_gone_and_then_has_another_number_is_named() {
     let (rig, _agent) = released(Mode::Steering);
     let uplink = rig.lab.uplink();
     let old = rig.lab.ofport(&uplink).unwrap();
+    let why_names = |words: &str| {
+        let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert!(
+            text.contains(words) && !text.contains("give a UDN"),
+            "{text}"
+        );
+    };
     rig.lab.vsctl(["del-port", BRIDGE, &uplink]).unwrap();
+    // The incident is not open yet.
+    why_names("uplink");
     wait_for_loss(&rig, "is not a working port of br-ex");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='port-missing'");
+    wait_for_loss(&rig, &format!("is not steering: the uplink {uplink} "));
+    why_names(&format!("the uplink {uplink} is not a working port"));
     rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
     is_named_everywhere(&rig, "stale-flows", &format!("stale port number {old},"));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();

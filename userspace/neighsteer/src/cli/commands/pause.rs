@@ -47,7 +47,7 @@ pub struct PauseArgs {
 struct Report {
     pause: Pause<String>,
     /// What the agent does now, such as `observing`. It is printed after "the agent is".
-    activity: &'static str,
+    activity: String,
 }
 
 /// Pauses or resumes the agent. Waits until bridges converge and a pause has deleted scan limits and static bindings

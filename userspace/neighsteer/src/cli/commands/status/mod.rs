@@ -26,6 +26,7 @@ use crate::{
         client::answer::Answer,
         output::{Finding, Output},
     },
+    incidents::AddedCause,
     mirror, redirect,
     scans::RATE,
 };
@@ -62,21 +63,27 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
 }
 
 /// Describes what the agent does now, in words that follow "the agent is".
-pub(super) fn activity(status: &AgentStatus) -> &'static str {
+pub(super) fn activity(status: &AgentStatus) -> String {
     let bridges = &status.steering;
     let is_left_to_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
     let waits = bridges.iter().any(|bridge| bridge.waits_for_manager);
-    match (status.steering_gate, status.paused) {
+    let mut incidents = status.incidents.iter();
+    let lost_port = incidents.find(|incident| incident.cause() == AddedCause::PortMissing.into());
+    let words = match (status.steering_gate, status.paused) {
         (false, true) => "observing, and paused until `neighsteer resume`",
         (true, true) => "paused until `neighsteer resume`",
-        (true, false) if status.groups.is_empty() => "idle: there is nothing to steer",
+        (true, false) if status.groups.is_empty() => match lost_port {
+            Some(incident) => return format!("not steering: {}", incident.issue.what),
+            None => "idle: there is nothing to steer",
+        },
         (_, false) if is_left_to_others => "observing: another program steers every bridge",
         (false, false) => "observing",
         (true, false) if waits => "waiting for the flows of ovnkube-node",
         (true, false) if !status.settled => "steering, but a bridge has not converged yet",
         (true, false) => "steering and mirroring",
-    }
+    };
+    words.to_owned()
 }
 
 fn print(

@@ -128,7 +128,18 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
     );
     let model = source.model().await?;
     let northbound = source.northbound(&model).await?;
-    let sender = sender::find(model.topology(), &northbound, &args.from)?;
+    let sender = match sender::find(model.topology(), &northbound, &args.from) {
+        Ok(sender) => sender,
+        Err(error) => {
+            return Err(node_checks::explain_no_router(
+                source,
+                model.topology(),
+                &args.from,
+                error,
+            )
+            .await);
+        }
+    };
     let sender = sender.towards(model.topology(), &northbound, address);
     let (group, router) = (sender.group, sender.router);
     let gateway = &Gateway::of(group)

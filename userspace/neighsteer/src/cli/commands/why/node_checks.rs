@@ -2,12 +2,17 @@
 
 use std::net::IpAddr;
 
+use anyhow::anyhow;
 use neighsteer_ovn::node_checks::{Fault, Subject, port_faults};
 
 use super::examiner::Examiner;
 use crate::{
-    cli::client::node_checks::{controller_fault, open_faults},
+    cli::client::{
+        node_checks::{controller_fault, open_faults},
+        source::Source,
+    },
     incidents::AddedCause,
+    topology::{SkipReason, Topology},
     why::{Check, Outcome, Part},
 };
 
@@ -59,6 +64,29 @@ pub(super) async fn explain(
         }
     }
     Ok(())
+}
+
+/// Adds a lost port to the `error` that no router was found for `name`: the topology leaves out the routers behind it.
+pub(super) async fn explain_no_router(
+    source: &Source,
+    topology: &Topology,
+    name: &str,
+    error: anyhow::Error,
+) -> anyhow::Error {
+    let faults = open_faults(source, AddedCause::PortMissing).await;
+    let has_no_bridge = topology.groups.is_empty();
+    let cause = faults
+        .iter()
+        .find(|fault| has_no_bridge || fault.networks.iter().any(|network| network == name));
+    let mut skipped = topology.skipped.iter();
+    let no_uplink =
+        skipped.find(|skipped| has_no_bridge && matches!(skipped.reason, SkipReason::NoUplink(_)));
+    match (cause, no_uplink, faults.first()) {
+        (Some(fault), ..) => anyhow!("cannot check {name}: {fault}"),
+        (None, Some(bridge), _) => anyhow!("cannot check {name}: bridge {bridge}"),
+        (None, None, Some(fault)) => anyhow!("{error}; also, {fault}"),
+        (None, None, None) => error,
+    }
 }
 
 fn report(checks: &mut Vec<Check>, fault: &Fault, is_effect: impl Fn(&Check) -> bool) {
