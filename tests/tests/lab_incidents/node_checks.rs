@@ -292,6 +292,22 @@ fn a_patch_port_with_another_number_is_named() {
 }
 
 #[test]
+fn a_follower_without_egress_flows_is_named() {
+    let (rig, _agent) = released(Mode::Steering);
+    let [first, last] = [1, 2].map(|id| rig.lab.ofport(&Network(id).patch_port()).unwrap());
+    let delete = |port| {
+        let flows = format!("cookie=0xdeff105/-1,in_port={port}");
+        rig.lab.ofctl_on(BRIDGE, &["del-flows"], &[&flows]).unwrap();
+    };
+    delete(last);
+    prints(&rig, &["doctor"], 1, "of network tenant-2");
+    delete(first);
+    is_named_everywhere(&rig, "stale-flows", "of networks tenant-1, tenant-2");
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
 fn the_agents_own_flows_do_not_hide_that_those_of_ovnkube_are_gone() {
     let (rig, _agent) = released(Mode::Steering);
     // With these, the bridge does not look newly started, so the agent keeps steering.

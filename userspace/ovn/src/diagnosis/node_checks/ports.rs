@@ -27,7 +27,7 @@ const RESTART: &str =
 
 /// The matches of all flows that [`port_faults`] needs. A whole bridge has dozens of flows for each network.
 #[must_use]
-pub fn manager_matches(group: &BridgeGroup) -> [Match; 2] {
+pub fn manager_matches(group: &BridgeGroup) -> [Match; 3] {
     [
         Match {
             in_port: Some(group.source.ofport.into()),
@@ -35,6 +35,10 @@ pub fn manager_matches(group: &BridgeGroup) -> [Match; 2] {
         },
         Match {
             dl_dst: Some(group.bridge_mac),
+            ..Match::default()
+        },
+        Match {
+            dl_src: Some(group.bridge_mac),
             ..Match::default()
         },
     ]
@@ -48,13 +52,27 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     let flows = installed.iter().map(|installed| &installed.flow);
     // Our flows for ARP, NDP and redirects replace none of ovnkube-node's. The catch-alls of `--flows complete` do.
     let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
+    let is_egress = |flow: &&Flow| flow.matches.dl_src == Some(group.bridge_mac);
+    let with_egress = BTreeSet::from_iter(
+        flows
+            .clone()
+            .filter(is_egress)
+            .filter_map(|flow| flow.matches.in_port),
+    );
     let of_source = Vec::from_iter(flows.filter(|flow| flow.matches.in_port == source));
     let mut faults = Vec::from_iter(stale_uplink(subject, &of_source));
     let manager = ManagerSigns::of(installed);
+    // ovnkube-node writes the fan-out and the egress flows of all routers together.
+    let expects_egress = of_source
+        .iter()
+        .any(|flow| flow.cookie == MANAGER_COOKIE && is_egress(flow));
+    let lacks_egress = |port: OfPort| {
+        expects_egress && manager.includes(port) && !with_egress.contains(&Port::from(port))
+    };
     let left_out = Vec::from_iter(
         group
             .routers()
-            .filter(|router| manager.leaves_out(router.ofport)),
+            .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport)),
     );
     if !left_out.is_empty() {
         let ports = names(left_out.iter().map(|router| router.ofport));

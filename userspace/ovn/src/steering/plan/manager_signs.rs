@@ -115,6 +115,11 @@ impl ManagerSigns {
         !self.routers.is_empty() && !self.routers.contains(&port)
     }
 
+    /// Whether ovnkube-node's fan-out outputs to this port.
+    pub(crate) fn includes(&self, port: OfPort) -> bool {
+        self.routers.contains(&port)
+    }
+
     /// Whether the signs must be read again after this event. A fan-out in another order changes none.
     #[must_use]
     pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {
