@@ -165,7 +165,6 @@ fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_northd_or_nor
     }
 }
 
-/// Whether pods lose packets meanwhile depends on what ovn-controller was doing.
 #[test]
 fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
     let (mut rig, _agent) = released(Mode::Steering);
@@ -177,14 +176,13 @@ fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
                 .ok_or(text)
         })
         .unwrap();
-        println!("{words}; pods connect: {}", connects(rig));
     };
     rig.lab
         .signal_daemon(Daemon::OvsDatabase, Signal::SIGSTOP)
         .unwrap();
     is_named(&rig, "Open_vSwitch does not answer");
     rig.lab.kill_daemon(Daemon::OvsDatabase).unwrap();
-    is_named(&rig, "Open_vSwitch is disconnected");
+    wait_for_loss(&rig, "Open_vSwitch is disconnected");
     rig.lab.start_daemon(Daemon::OvsDatabase).unwrap();
     wait_for_green(&rig);
 }

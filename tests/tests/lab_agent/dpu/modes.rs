@@ -205,7 +205,14 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
         let servers = connections
             .iter()
             .filter_map(|path| path.rsplit('/').next());
-        let databases: BTreeSet<&str> = servers.filter(|name| !name.ends_with(".mgmt")).collect();
+        let is_control = |name: &str| {
+            ["ovs-vswitchd.", "ovn-controller."]
+                .iter()
+                .any(|daemon| name.starts_with(daemon))
+        };
+        let databases: BTreeSet<&str> = servers
+            .filter(|name| !name.ends_with(".mgmt") && !is_control(name))
+            .collect();
         if databases == wanted {
             Ok(())
         } else {
@@ -213,7 +220,7 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
         }
     });
     if wanted.is_empty() {
-        // No bridge either.
+        // No bridge or control socket either.
         let connections = rig.lab.connections(agent.pid()).unwrap();
         assert_eq!(connections, BTreeSet::new());
     }
