@@ -12,7 +12,7 @@ use aya_ebpf::{
     macros::btf_map,
 };
 use neighsteer_common::{
-    Kind, Sender, Verdict,
+    Act, Kind, Sender, Verdict,
     abi::{
         AddressKey, Direction, FrameEvent, MAC_CHANGES_BYTES, MAC_LOSSES_ALL,
         NEIGHBOURS_MAX_ENTRIES,
@@ -21,7 +21,7 @@ use neighsteer_common::{
 
 use crate::{events, mac_number, packet::Context};
 
-/// The last reported MAC of each address, as a [`mac_number`].
+/// The last reported MAC of each address, as a [`mac_number`], with [`ANNOUNCED`] if the frame was an announcement.
 #[btf_map]
 static LAST_MACS: LruHashMap<AddressKey, u64, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
 
@@ -32,13 +32,17 @@ static MAC_CHANGES: RingBuf<[u8; 0], MAC_CHANGES_BYTES> = RingBuf::new();
 #[btf_map]
 static MAC_LOSSES: Array<u64, 2> = Array::new();
 
+/// A request may not move rows by itself, so it must not hide the announcement that follows.
+const ANNOUNCED: u64 = 1 << 48;
+
 /// How far one report advances the ring buffer.
 const REPORT_BYTES: u64 = size_of::<FrameEvent>() as u64 + BPF_RINGBUF_HDR_SZ as u64;
 
 /// `::ffff:0.0.0.0`, the sender of an ARP probe.
 const NO_IPV4: u128 = u128::from_ne_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 0]);
 
-/// Reports a frame if its sender is new or has another MAC, except an RS, RA or address probe; `None` if not reported.
+/// Reports a frame if its sender is new, has another MAC or announces it for the first time, except an RS, RA or address
+/// probe; `None` if not reported.
 /// The frame must be valid, come in by the uplink, and not be for another host.
 #[inline(always)]
 pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sender) -> Option<()> {
@@ -52,9 +56,14 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
         return None;
     }
     let (key, mac) = (AddressKey { address, vlan }, mac_number(sender.mac));
+    let mac = match sender.act {
+        Act::Announces => mac | ANNOUNCED,
+        Act::Asks | Act::Answers => mac,
+    };
     let last = LAST_MACS.get_ptr_mut(key);
     // SAFETY: the map's values stay in memory while the program runs.
-    if last.is_some_and(|last| unsafe { *last } == mac) {
+    let last = last.map(|last| unsafe { *last });
+    if last.is_some_and(|last| last == mac || last == mac | ANNOUNCED) {
         return None;
     }
     let position = producer_position();

@@ -100,6 +100,16 @@ fn a_mac_that_changes_and_changes_back_is_reported_each_time_and_a_known_one_is_
 }
 
 #[test]
+fn a_request_does_not_hide_the_announcement_that_follows() {
+    let Some(pair) = VethPair::new() else { return };
+    pair.attach(Hook::Tc);
+    let frames = [request(A), frames::who_has(A, IPV4, IPV4)];
+    receive(&pair, &frames);
+    receive(&pair, &frames);
+    expect_reports(&pair, &frames);
+}
+
+#[test]
 fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
