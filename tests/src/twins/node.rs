@@ -260,6 +260,8 @@ impl Node {
             self.lab.with_database(Daemon::Northbound, |database| {
                 database.transact(vec![operation])
             })?;
+            // northd would expire no row until its timer for the former threshold fires.
+            self.lab.restart_daemon(Daemon::Northd)?;
         }
         self.phase = Agent::Absent;
         self.has_observed = false;

@@ -62,7 +62,7 @@ fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
 }
 
 #[test]
-fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_quiet_mode() {
+fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_usual_mode() {
     let mut rig = Rig::start(1, &[]);
     assert_eq!(check(&rig, &[], "OVN"), None);
     // northd would write its own version back.
@@ -73,7 +73,7 @@ fn an_ovn_that_is_newer_than_all_tested_ones_is_named_and_gets_the_quiet_mode() 
     assert_eq!(verdict, "warning");
     assert!(found.contains("OVN 27.03.0 is untested"), "{found}");
     let (_, found) = check(&rig, &STEER, "mirror on br-ex").unwrap();
-    assert!(found.starts_with("mode asked"), "{found}");
+    assert!(found.starts_with("mode auto"), "{found}");
 }
 
 #[test]
