@@ -21,14 +21,17 @@ use crate::{base::time::Millis, ids::Mac};
 
 /// From this many packets on, a neighbour's use is more than a scan's ping or SYN.
 const STEADY_PACKETS: u64 = 5;
-/// From this many routers on, many networks want a neighbour.
-const MANY_ROUTERS: usize = 3;
+/// From this many routers on, several networks want a neighbour. That may still be one tenant's scan.
+const SEVERAL_ROUTERS: usize = 3;
+/// From this many routers on, many networks want a neighbour, however few packets they send.
+const MANY_ROUTERS: usize = 10;
 
 /// How much pods use a neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Demand {
     /// A request or a few packets, as in a scan.
     Brief,
+    SeveralNetworks,
     Steady,
     ManyNetworks,
 }
@@ -39,7 +42,11 @@ impl Demand {
         match (routers, packets) {
             (0, _) => None,
             (MANY_ROUTERS.., _) => Some(Self::ManyNetworks),
+            (SEVERAL_ROUTERS.., _) if packets >= STEADY_PACKETS * SEVERAL_ROUTERS as u64 => {
+                Some(Self::ManyNetworks)
+            }
             (_, STEADY_PACKETS..) => Some(Self::Steady),
+            (SEVERAL_ROUTERS.., _) => Some(Self::SeveralNetworks),
             _ => Some(Self::Brief),
         }
     }
@@ -48,7 +55,8 @@ impl Demand {
     const fn limit(self, max: usize) -> usize {
         let quarters = match self {
             Self::Brief => 1,
-            Self::Steady => 2,
+            Self::SeveralNetworks => 2,
+            Self::Steady => 3,
             Self::ManyNetworks => 4,
         };
         max.saturating_add(max.div_ceil(4).saturating_mul(quarters))
@@ -106,8 +114,13 @@ impl Admission {
         (self.next_hops.contains(&ip), demand)
     }
 
+    /// Whether a neighbour is not admitted, but more use could get it a place.
+    pub(super) fn may_admit(&self, ip: IpAddr) -> bool {
+        !self.has(ip) && self.counted() < Demand::ManyNetworks.limit(self.max)
+    }
+
     /// Whether a neighbour is a next hop, or pods use it.
-    pub(super) fn is_needed(&self, ip: IpAddr) -> bool {
+    fn is_needed(&self, ip: IpAddr) -> bool {
         self.rank(ip) != (false, None)
     }
 

@@ -110,6 +110,12 @@ impl OldMacProbes {
             return false;
         };
         let was_open = self.timers.remove(&(probe.due, ip));
+        if mac != probe.old && was_open {
+            // In a graceful handover, the former owner still answers our probe. That must not move the rows back.
+            (probe.old, probe.new, probe.answered) = (mac, probe.old, Some(now));
+            self.expect_replies(ip, now);
+            return false;
+        }
         if mac != probe.old {
             self.probes.remove(&ip);
             return false;

@@ -66,7 +66,7 @@ impl Mirror {
         };
         if let Some(demand) = Demand::of(resolved + self.requests.routers(ip, now.at), 0) {
             self.demand(ip, demand, now);
-            if self.has_budget() && !self.admission.has(ip) {
+            if self.has_budget() && self.admission.may_admit(ip) {
                 self.usage.read_often(now.at);
             }
         }

@@ -8,7 +8,7 @@ use crate::{
     mirroring::mirror::{
         admission::Demand,
         binding_row::is_elsewhere,
-        binding_write::{RowOperation, RowWrite},
+        binding_write::{EXPIRED, RowOperation, RowWrite},
         reasons::Reason,
         row_key::Key,
         row_usage::{BindingFlows, cookie},
@@ -133,7 +133,11 @@ impl Mirror {
             && self.copies.next().is_some_and(|at| at <= now.at)
             && let Some(((_, key), restamp)) = self.copies.due.pop_first()
         {
+            let is_back = restamp.to == Some(EXPIRED)
+                && self.is_for_all(key.ip)
+                && self.table.source_binding(key.ip).is_some();
             if let Some(follower) = self.group.followers.get(&key.slot)
+                && !is_back
                 && self.table.timestamp(key) == Some(restamp.from)
                 && !self.writer.is_busy(key, now.at)
                 && self.writer.refused.until(&key, now.at).is_none()

@@ -74,6 +74,7 @@ impl Mirror {
         // Only the agent sets a mode, and sends probes.
         if self.mode.is_some()
             && self.ever_synced
+            && !self.table.stored(ip).is_empty()
             && (!is_reply || self.probes.expects_reply(ip, now.at))
             && let Some(old) = self.other_mac(ip, mac)
             && members
@@ -174,14 +175,17 @@ impl Mirror {
     /// Compares a new MAC in the source's row with the one that a frame has claimed. If they differ, queues a
     /// correction if OVN may have written an earlier frame's MAC late, and else drops the claim.
     pub(super) fn source_learns(&mut self, ip: IpAddr, mac: Option<Mac>, now: Millis) {
-        let is_rejected = mac.is_some() && self.probes.rejected(ip) == mac;
+        let rejected = mac.filter(|_| self.probes.rejected(ip) == mac);
         match self.claims.get(&ip) {
             Some(claim) if Some(claim.mac) == mac || self.probes.is_open(ip) => {}
             Some(claim)
-                if (is_rejected || now.since(claim.at) < LATE_WRITE_MS)
-                    && (mac.is_none() || claim.later != mac) =>
+                if now.since(claim.at) < LATE_WRITE_MS && (mac.is_none() || claim.later != mac) =>
             {
                 self.queue.push(ip, Cause::MacChange, Slot::FIRST);
+            }
+            // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by now.
+            Some(claim) if let Some(new) = rejected => {
+                self.probes.start(ip, [claim.mac, new], false, now);
             }
             Some(_) => drop(self.claims.remove(&ip)),
             None => {}

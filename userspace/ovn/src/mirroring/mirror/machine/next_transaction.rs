@@ -142,6 +142,14 @@ impl Mirror {
             return false;
         }
         taken.is_paced = true;
+        let on_link = &self.group.members.on_link;
+        let next_hop = self
+            .queue
+            .best(Lane::Backfill, |ip| on_link.is_next_hop(ip));
+        if next_hop.is_some_and(|ip| on_link.is_next_hop(ip)) {
+            self.take_lane(Lane::Backfill, now, taken);
+            return true;
+        }
         // Renewals have a deadline. As they go first, the mirror makes no more copies than it can renew.
         taken.rows = self.take_restamps(now);
         if !taken.rows.is_empty() {

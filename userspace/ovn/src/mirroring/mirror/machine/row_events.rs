@@ -164,7 +164,11 @@ impl Mirror {
         let mut at = now.at;
         for ip in ips {
             at = at.after(step);
-            let cause = if first {
+            let mac = self.binding(ip).map(|binding| binding.mac);
+            let cause = if self.mode.is_some() && self.table.others(ip).any(|other| other != mac) {
+                // A failover during the outage must not wait for the pace.
+                Cause::MacChange
+            } else if first {
                 Cause::Start(at)
             } else {
                 Cause::Resume(at)

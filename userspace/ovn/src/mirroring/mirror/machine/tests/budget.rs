@@ -65,9 +65,11 @@ fn a_scan_and_a_flood_displace_nothing_in_use_and_leave_places_for_real_use() {
     assert_eq!(bench.copied(), [1, 2, 3, 4]);
     (20..60).for_each(|host| bench.send("b", &ip(host), 50));
     bench.seconds(3);
-    assert_eq!(bench.copied().len(), 6);
+    assert_eq!(bench.copied().len(), 7);
     for port in ["a", "b", "c"] {
         bench.resolve(port, 9);
+        bench.second();
+        bench.send(port, &ip(9), 5);
     }
     bench.seconds(120);
     assert!(bench.copied().contains(&9));
@@ -100,4 +102,17 @@ fn copies_are_paced_and_begin_with_next_hops_and_requested_neighbours() {
 #[test]
 fn twenty_four_networks_with_500_dual_stack_neighbours_fit_the_default_budget() {
     assert!(Settings::default().budget(24) >= 1_000);
+}
+
+#[test]
+fn a_scan_from_several_networks_leaves_a_place_for_steady_use() {
+    let mut bench = full();
+    for port in ["a", "b", "c"] {
+        (20..40).for_each(|host| bench.resolve(port, host));
+    }
+    bench.resolve("a", 9);
+    bench.second();
+    bench.send("a", &ip(9), 5);
+    bench.seconds(3);
+    assert!(bench.copied().contains(&9));
 }

@@ -135,6 +135,8 @@ fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_lea
         bench.claim(MAC_A);
         bench.pass(late_ms);
         bench.learn("source", IP, MAC_B);
+        assert_eq!(bench.mirror.take_probes(bench.now).is_empty(), late_ms == 0);
+        bench.claim(MAC_A);
         assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
         bench.pass(1_000);
         assert_eq!(bench.mirror.take_probes(bench.now), []);
@@ -167,4 +169,13 @@ fn an_announcement_waits_for_no_probe() {
         bench.settle();
         assert_eq!(bench.macs(), [Some(MAC_B); 3]);
     }
+}
+
+#[test]
+fn the_former_owners_reply_to_a_probe_does_not_undo_an_announcement() {
+    let mut bench = doubted(false);
+    bench.claim(MAC_B);
+    (bench.mirror).claim_or_probe(IP.parse().unwrap(), MAC_A, true, bench.now);
+    bench.settle();
+    assert_eq!(bench.macs(), [Some(MAC_B); 3]);
 }
