@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::{Address, Agent, BUFFERED, Form, History, Owner, Reply, Step};
+use super::history::{Address, Agent, BUFFERED, Form, History, MacKind, Owner, Reply, Step};
 use super::hosts::Hosts;
 use super::record::Seen;
 use crate::frames::Mac;
@@ -41,6 +41,9 @@ pub enum Limit {
     /// A request, or the reply to a follower that resolves on demand, has named another MAC than the rows have. The
     /// agent probes the old MAC. This explains no loss and no delay.
     OldMacProbes,
+    /// The agent has left rows of different ages for a virtual MAC, whose replies refresh no row. By the fan-out, one
+    /// router's probe then brings back another's expired row, as it does without the agent once ages differ.
+    StaggeredRows,
 }
 
 /// One network's echoes in one step, on both labs.
@@ -290,6 +293,14 @@ impl Past {
             .iter()
             .map(|address| (*address, probes(address)))
             .collect()
+    }
+
+    /// The addresses with a virtual MAC whose rows an agent has written before it left.
+    pub(super) fn staggered(&self) -> impl Iterator<Item = Address> {
+        self.steered.iter().copied().filter(|address| {
+            let mut owners = self.hosts.responders(*address).into_iter();
+            self.agent != Agent::Running && owners.any(|owner| owner.mac == MacKind::VirtualMac)
+        })
     }
 
     /// How many probes of an old MAC a step may cause.

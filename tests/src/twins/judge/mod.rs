@@ -76,6 +76,11 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             let count = counts.entry(Some(address)).or_default();
             *count.explained.entry(Limit::NodeProbes).or_default() += probes;
         }
+        for address in past.staggered().filter(|_| history.has_timers()) {
+            let count = counts.entry(Some(address)).or_default();
+            *count.explained.entry(Limit::StaggeredRows).or_default() +=
+                with.requests_for(Some(address));
+        }
         let Some(address) = step.address() else {
             continue;
         };
