@@ -74,6 +74,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         node,
         addresses: history.addresses().into_iter().collect(),
         faults: Faults::default(),
+        answered: Vec::new(),
         index: 0,
         result: Diagnoses::default(),
     };
@@ -100,6 +101,8 @@ struct Play<'a> {
     node: &'a mut Node,
     addresses: Vec<Address>,
     faults: Faults,
+    /// The addresses whose answers the eBPF program has seen. `cleanup` removes its maps.
+    answered: Vec<Address>,
     drops_before: u64,
     index: usize,
     result: Diagnoses,
@@ -111,6 +114,15 @@ impl Play<'_> {
         let has_peer = self.addresses.iter().any(|address| address.is_peer());
         let seen = self.node.step(step, has_peer)?;
         let networks = seen.echoes.keys().copied();
+        if matches!(step, Step::Agent(AgentStep::Cleanup)) {
+            self.answered.clear();
+        } else if self.node.has_agent()
+            && networks
+                .clone()
+                .any(|network| seen.all_replied(network).is_some())
+        {
+            self.answered.extend(step.address());
+        }
         Ok(networks
             .filter(|network| seen.all_replied(*network).is_none())
             .collect())
@@ -178,6 +190,19 @@ impl Play<'_> {
             }
             if start.elapsed() > INCIDENT_TIMEOUT {
                 let has_owner = !self.faults.is_vacant(address);
+                // Without an earlier answer, a dead next hop whose rows remain looks like blocked egress.
+                let has_rows = !self
+                    .node
+                    .step(&Step::Talk(address, lost.clone(), 1), false)?
+                    .rows
+                    .is_empty();
+                if address.is_gateway()
+                    && !has_owner
+                    && has_rows
+                    && !self.answered.contains(&address)
+                {
+                    break;
+                }
                 self.is_false(format!("no incident names {address} (has an owner: {has_owner}), which networks {lost:?} do not reach: {incidents}"));
                 break;
             }
