@@ -108,7 +108,12 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
     for &udns in &plan.networks {
         for (scenario, measure) in ON_LAB {
             if plan.sizes(scenario).contains(&udns) {
-                let measure: Measure<'_> = Box::new(move |runner| runner.on_lab(udns, measure));
+                let measure: Measure<'_> = Box::new(move |runner| {
+                    runner.on_lab(udns, measure)?;
+                    // A new lab starts sooner than OVN deletes that many rows.
+                    runner.lab.take_if(|_| scenario == "budget");
+                    Ok(())
+                });
                 steps.push((scenario, format!("UDNs: {udns}"), measure));
             }
         }

@@ -64,7 +64,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
             lab.remove_external_host(host)?;
         }
     }
-    Ok(lab.clear_mac_bindings()?)
+    Ok(())
 }
 
 fn memory(lab: &Lab, variant: &str, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
