@@ -115,6 +115,8 @@ impl Round<'_> {
         self.phase("known", Self::connect_to_known)?;
         self.phase("together", |round| round.connect_crowd(&crowd))?;
 
+        // The reference mirror's refreshes would keep the database from answering.
+        self.mirror = Mirror::None;
         let rows = u32::try_from(lab.all_mac_bindings()?.len())?;
         self.figures.push(Figure::new(
             "budget-rows",
