@@ -144,7 +144,7 @@ pub const SCENARIOS: &[Scenario] = &[
                Pods open TCP connections in four phases.\n\n\
                In *filling*, the last UDN's pod connects to a new neighbour about every 2 s, until the mirror has written as \
                many rows as the budget holds. In *full*, the pod goes on for 56 s, while the agent renews its young copies. The \
-               reference mirror's first refresh would come after the scenario. In *known*, the pod connects to three neighbours \
+               reference mirror's writes can saturate the southbound database. In *known*, the pod connects to three neighbours \
                that the source has learnt after the budget was full. In *together*, one UDN uses a further neighbour for 10 s, \
                and then up to 100 UDNs connect to that neighbour at once.",
         charts: &[
