@@ -287,12 +287,17 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
         );
         Ok(())
     });
-    eventually("an audit without findings", || {
-        announce();
-        let audit = rig.run(&["audit"]);
-        let is_clean = audit.status.success() && !flows(&rig.lab).unwrap().is_empty();
-        is_clean.then_some(()).ok_or(format!("{audit:?}"))
-    });
+    eventually(
+        "an audit that finds only the stopped ovn-controller",
+        || {
+            announce();
+            let audit = rig.run(&["audit"]);
+            let finding = b"bridge br-ex: 1 finding\n  ovn-controller does not answer";
+            let is_clean =
+                audit.stdout.starts_with(finding) && !flows(&rig.lab).unwrap().is_empty();
+            is_clean.then_some(()).ok_or(format!("{audit:?}"))
+        },
+    );
 
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wire.expect(&moved, POD, &moved).unwrap();
