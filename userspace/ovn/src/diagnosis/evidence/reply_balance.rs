@@ -129,7 +129,13 @@ impl OpenRequests {
             return Replies::Early;
         }
         let are_several_within = |ms: u64| {
-            let window = balance.last..balance.last.after(ms);
+            // The last of several requests may be the agent's unicast probe, which only one of the hosts gets.
+            let earlier = if requests > 1 {
+                ms.min(REPLY_TIMEOUT_MS / 2)
+            } else {
+                0
+            };
+            let window = Millis(balance.last.0.saturating_sub(earlier))..balance.last.after(ms);
             let inside = repliers.clone().filter(|(_, at)| window.contains(at));
             BTreeSet::from_iter(inside.map(|(claim, _)| claim.mac)).len() > 1
         };
