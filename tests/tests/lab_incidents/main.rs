@@ -197,11 +197,16 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
     assert!(body.ends_with("# EOF\n"), "{body}");
     let uplink = rig.lab.uplink();
     for (kind, decision) in [("arp-reply", "steer-arp"), ("arp-announcement", "flood")] {
-        let counted = rig::packets(&rig, kind, decision);
-        let line = format!(
-            "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {counted}.0\n"
-        );
-        assert!(counted > 0 && body.contains(&line), "{line}{body}");
+        // The metrics are from the agent's last reading, and `why` has just caused a reply.
+        eventually("the program's count in the metrics", || {
+            let (counted, body) = (rig::packets(&rig, kind, decision), get(&rig, "/metrics"));
+            let line = format!(
+                "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {counted}.0\n"
+            );
+            (counted > 0 && body.contains(&line))
+                .then_some(())
+                .ok_or(line + &body)
+        });
     }
     assert!(get(&rig, "/readyz").contains("200 OK"));
 
