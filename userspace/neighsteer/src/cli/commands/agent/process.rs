@@ -141,6 +141,10 @@ fn this_command() -> Command {
 /// Replaces this process by `exec`, unless SIGTERM or SIGINT has arrived. The new program inherits the PID; signals
 /// stay blocked until it has handlers. The eBPF programs keep running.
 fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
+    // Only this thread blocks the signals. If another thread gets one, `exec` would discard the flag.
+    for signal in [Signal::SIGTERM, Signal::SIGINT] {
+        signal_hook::flag::register_conditional_shutdown(signal as i32, 0, Arc::new(true.into()))?;
+    }
     caught().thread_block()?;
     if is_ending.load(Ordering::SeqCst) {
         Ok(())
