@@ -215,6 +215,50 @@ fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
 }
 
 #[test]
+fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
+    let (rig, _agent) = node(Lab::builder().age_threshold(3_600), Mode::Observing);
+    let hosts = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
+    let [unresolved, silent] = hosts.each_ref().map(|host| IpAddr::from(host.ipv4()));
+    answered_pings(&rig, &[unresolved]);
+    ip(hosts[0].namespace(), "link set eth0 down");
+    rig.lab.clear_mac_bindings().unwrap();
+    answered_pings(&rig, &[silent]);
+    ip(hosts[1].namespace(), "link set eth0 down");
+    let keys = [
+        format!("no-answer {unresolved}"),
+        format!("silent-host {silent}"),
+    ];
+    provoke(&rig, keys.clone().map(|key| (key, "")), || {
+        ping_each(&rig, &[unresolved, silent])
+    });
+    wait_until(
+        TIMEOUT * 3,
+        "both incidents, 30 s after the last packet",
+        || {
+            let (report, _) = rig.query_json(&["incidents"]);
+            let is_kept = |index: usize| {
+                let [since, changed, last] = ["since_ms", "changed_ms", "last_ms"]
+                    .map(|key| report["open"][index][key].as_i64());
+                last > changed.or(since).map(|at| at + 30_000)
+            };
+            (is_kept(0) && is_kept(1)).then_some(()).ok_or(report)
+        },
+    )
+    .unwrap();
+    assert_eq!(open(&rig), keys);
+    for host in &hosts {
+        let why = ["why", "tenant-1", &host.ipv4().to_string(), "--passive"];
+        assert_eq!(rig.run(&why).status.code(), Some(1));
+        ip(host.namespace(), "link set eth0 up");
+        eventually("a probe that finds the repair", || {
+            let why = rig.run(&why[..3]);
+            why.status.success().then_some(()).ok_or(format!("{why:?}"))
+        });
+    }
+    crate::wait_for(&rig, &[], || {});
+}
+
+#[test]
 fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
     let (rig, _agent) = node(Lab::builder(), Mode::Steering);
     let known = rig.lab.add_peer_node(1).unwrap().addresses();

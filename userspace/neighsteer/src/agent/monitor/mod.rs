@@ -44,7 +44,7 @@ use crate::{
     ids::Mac,
     incidents::{
         AgentMode, Bindings, BlindSpot, Diagnosis, Evidence, Finding, Incident, Incidents,
-        Inspection, Listed, MeterHistory, Record, RowCounts, VlanAddress,
+        Inspection, Listed, MeterHistory, Record, RowCounts, Unrepaired, VlanAddress,
     },
     ovsdb::{Event, Remote, TlsFiles},
     plan::ServiceScope,
@@ -118,6 +118,7 @@ pub struct Neighbours {
     stalled: Millis,
     bridges: BTreeMap<Arc<str>, Bridge>,
     missed: Missed,
+    unrepaired: BTreeMap<Arc<str>, Unrepaired>,
     /// The status of each bridge's redirects, as of this update.
     pub(super) redirects: BTreeMap<String, redirect::Status>,
     pub(super) incidents: Incidents,
@@ -146,6 +147,7 @@ impl Neighbours {
             switch_answered: now,
             stalled: now,
             bridges: BTreeMap::new(),
+            unrepaired: BTreeMap::new(),
             missed: Missed::new(),
             redirects: BTreeMap::new(),
             incidents: Incidents::default(),
@@ -349,12 +351,30 @@ impl Neighbours {
             .filter_map(|table| self.overflows.since_last(table).finding())
             .collect();
 
+        let (mut former, mut unrepaired) = (std::mem::take(&mut self.unrepaired), BTreeMap::new());
         findings.extend(self.inspections(known).flat_map(|mut inspection| {
             // A MAC that the wire has never confirmed is no old one: a fabric may answer for all nodes.
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
-            inspection.findings()
+            let mut found = inspection.findings();
+            // A blind spot would hide the repair.
+            if let Some(state) = self
+                .bridges
+                .get(bridge)
+                .filter(|state| state.blind_spot.is_none())
+            {
+                let mut kept = former.remove(bridge).unwrap_or_default();
+                kept.keep(
+                    &inspection,
+                    &state.destinations,
+                    &self.incidents,
+                    &mut found,
+                );
+                unrepaired.insert(Arc::clone(bridge), kept);
+            }
+            found
         }));
+        self.unrepaired = unrepaired;
         let mut meters = std::mem::take(&mut self.meters);
         findings.extend(meters.assess(&Vec::from_iter(self.inspections(known)), &findings));
         self.meters = meters;

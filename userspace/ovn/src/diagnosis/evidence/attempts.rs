@@ -110,6 +110,15 @@ impl Destinations {
         self.answered().map(|read| read.all.last).max()
     }
 
+    /// Whether an attempt since `since`, to this address or through this MAC, was followed by a packet from there.
+    pub(crate) fn has_answered(&self, address: IpAddr, mac: Mac, since: Millis) -> bool {
+        self.read.iter().any(|Destination { all, .. }| {
+            all.last >= since
+                && (all.address == address || all.mac == mac)
+                && (all.count == 0 || all.has_answered && all.silent_since.is_none())
+        })
+    }
+
     fn answered(&self) -> impl Iterator<Item = &Destination> {
         self.read.iter().filter(|read| read.all.count == 0)
     }

@@ -28,6 +28,7 @@ mod silent_host;
 #[cfg(test)]
 mod tests;
 mod tracker;
+mod unrepaired;
 
 pub(super) use self::rate_limit::limits_family_of;
 
@@ -38,6 +39,7 @@ pub use self::{
     kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
     neighbor_record::Record,
     no_carrier::{Carrier, LinkState},
+    unrepaired::Unrepaired,
 };
 pub use self::{
     cause::Cause,

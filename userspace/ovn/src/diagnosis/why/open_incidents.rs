@@ -112,6 +112,7 @@ impl CheckedPath<'_> {
                 // A reply does not prove that packets arrive, unless it has another MAC.
                 Cause::SilentHost => {
                     let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
+                    let hop = hop.filter(|hop| !(figures.is_past && hop.has_replied));
                     (hop.is_some_and(|hop| hop.mac.is_none_or(is_silent)), false)
                 }
                 Cause::MacMoves => (hop.is_some(), false),
