@@ -213,6 +213,7 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
     rig.lab.stop_daemon(Daemon::Controller).unwrap();
     let words = "ovn-controller is not running";
     is_named_everywhere(&rig, "daemon-down", words);
+    prints(&rig, &["bindings"], 0, words);
     rig.ping(Network(1), known);
     let (known, unknown) = (known.to_string(), "unknown  binding");
     prints(&rig, &["why", "tenant-1", &known], 2, words);
@@ -341,6 +342,76 @@ fn flows_that_drop_replies_or_requests_are_named() {
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_green(&rig);
+}
+
+#[test]
+fn a_port_that_does_not_forward_or_receive_is_named() {
+    let (rig, _agent) = released(Mode::Steering);
+    for (name, action) in [
+        (rig.lab.uplink(), "forward"),
+        (Network(1).patch_port(), "receive"),
+    ] {
+        let port = rig.lab.ofport(&name).unwrap().to_string();
+        let set = |action: &str| {
+            rig.lab
+                .ofctl_on(BRIDGE, &["mod-port"], &[&port, action])
+                .unwrap()
+        };
+        set(&format!("no-{action}"));
+        is_named_everywhere(
+            &rig,
+            "frames-dropped",
+            &format!("mod-port br-ex {port} {action}"),
+        );
+        set(action);
+        wait_for_green(&rig);
+    }
+}
+
+#[test]
+fn a_flow_that_drops_replies_inside_the_integration_bridge_is_named() {
+    let (rig, _agent) = released(Mode::Observing);
+    let flow = "table=9,priority=999,arp,arp_op=2";
+    rig.lab
+        .ofctl_on("br-int", &["add-flow"], &[&format!("{flow},actions=drop")])
+        .unwrap();
+    wait_for_loss(&rig, "lost behind the patch port");
+    rig.lab
+        .ofctl_on("br-int", &["--strict", "del-flows"], &[flow])
+        .unwrap();
+    wait_for_green(&rig);
+}
+
+#[test]
+fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
+    let (rig, _agent) = released(Mode::Steering);
+    let port = rig.lab.ofport(&Network(2).patch_port()).unwrap();
+    for (verb, flow, words) in [
+        (
+            "del-flows",
+            "cookie=0xdeff105/-1,ip",
+            ") of network tenant-2",
+        ),
+        (
+            "add-flow",
+            "cookie=0xbad,priority=999,arp,actions=drop",
+            "drops the ARP requests of network tenant-2",
+        ),
+    ] {
+        rig.lab
+            .ofctl_on(BRIDGE, &[verb], &[&format!("in_port={port},{flow}")])
+            .unwrap();
+        wait_until(TIMEOUT * 2, words, || {
+            let (is_green, text) = status(&rig);
+            (!is_green && text.contains(words))
+                .then_some(())
+                .ok_or(text)
+        })
+        .unwrap();
+        prints(&rig, &["doctor"], 1, words);
+        rig.lab.set_flows(FlowSet::Legacy).unwrap();
+        wait_for_green(&rig);
+    }
 }
 
 #[test]

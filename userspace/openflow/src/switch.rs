@@ -348,6 +348,29 @@ impl Switch {
         Ok(ports(&session.list(Request::Ports).await?))
     }
 
+    /// The ports with `OFPPC_NO_RECV` or `OFPPC_NO_FWD`, each with the action of `ovs-ofctl mod-port` that clears the flag.
+    ///
+    /// # Errors
+    /// If the bridge is unreachable or rejects a request.
+    #[doc(hidden)]
+    pub async fn blocked_ports(
+        &self,
+        bridge: &str,
+    ) -> Result<BTreeMap<OfPort, &'static str>, SwitchError> {
+        const FLAGS: [(u32, &str); 2] = [(1 << 2, "receive"), (1 << 5, "forward")];
+        let mut session = self
+            .connect(bridge, "list the ports", Version::V1_0)
+            .await?;
+        let listed = session.list(Request::Ports).await?;
+        let blocked = by_number(&listed)
+            .into_iter()
+            .filter_map(|(ofport, (.., config))| {
+                let (_, action) = FLAGS.into_iter().find(|(flag, _)| config & flag != 0)?;
+                Some((ofport, action))
+            });
+        Ok(blocked.collect())
+    }
+
     /// Sets (`true`) or clears (`false`) no-flood on each of these ports. A failure on one port
     /// does not stop the others.
     ///
@@ -372,8 +395,8 @@ impl Switch {
                     let bridge = bridge.to_owned();
                     failure.get_or_insert(SwitchError::NoSuchPort { bridge, ofport });
                 }
-                Some((port, _)) if port.no_flood == on => {}
-                Some(&&(_, mac)) => {
+                Some((port, ..)) if port.no_flood == on => {}
+                Some(&&(_, mac, _)) => {
                     let xid = session.send(Request::NoFlood { ofport, mac, on })?;
                     sent.insert(xid, ofport);
                 }
@@ -404,7 +427,7 @@ pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
 }
 
 /// The ports in a multipart reply, with their MACs, by port number.
-fn by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac)> {
+fn by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)> {
     let ports = parts.iter().filter_map(|part| match part {
         Message::Ports(ports) => Some(ports),
         _ => None,
@@ -418,5 +441,5 @@ fn by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac)> {
 /// The ports in a multipart reply, sorted by number.
 pub(crate) fn ports(parts: &[Message]) -> Vec<PortDescription> {
     let ports = by_number(parts).into_values();
-    ports.map(|(port, _)| port.clone()).collect()
+    ports.map(|(port, ..)| port.clone()).collect()
 }

@@ -57,7 +57,7 @@ pub enum Message {
     /// One part of a flow dump.
     Flows(Vec<InstalledFlow>),
     /// One part of a port list, with the ports' MACs and without LOCAL.
-    Ports(Vec<(PortDescription, Mac)>),
+    Ports(Vec<(PortDescription, Mac, u32)>),
     /// One part of a reply with meter statistics.
     Meters(Vec<Meter>),
     /// One part of a reply with meter settings.
@@ -270,8 +270,8 @@ fn flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
     }))))
 }
 
-/// Decodes an OpenFlow 1.0 port description (section 5.2.1); `None` for LOCAL.
-fn port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac)>, WireError> {
+/// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags; `None` for LOCAL.
+fn port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u32)>, WireError> {
     let number = reader.u16()?;
     let mac = Mac(reader.array()?);
     let name: [u8; 16] = reader.array()?;
@@ -285,7 +285,7 @@ fn port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac)>, WireE
             name: String::from_utf8_lossy(name).into_owned(),
             no_flood: config & NO_FLOOD != 0,
         };
-        (port, mac)
+        (port, mac, config)
     }))
 }
 
@@ -314,6 +314,6 @@ fn port_status(mut body: Reader<'_>) -> Result<Message, WireError> {
         _ => return Err(body.error()),
     };
     body.skip(7)?;
-    let events = port(&mut body)?.map(|(port, _)| event(port));
+    let events = port(&mut body)?.map(|(port, ..)| event(port));
     Ok(Message::PortEvents(events.into_iter().collect()))
 }

@@ -135,7 +135,7 @@ fn ports_of_open_vswitch_read_with_their_flags_and_without_the_local_one() {
          00000000 00000000 00000000 00000000",
     );
     let mac = Mac([0xaa, 0x55, 0xaa, 0x55, 0, 0x0f]);
-    assert_eq!(received.message, Message::Ports(vec![(p1(), mac)]));
+    assert_eq!(received.message, Message::Ports(vec![(p1(), mac, 0x10)]));
     assert!(!received.more);
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use neighsteer_ovn::node_checks::{
-    Check, Daemon, Fault, FaultHistory, KnownPorts, Resubmits, Subject, Traces, manager_matches,
+    Check, Daemon, Fault, FaultHistory, KnownPorts, Resubmits, Subject, Traces, flow_matches,
     port_faults,
 };
 use tokio::{task::JoinSet, time::sleep};
@@ -20,7 +20,7 @@ use crate::{
     agent::{clock::Clock, config::Connection, errors::chain},
     audit::{FollowerNoFlood, RESUBMIT_LIMIT},
     ids::OfPort,
-    openflow::{Switch, unixctl::UnixCtl},
+    openflow::{Cookie, Switch, unixctl::UnixCtl},
     ovsdb::Remote,
     rows::Rows,
     time::Millis,
@@ -59,6 +59,8 @@ pub(crate) struct NodeChecks {
     daemons: JoinSet<(DaemonClient, Option<Fault>, [Millis; 2])>,
     flows: JoinSet<FlowResults>,
     flows_due: Millis,
+    /// The number of checks of the flows so far.
+    round: usize,
     rows_due: Millis,
     /// The uplinks' numbers at the last check of the flows.
     uplinks: BTreeSet<(Arc<str>, OfPort)>,
@@ -79,6 +81,7 @@ impl NodeChecks {
                 .into(),
             daemons: JoinSet::new(),
             flows: JoinSet::new(),
+            round: 0,
             flows_due: Millis::default(),
             rows_due: Millis::default(),
             uplinks: BTreeSet::new(),
@@ -116,6 +119,7 @@ impl NodeChecks {
             && (self.clock.now().at >= self.flows_due || uplinks != self.uplinks)
         {
             self.uplinks = uplinks;
+            self.round = self.round.wrapping_add(1);
             let mut traces = std::mem::take(&mut self.traces);
             let bridges = groups.map(|group| {
                 (
@@ -126,6 +130,7 @@ impl NodeChecks {
             self.flows.spawn(check_flows(
                 self.switch.clone(),
                 bridges.collect(),
+                self.round,
                 self.clock.clone(),
             ));
         }
@@ -177,11 +182,17 @@ impl NodeChecks {
 }
 
 /// Checks each bridge. A bridge that cannot be read keeps its resubmits, and has no other fault: `daemon-down` says why.
-async fn check_flows(switch: Switch, bridges: Vec<(Subject, Traces)>, clock: Clock) -> FlowResults {
+async fn check_flows(
+    switch: Switch,
+    bridges: Vec<(Subject, Traces)>,
+    round: usize,
+    clock: Clock,
+) -> FlowResults {
     let (mut results, began) = (FlowResults::default(), clock.now().at);
-    for (subject, mut traces) in bridges {
+    for (mut subject, mut traces) in bridges {
+        let checked = check_bridge(&switch, &mut subject, round, &mut traces).await;
         let bridge = &subject.group.bridge;
-        match check_bridge(&switch, &subject, &mut traces).await {
+        match checked {
             Ok(faults) => results.faults.extend(faults),
             Err(error) => tracing::debug!(%bridge, error = %chain(&*error), "flows not checked"),
         }
@@ -201,16 +212,19 @@ async fn check_flows(switch: Switch, bridges: Vec<(Subject, Traces)>, clock: Clo
 
 async fn check_bridge(
     switch: &Switch,
-    subject: &Subject,
+    subject: &mut Subject,
+    round: usize,
     traces: &mut Traces,
 ) -> anyhow::Result<Vec<Fault>> {
+    subject.blocked = switch.blocked_ports(&subject.group.bridge).await?;
     let (group, bridge) = (&subject.group, &subject.group.bridge);
-    let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;
-    trace_probes(subject, traces, RESUBMIT_LIMIT, &mut control).await?;
-    let mut flows = Vec::new();
-    for matches in manager_matches(group) {
+    // Most foreign flows have no cookie.
+    let mut flows = switch.dump_flows(bridge, Some(Cookie::default())).await?;
+    for matches in flow_matches(group, round) {
         flows.extend(switch.dump_flows_matching(bridge, &matches).await?);
     }
+    let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;
+    trace_probes(subject, &flows, traces, RESUBMIT_LIMIT, &mut control).await?;
     let (mut faults, mut flags) = (port_faults(subject, &flows), None);
     if faults.is_empty() && !traces.lost(group).is_empty() {
         let ports = switch.ports(bridge).await?;

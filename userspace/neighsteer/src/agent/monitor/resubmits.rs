@@ -13,7 +13,7 @@ use crate::{
         DatapathPorts, Delivery, Fields, Lookups, Observed, PortNames, TrafficKind, Translation,
         deliveries, probes, unrequested,
     },
-    openflow::{Port, Switch, unixctl::UnixCtlSession},
+    openflow::{InstalledFlow, Port, Switch, unixctl::UnixCtlSession},
     rows::Rows,
     topology::BridgeGroup,
 };
@@ -109,21 +109,22 @@ pub(crate) async fn measure_frames(
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Traces a bridge's probes, those with the oldest traces first, until they have taken `budget` resubmits. A probe whose
-/// frame was lost is always traced, so that no old trace keeps a fault open.
+/// Traces the probes that a first packet needs, and those that were lost, so that no old trace keeps a fault open. The
+/// other probes take turns, until they have taken `budget` resubmits.
 pub(crate) async fn trace_probes(
     subject: &Subject,
+    flows: &[InstalledFlow],
     traces: &mut Traces,
     mut budget: usize,
     control: &mut impl Tracing,
 ) -> anyhow::Result<()> {
     let (group, datapath) = (&subject.group, DatapathPorts::default());
-    let mut probes = subject.probes();
+    let lost = traces.lost(group);
+    let mut probes = subject.probes(flows, &lost);
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
     probes.sort_by_key(|(probe, ..)| traces.turn(*probe));
-    let lost = traces.lost(group);
     for (probe, port, fields) in probes {
-        if budget > 0 || lost.contains(&probe) {
+        if budget > 0 || lost.contains(&probe) || traces.is_urgent(probe) {
             let translated = translate(
                 group,
                 &subject.names,

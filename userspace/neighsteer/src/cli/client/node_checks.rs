@@ -17,7 +17,9 @@ use crate::{
     },
     audit::FollowerNoFlood,
     incidents::AddedCause,
-    openflow::InstalledFlow,
+    openflow::{InstalledFlow, Switch},
+    rows::Rows,
+    topology::BridgeGroup,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,6 +64,31 @@ pub(crate) async fn open_faults(source: &Source, cause: AddedCause) -> Vec<Fault
     open.filter(|fault| fault.is(cause)).collect()
 }
 
+/// A bridge to check. Only a live node has the ports' flags.
+pub(crate) async fn subject_of(source: &Source, group: &BridgeGroup, rows: &Rows) -> Subject {
+    match source {
+        Source::Live { connection, .. } => live_subject(connection, group, rows).await,
+        Source::Recorded { .. } => Subject::new(group, rows),
+    }
+}
+
+pub(crate) async fn live_subject(
+    connection: &Connection,
+    group: &BridgeGroup,
+    rows: &Rows,
+) -> Subject {
+    let (mut subject, switch) = (
+        Subject::new(group, rows),
+        Switch::new(&connection.ovs_run_directory),
+    );
+    // The commands report a bridge that does not answer when they read its flows.
+    subject.blocked = switch
+        .blocked_ports(&group.bridge)
+        .await
+        .unwrap_or_default();
+    subject
+}
+
 /// The traces and faults of one bridge, except the fault of `flags`, which commands report in a released form.
 pub(crate) async fn bridge_faults(
     subject: &Subject,
@@ -70,7 +97,7 @@ pub(crate) async fn bridge_faults(
     control: &mut impl Tracing,
 ) -> anyhow::Result<(Traces, Vec<Fault>)> {
     let mut traces = Traces::default();
-    match trace_probes(subject, &mut traces, usize::MAX, control).await {
+    match trace_probes(subject, flows, &mut traces, usize::MAX, control).await {
         // An earlier version has recorded only the first probes.
         Err(error) if error.is::<NotTraced>() => {}
         traced => traced?,

@@ -20,7 +20,7 @@ pub use self::{
     fault::Fault,
     history::{Check, FaultHistory},
     mirroring::not_mirrored,
-    ports::{KnownPorts, manager_matches, port_faults},
+    ports::{KnownPorts, flow_matches, port_faults},
     probes::{Probe, Subject},
     resubmits::Resubmits,
     traces::Traces,

@@ -25,14 +25,26 @@ use crate::{
 const RESTART: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
-/// The matches of all flows that [`port_faults`] needs. A whole bridge has dozens of flows for each network.
+/// The number of followers whose flows one check reads completely.
+const FOLLOWERS_PER_ROUND: usize = 8;
+/// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP family, and one for
+/// all other frames.
+const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
+
+/// The matches of all flows that [`port_faults`] needs, and of all flows from a few followers, which change with each
+/// `round`. A whole bridge has dozens of flows for each network.
 #[must_use]
-pub fn manager_matches(group: &BridgeGroup) -> [Match; 3] {
-    [
-        Match {
-            in_port: Some(group.source.ofport.into()),
-            ..Match::default()
-        },
+pub fn flow_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
+    let mut chunks = group.followers.chunks(FOLLOWERS_PER_ROUND);
+    let followers = round
+        .checked_rem(chunks.len())
+        .and_then(|index| chunks.nth(index));
+    let routers = followers.into_iter().flatten().chain([&group.source]);
+    let by_port = routers.map(|router| Match {
+        in_port: Some(router.ofport.into()),
+        ..Match::default()
+    });
+    let by_mac = [
         Match {
             dl_dst: Some(group.bridge_mac),
             ..Match::default()
@@ -41,7 +53,8 @@ pub fn manager_matches(group: &BridgeGroup) -> [Match; 3] {
             dl_src: Some(group.bridge_mac),
             ..Match::default()
         },
-    ]
+    ];
+    by_port.chain(by_mac).collect()
 }
 
 /// Compares the port numbers in ovnkube-node's flows with the bridge's ports.
@@ -52,22 +65,28 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
     let flows = installed.iter().map(|installed| &installed.flow);
     // Our flows for ARP, NDP and redirects replace none of ovnkube-node's. The catch-alls of `--flows complete` do.
     let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
-    let is_egress = |flow: &&Flow| flow.matches.dl_src == Some(group.bridge_mac);
-    let with_egress = BTreeSet::from_iter(
-        flows
+    let egress = flows.clone().filter(|flow| {
+        flow.matches.dl_src == Some(group.bridge_mac) && EGRESS_PRIORITIES.contains(&flow.priority)
+    });
+    let kind = |flow: &Flow| (flow.priority, flow.matches.protocol);
+    let present = BTreeSet::from_iter(
+        egress
             .clone()
-            .filter(is_egress)
-            .filter_map(|flow| flow.matches.in_port),
+            .filter_map(|flow| Some((flow.matches.in_port?, kind(flow)))),
     );
+    let of_manager =
+        egress.filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source);
+    let expected = BTreeSet::from_iter(of_manager.map(kind));
     let of_source = Vec::from_iter(flows.filter(|flow| flow.matches.in_port == source));
-    let mut faults = Vec::from_iter(stale_uplink(subject, &of_source));
+    let mut faults = Vec::from_iter(blocked_ports(subject));
+    faults.extend(stale_uplink(subject, &of_source));
     let manager = ManagerSigns::of(installed);
     // ovnkube-node writes the fan-out and the egress flows of all routers together.
-    let expects_egress = of_source
-        .iter()
-        .any(|flow| flow.cookie == MANAGER_COOKIE && is_egress(flow));
     let lacks_egress = |port: OfPort| {
-        expects_egress && manager.includes(port) && !with_egress.contains(&Port::from(port))
+        manager.includes(port)
+            && expected
+                .iter()
+                .any(|kind| !present.contains(&(Port::from(port), *kind)))
     };
     let left_out = Vec::from_iter(
         group
@@ -100,6 +119,34 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         });
     }
     faults
+}
+
+fn blocked_ports(subject: &Subject) -> Option<Fault> {
+    let group = &subject.group;
+    let is_blocked = |port: OfPort| subject.blocked.contains_key(&port);
+    let routers = Vec::from_iter(group.routers().filter(|router| is_blocked(router.ofport)));
+    let (port, name, networks) = if is_blocked(group.uplink.ofport) {
+        (
+            group.uplink.ofport,
+            format!("the uplink {}", group.uplink_name()),
+            Vec::new(),
+        )
+    } else {
+        let (port, networks) = (routers.first()?.ofport, networks_of(routers));
+        (
+            port,
+            format!("the patch port of {}", listed(&networks)),
+            networks,
+        )
+    };
+    let (bridge, action) = (&group.bridge, subject.blocked.get(&port)?);
+    Some(Fault {
+        what: format!("on {bridge}, {name} has the flag no-{action}"),
+        effect: "the bridge drops all packets in one direction of that port".to_owned(),
+        advice: format!("run `ovs-ofctl mod-port {bridge} {port} {action}`"),
+        networks,
+        ..Fault::on(bridge, AddedCause::FramesDropped, "port flags")
+    })
 }
 
 fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {

@@ -15,7 +15,12 @@ use crate::{
         rows::Rows,
         topology::BridgeGroup,
     },
+    openflow::{InstalledFlow, Port},
+    steering::plan::MANAGER_COOKIE,
 };
+
+/// Maximum number of followers whose requests are traced because of a foreign flow.
+const MAX_SUSPECTS: usize = 4;
 
 /// A bridge to check, with all that the checks need from the databases.
 #[derive(Clone, Debug)]
@@ -24,6 +29,8 @@ pub struct Subject {
     pub group: BridgeGroup,
     /// The names of the ports.
     pub names: PortNames,
+    /// The ports that do not `receive` or do not `forward`, if the caller has read them.
+    pub blocked: BTreeMap<OfPort, &'static str>,
     /// The name and VLAN of each secondary localnet network, by its patch port.
     pub(super) localnets: BTreeMap<Arc<str>, (String, Option<u16>)>,
 }
@@ -37,6 +44,13 @@ pub struct Probe {
     pub(super) vlan: Option<u16>,
 }
 
+impl Probe {
+    /// Whether a pod's first packet needs the frame. It needs no announcement.
+    pub(super) const fn is_essential(self) -> bool {
+        self.router.is_some() || !self.kind.is_multicast()
+    }
+}
+
 impl Subject {
     /// Collects the names and the localnet networks of a group's bridge.
     #[must_use]
@@ -44,15 +58,32 @@ impl Subject {
         Self {
             group: group.clone(),
             names: PortNames::of(rows, &group.bridge),
+            blocked: BTreeMap::new(),
             localnets: localnets(group, rows),
         }
     }
 
     /// Replies and announcements from the uplink, announcements on each VLAN of a localnet network, and the requests of
     /// the source and of one follower. Each comes with its ingress port and its fields.
+    ///
+    /// Followers have equal flows. So another follower's requests are added only if they were `lost`, or if a foreign
+    /// flow in `installed` matches that follower's port.
     #[must_use]
-    pub fn probes(&self) -> Vec<(Probe, OfPort, Fields)> {
+    pub fn probes(
+        &self,
+        installed: &[InstalledFlow],
+        lost: &BTreeSet<Probe>,
+    ) -> Vec<(Probe, OfPort, Fields)> {
         let group = &self.group;
+        let flows = installed.iter().map(|installed| &installed.flow);
+        let foreign = flows.filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE);
+        let mut suspects = BTreeSet::from_iter(foreign.filter_map(|flow| flow.matches.in_port));
+        suspects.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
+        let ports = || group.routers().map(|router| router.ofport);
+        let suspects = ports()
+            .skip(2)
+            .filter(|port| suspects.contains(&Port::from(*port)));
+        let senders = Vec::from_iter(ports().take(2).chain(suspects.take(MAX_SUSPECTS)));
         let vlans = self.localnets.values().map(|(_, vlan)| *vlan);
         let others = BTreeSet::from_iter(vlans.filter(|vlan| *vlan != group.gateway_vlan));
         let (mut all, mut on_vlan) = (Vec::new(), group.clone());
@@ -92,7 +123,7 @@ impl Subject {
             let Some(Ok(frame)) = request.map(Neighbour::to_frame) else {
                 continue;
             };
-            for port in group.routers().take(2).map(|router| router.ofport) {
+            for &port in &senders {
                 all.push((
                     Probe {
                         router: Some(port),

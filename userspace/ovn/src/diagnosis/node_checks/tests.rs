@@ -185,7 +185,12 @@ fn the_room_left_is_counted_in_networks_and_is_a_warning_from_80_percent() {
                 ..Translation::default()
             },
         );
-        traces.insert(&subject, subject.probes()[0].0, &translation, &deliveries);
+        traces.insert(
+            &subject,
+            subject.probes(&[], &[].into())[0].0,
+            &translation,
+            &deliveries,
+        );
         let found = traces.resubmits(&subject).unwrap();
         (found.left, found.networks_left, found.is_near_limit())
     };

@@ -96,7 +96,13 @@ impl Traces {
         let actions = steps.iter().flat_map(|step| &step.actions);
         let outputs =
             BTreeSet::from_iter(actions.filter_map(|action| action.strip_prefix("output:")));
-        let whole = deliveries.iter().filter(|delivery| !delivery.cut_off);
+        // No router has the probe's MAC, so a reply must end in a packet-in. After conntrack, a trace names no port.
+        let must_learn = !probe.kind.is_multicast()
+            && !translation.over_limit
+            && translation.datapath_actions.len() == 1;
+        let whole = deliveries
+            .iter()
+            .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn));
         let reached = BTreeSet::from_iter(whole.map(|delivery| &delivery.port));
         let output = steps.iter().find(|step| has_output(step));
         let missed = Vec::from_iter(group.routers().filter(|router| match probe.router {
@@ -162,6 +168,14 @@ impl Traces {
             !traced.is_over_limit && !self.losers(group, **probe, traced).is_empty()
         });
         lost.map(|(probe, _)| *probe).collect()
+    }
+
+    /// Whether a probe is traced at every check. A frame over the limit is too expensive, and is already an incident.
+    #[must_use]
+    pub fn is_urgent(&self, probe: Probe) -> bool {
+        let mut traced = self.traced.iter();
+        probe.is_essential()
+            && !traced.any(|(other, traced)| other.is_essential() && traced.is_over_limit)
     }
 
     fn of_uplink(&self) -> impl DoubleEndedIterator<Item = (&Probe, &Traced)> {
@@ -278,7 +292,7 @@ fn dropped(
         effect: format!("their gateway routers resolve no new {family} neighbour"),
         advice: match &traced.flow {
             _ if traced.is_lost_behind_patch => {
-                "the frames are lost behind the patch port, where ovn-controller writes the flows: read its log, and restart it".to_owned()
+                "the frames are lost behind the patch port: look for a foreign flow with `neighsteer trace`, or else read the log of ovn-controller, and restart it".to_owned()
             }
             Some(flow) => format!("they take the flow `{flow}`: remove it if it is foreign, or else restart ovnkube-node"),
             None => "no flow matches them: restart ovnkube-node".to_owned(),

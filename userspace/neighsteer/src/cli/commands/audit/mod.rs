@@ -6,7 +6,7 @@ mod tests;
 use std::{io, sync::Arc, time::Duration};
 
 use neighsteer_contract::audit::Audit;
-use neighsteer_ovn::node_checks::{Fault, Subject};
+use neighsteer_ovn::node_checks::Fault;
 use tokio::time::sleep;
 
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::{
-            node_checks::{bridge_faults, controller_fault},
+            node_checks::{bridge_faults, controller_fault, subject_of},
             source::{FromArgs, NotTraced, Source},
         },
         output::{Finding, Output, terminal::say},
@@ -267,7 +267,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             }
         }
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
-        let subject = Subject::new(group, model.rows());
+        let subject = subject_of(source, group, model.rows()).await;
         let (_, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
         // The rules for a steered bridge say more exactly why it loses frames.

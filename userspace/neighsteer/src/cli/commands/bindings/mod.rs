@@ -28,7 +28,7 @@ use super::audit::chosen;
 use crate::{
     agent::api::{answers::Neighbor, socket::Command, status::AgentStatus},
     cli::{
-        client::source::Source,
+        client::{node_checks::controller_fault, source::Source},
         output::{Finding, Output},
     },
     mirror::{BindingRow, GroupMembers, RowState},
@@ -68,8 +68,12 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         BTreeSet::new()
     };
     lasting.retain(|fault| !shared.contains(fault));
+    let controller = controller_fault(&source).await;
     output.report(&reports, |output| {
         table::print(&reports, args.all, output)?;
+        if let Some(fault) = &controller {
+            writeln!(output, "the routers may not use these rows: {fault}")?;
+        }
         for ip in BTreeSet::from_iter(shared.iter().map(|(_, ip, _)| ip)) {
             writeln!(
                 output,

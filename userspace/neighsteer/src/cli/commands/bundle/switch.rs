@@ -130,6 +130,7 @@ impl Recorder {
             let subject = Subject::new(group, model.rows());
             trace_probes(
                 &subject,
+                &[],
                 &mut node_checks::Traces::default(),
                 usize::MAX,
                 self,

@@ -1,7 +1,5 @@
 //! `doctor`'s checks of the bridges that gateway routers share: their ports, and which program steers.
 
-use neighsteer_ovn::node_checks::Subject;
-
 use super::{node_checks, report::Report};
 use crate::{
     agent::{
@@ -9,6 +7,7 @@ use crate::{
         model::Model,
     },
     audit,
+    cli::client::node_checks::live_subject,
     cli::commands::plural::count,
     incidents::BlindSpot,
     openflow::{InstalledFlow, Switch},
@@ -84,7 +83,7 @@ pub(super) async fn check(
         ) {
             Ok((flows, ports)) => {
                 check_steering(report, &check, group, &flows, expected);
-                let subject = Subject::new(group, model.rows());
+                let subject = live_subject(connection, group, model.rows()).await;
                 let will_steer = expected.steering && !expected.is_running;
                 node_checks::check_bridge(
                     report,

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use anyhow::anyhow;
-use neighsteer_ovn::node_checks::{Fault, Subject, port_faults};
+use neighsteer_ovn::node_checks::{Fault, port_faults};
 
 use super::examiner::Examiner;
 use crate::{
     cli::client::{
-        node_checks::{controller_fault, open_faults},
+        node_checks::{controller_fault, open_faults, subject_of},
         source::Source,
     },
     incidents::AddedCause,
@@ -30,13 +30,20 @@ pub(super) async fn explain(
     } = *examiner;
     // A bundle may lack the flows.
     let flows = source.flows(&group.bridge).await.unwrap_or_default();
-    let stale = port_faults(&Subject::new(group, examiner.model.rows()), &flows);
+    let stale = port_faults(
+        &subject_of(source, group, examiner.model.rows()).await,
+        &flows,
+    );
     if let Some(fault) = stale
         .iter()
         .find(|fault| !flows.is_empty() && fault.affects(router))
     {
-        report(checks, fault, |check| {
-            check.outcome == Outcome::Wrong && matches!(check.part, Part::Flows | Part::Answer)
+        // A port's flags drop every packet, whatever the flows are.
+        let is_blocked = fault.is(AddedCause::FramesDropped);
+        report(checks, fault, |check| match (check.part, check.outcome) {
+            (Part::Flows | Part::Answer, Outcome::Wrong) => true,
+            (Part::Wire, _) => is_blocked,
+            _ => false,
         });
     }
     let mut unmirrored = open_faults(source, AddedCause::NotMirrored)
