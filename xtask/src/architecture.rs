@@ -1,6 +1,9 @@
 //! The architecture page, which leads contributors to files.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 const PAGE: &str = include_str!("../../docs/contributing/architecture.md");
 
@@ -27,4 +30,22 @@ fn each_path_on_the_page_exists() {
     assert!(paths.contains(&"ovn/model/constants.rs"), "{paths:?}");
     let missing = Vec::from_iter(paths.iter().filter(|path| !expand(path).exists()));
     assert!(missing.is_empty(), "the page names {missing:?}");
+}
+
+#[test]
+fn each_folder_of_ovn_uses_only_those_below_it() {
+    let order = [
+        "base",
+        "model",
+        "steering",
+        "mirroring",
+        "resolving",
+        "diagnosis",
+    ];
+    for (folder, above) in (1..order.len()).map(|next| (order[next - 1], order[next..].join("|"))) {
+        let mut grep = Command::new("grep");
+        grep.args(["-rnE", &format!(r"^[^/]*\b({above})::")]);
+        let found = grep.arg(expand(&format!("ovn/{folder}"))).output().unwrap();
+        assert_eq!(found.status.code(), Some(1), "{found:?}");
+    }
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 
 use crate::{
-    api, build_ebpf, chart, cycles, exec, files, links, setup, setup::tools, workspace::Workspace,
+    api, build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace,
 };
 
 /// Folders that a person's or a build machine's files are in.
@@ -33,8 +33,6 @@ enum Check {
     Fmt,
     /// Paths of one machine's folders, in the eBPF objects too
     Paths,
-    /// Files or folders of a crate that use each other's items in a circle
-    Cycles,
     /// The committed eBPF objects, against their sources
     Objects,
     /// Links and anchors in Markdown files, and pages of docs/ that other files name
@@ -92,7 +90,6 @@ fn run_checks(workspace: &Workspace, checks: Vec<Check>) -> Vec<String> {
         let result = match check {
             Check::Fmt => fmt(workspace),
             Check::Paths => paths(workspace),
-            Check::Cycles => cycles::check(workspace),
             Check::Objects => objects(workspace),
             Check::Links => links::check(workspace),
             Check::Chart => chart::check(workspace),

@@ -10,7 +10,6 @@ mod build_ebpf;
 mod chart;
 mod cluster;
 mod compiler;
-mod cycles;
 mod exec;
 mod files;
 mod fuzz;

@@ -58,8 +58,6 @@ pub(crate) struct Target {
     pub(crate) name: String,
     /// `lib`, `bin`, `test`, `bench` …
     pub(crate) kind: Vec<String>,
-    /// The crate's root file.
-    pub(crate) src_path: PathBuf,
     /// Whether the manifest lets it be tested.
     #[serde(rename = "test")]
     pub(crate) is_tested: bool,
