@@ -6,9 +6,11 @@ use pulldown_cmark::{Options, Parser, html::push_html};
 
 use super::{
     SCENARIOS, Scenario, chart,
+    figure::number,
     run::{FOLDER, Run},
-    scenarios::README,
+    scenarios::{README, SUMMARY},
     table::{LEGEND, Table, tables},
+    variant,
 };
 
 const ORIGIN: &str = "\
@@ -71,11 +73,12 @@ fn report(
     origin: &str,
     mut picture: impl FnMut(&Scenario, String) -> String,
 ) -> anyhow::Result<String> {
-    let mut text = format!("# Performance\n\n{origin}");
+    let mut text = "# Performance\n\n".to_owned();
     if let Some(warning) = run.warning() {
         writeln!(text, "**{warning}**\n")?;
     }
-    text.push_str("| | |\n| --- | --- |\n");
+    write_summary(&mut text, run)?;
+    write!(text, "## Method\n\n{origin}| | |\n| --- | --- |\n")?;
     for (name, value) in run.facts() {
         writeln!(text, "| {name} | {} |", escape(&value))?;
     }
@@ -101,6 +104,43 @@ fn report(
         }
     }
     Ok(text)
+}
+
+/// The default settings beside the alternatives, at the largest size of each chart.
+fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
+    let all = Vec::from_iter(SCENARIOS.iter().flat_map(|scenario| tables(run, scenario)));
+    let rows = SUMMARY.iter().filter_map(|(chart, title)| {
+        let table = all.iter().find(|table| table.chart.name == *chart)?;
+        let size = table.columns.last()?;
+        let cell = |variant| {
+            let figure = table.get(variant, size)?;
+            let value = figure
+                .median
+                .map(|median| format!("{} {}", number(median), figure.unit));
+            Some(escape(value.as_deref().unwrap_or("never")))
+        };
+        let ours = cell(variant::DEFAULT)?;
+        let without = cell(variant::LEGACY).or_else(|| cell(variant::OVN_ALONE));
+        let [without, reference] =
+            [without, cell(variant::REFERENCE)].map(|cell| cell.unwrap_or_else(|| "–".to_owned()));
+        Some(format!(
+            "| {title} | {} | {ours} | {without} | {reference} |\n",
+            size.size()?
+        ))
+    });
+    let rows = String::from_iter(rows);
+    if rows.is_empty() {
+        return Ok(());
+    }
+    writeln!(
+        text,
+        "| Median | UDNs | Default settings | Without an agent | Reference mirror |\n|{}\n{rows}",
+        " --- |".repeat(5)
+    )?;
+    writeln!(
+        text,
+        "A dash means not measured. The reference mirror is a model of OVN-Kubernetes' own design. Without an agent, the single ping comes from the default network.\n"
+    )
 }
 
 fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {

@@ -50,6 +50,32 @@ const UDNS: &str = "UDNs";
 const PAIRS: &str = "UDNs × neighbours";
 const STATIC: &str = "static rows";
 
+/// The rows of the report's first table: a chart, and its title outside its scenario.
+pub(super) const SUMMARY: [(&str, &str); 10] = [
+    ("lookups", "Resubmits for one ARP reply"),
+    ("routers", "Gateway routers that learn a new neighbour"),
+    ("ping-new-nothing", "First ping to a new neighbour"),
+    (
+        "ping-together-nothing",
+        "14 connections at once to a new neighbour",
+    ),
+    (
+        "ping-known-nothing",
+        "First ping to a neighbour that the node knows",
+    ),
+    ("ping-churn", "First ping while services change"),
+    ("failover", "Time until a pod sends to a gateway's new MAC"),
+    (
+        "vswitchd-cpu",
+        "ovs-vswitchd CPU for 1,000 replies of known neighbours",
+    ),
+    (
+        "vswitchd-cpu-new",
+        "ovs-vswitchd CPU for 1,000 new neighbours, within the budget",
+    ),
+    ("cpu-daemons", "CPU of the four daemons for mirroring"),
+];
+
 /// The charts of README.md.
 pub(super) const README: [&str; 5] = [
     "lookups",
