@@ -26,8 +26,8 @@ pub struct Flood {
     pub rows: usize,
     /// Neighbours that were not mirrored.
     pub left_out: usize,
-    /// Resident memory of the process with the mirror, in bytes: while everything waited, and at the end.
-    pub resident: [u64; 2],
+    /// The growth of the process with the mirror, in bytes of resident memory: while everything waited, and at the end.
+    pub growth: [u64; 2],
     /// The most rows of forged neighbours that were written while an honest neighbour waited for its rows.
     pub before_honest: usize,
 }
@@ -105,6 +105,7 @@ pub async fn flood(
         datapath: *datapaths.first().context("no source")?,
         followers,
     };
+    let before = memory_bytes(std::process::id(), "VmRSS")?;
     let ips: Vec<String> = (0..forged)
         .map(|number| {
             format!(
@@ -144,7 +145,8 @@ pub async fn flood(
     Ok(Flood {
         rows: status.rows,
         left_out: status.left_out,
-        resident: [waiting, memory_bytes(std::process::id(), "VmRSS")?],
+        growth: [waiting, memory_bytes(std::process::id(), "VmRSS")?]
+            .map(|bytes| bytes.saturating_sub(before)),
         before_honest,
     })
 }

@@ -4,9 +4,10 @@ use neighsteer::mirror::Settings;
 use neighsteer_tests::{flood::flood, own_process};
 
 #[tokio::test]
-async fn fifteen_thousand_forged_neighbours_cost_no_memory_and_keep_no_honest_one_waiting() {
+async fn fifteen_thousand_forged_neighbours_cost_memory_only_for_their_rows_and_keep_no_honest_one_waiting()
+ {
     if own_process::run(
-        "flood::fifteen_thousand_forged_neighbours_cost_no_memory_and_keep_no_honest_one_waiting",
+        "flood::fifteen_thousand_forged_neighbours_cost_memory_only_for_their_rows_and_keep_no_honest_one_waiting",
     ) {
         return;
     }
@@ -22,7 +23,10 @@ async fn fifteen_thousand_forged_neighbours_cost_no_memory_and_keep_no_honest_on
     // Transactions under way when it was seen, and half of its own.
     assert!(flood.before_honest <= 4_000, "{flood:?}");
     assert!(
-        flood.resident.iter().all(|bytes| *bytes < 150_000_000),
+        flood
+            .growth
+            .iter()
+            .all(|bytes| *bytes < 1_000 * flood.rows as u64),
         "{flood:?}"
     );
 }

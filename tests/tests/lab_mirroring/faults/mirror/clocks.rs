@@ -50,19 +50,31 @@ async fn a_node_an_hour_behind_writes_rows_that_live_as_long_as_the_sources() {
 }
 
 #[tokio::test]
-async fn a_clock_that_steps_there_and_back_rewrites_nothing() {
+async fn a_clock_that_steps_there_and_back_rewrites_only_the_rows_that_change() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     let written = mirror.status().counters.writes.total();
-    for ms in [HOUR, -2 * HOUR, HOUR] {
+    for (step, ms) in [HOUR, -2 * HOUR, HOUR].into_iter().enumerate() {
         mirror.step_clock(ms);
+        let (mac, began) = (format!("02:00:00:00:00:7{step}"), now());
+        mirror.write(&[relearn("10.0.0.1", &mac)]).await;
+        let rows = mirror.converge().await;
+        let changed = of_followers(&rows, FOLLOWERS, "10.0.0.1");
+        assert_eq!(changed.len(), FOLLOWERS);
+        for row in changed {
+            assert!((began..=now()).contains(&row.timestamp), "{row:?}");
+        }
         // More than one periodic comparison.
         let comparisons = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
         mirror.run_for(comparisons).await;
     }
     let rows = mirror.converge().await;
-    assert_eq!(mirror.status().counters.writes.total(), written, "{rows:?}");
+    assert_eq!(
+        mirror.status().counters.writes.total(),
+        written + 3 * FOLLOWERS as u64,
+        "{rows:?}"
+    );
 }
 
 #[tokio::test]
