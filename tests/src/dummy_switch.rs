@@ -118,7 +118,7 @@ impl DummySwitch {
             Err(DummySwitchError::Program { program, source })
                 if source.kind() == io::ErrorKind::NotFound =>
             {
-                println!("SKIPPED: {program} is not installed");
+                crate::skip(format_args!("{program} is not installed"));
                 return Ok(None);
             }
             started => started?,

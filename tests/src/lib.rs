@@ -34,6 +34,7 @@ pub mod report;
 pub mod responder;
 pub mod rig;
 pub mod seed;
+mod skip;
 pub mod soak;
 pub mod southbound;
 pub mod static_rows;
@@ -43,3 +44,4 @@ pub mod twins;
 pub mod vm;
 
 pub use lab::schema;
+pub use skip::skip;

@@ -20,7 +20,7 @@ pub fn kernel() -> Option<String> {
 pub fn is_elsewhere() -> bool {
     let elsewhere = kernel().is_none();
     if elsewhere {
-        println!("SKIPPED: it takes a kernel with Open vSwitch: cargo xtask vm run");
+        crate::skip("it takes a kernel with Open vSwitch: cargo xtask vm run");
     }
     elsewhere
 }

@@ -42,7 +42,7 @@ fn missing(program: &Path) -> Option<String> {
 fn the_classifier_says_on_arm64_of_the_corpus_what_it_says_here() {
     let program = emulated();
     if let Some(reason) = missing(&program) {
-        println!("SKIPPED: {reason}");
+        neighsteer_tests::skip(reason);
         return;
     }
     let corpus = corpus::load().unwrap();

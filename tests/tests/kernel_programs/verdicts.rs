@@ -64,7 +64,7 @@ const POLICIES: [Option<Policy>; 5] = [
 fn skipped() -> bool {
     match kernel::missing() {
         Some(reason) => {
-            println!("SKIPPED: {reason}");
+            neighsteer_tests::skip(reason);
             true
         }
         None => false,

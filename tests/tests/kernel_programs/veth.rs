@@ -47,7 +47,7 @@ impl VethPair {
     /// A fresh pair of interfaces, or `None` if this machine cannot have one.
     pub fn new() -> Option<Self> {
         if let Some(reason) = kernel::missing() {
-            println!("SKIPPED: {reason}");
+            neighsteer_tests::skip(reason);
             return None;
         }
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();

@@ -66,6 +66,7 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;

@@ -93,6 +93,7 @@ fn accept_no_routes(lab: &Lab) {
 }
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
@@ -119,6 +120,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
 }
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
     if vm::is_elsewhere() {
         return;
@@ -131,6 +133,7 @@ fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
 
 /// An ovs-vswitchd that starts takes off the ingress qdisc of a former one, and the filter in it.
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
     let Some(mut rig) = start() else { return };
     accept_no_routes(&rig.lab);
@@ -163,6 +166,7 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
 /// Only the first network namespace of a kernel shows the limit of the neighbour tables. The agent is there on a
 /// real node.
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::{agent, query, start, status};
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;

@@ -11,6 +11,7 @@ use neighsteer_tests::{
 use crate::{agent, start};
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
     let Some(rig) = start() else { return };

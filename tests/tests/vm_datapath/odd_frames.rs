@@ -58,6 +58,7 @@ fn counted(bridge: &KernelBridge) -> BTreeMap<(Kind, Decision), u64> {
 }
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it() {
     let parts = by_policy();
     let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
@@ -100,6 +101,7 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
 }
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_reads_it() {
     let mut parts = by_policy();
     for (_, entries) in &mut parts {

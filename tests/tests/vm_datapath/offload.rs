@@ -35,6 +35,7 @@ fn qdisc() -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     let Some(mut bridge) = KernelBridge::start(SHAPE, &OFFLOAD).await else {
         return;

@@ -50,6 +50,7 @@ pub fn unicast() -> [(Decision, Vec<u8>); 5] {
 }
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_follower() {
     let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
         return;

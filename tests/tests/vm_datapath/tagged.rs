@@ -11,6 +11,7 @@ const TAG: u32 = 0x5200;
 const TIMES: usize = 10;
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn flows_of_others_match_the_tag_and_the_decision_and_nothing_without_a_tag() {
     let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
         return;

@@ -31,6 +31,7 @@ fn reply() -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn a_tag_beside_the_frame_is_steered_and_counted_as_one_in_it() {
     let shape = |gateway_vlan| Shape {
         followers: 2,

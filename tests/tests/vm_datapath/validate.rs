@@ -25,6 +25,7 @@ fn solicitation(hop_limit: u8) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs `cargo xtask vm run`"]
 async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dropped() {
     let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
         return;

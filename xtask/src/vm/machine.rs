@@ -65,6 +65,7 @@ impl Job {
         let has_agent = name == WITH_AGENT;
         let threads = if has_agent { "1" } else { PROCESSORS };
         let arguments = [
+            "--include-ignored",
             "--show-output",
             "--format=pretty",
             "--color=never",

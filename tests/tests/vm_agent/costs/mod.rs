@@ -195,6 +195,7 @@ fn compare(what: &str, most: u64, count: impl Fn(&Costs) -> u64) {
 }
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn a_scan_of_absent_addresses_causes_no_revalidation_for_each() {
     // On a slow machine the agent's lease may time out now and then, which causes some.
     let most = u64::from(ADDRESSES) / 10;
@@ -204,6 +205,7 @@ fn a_scan_of_absent_addresses_causes_no_revalidation_for_each() {
 }
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn broadcast_requests_between_other_hosts_cause_no_upcall_for_each() {
     compare("upcalls for broadcast requests", REQUESTS / 10, |costs| {
         costs.upcalls_of_requests
@@ -211,6 +213,7 @@ fn broadcast_requests_between_other_hosts_cause_no_upcall_for_each() {
 }
 
 #[test]
+#[ignore = "needs `cargo xtask vm run`"]
 fn a_redirect_does_not_split_the_hosts_tunnels_into_a_datapath_flow_for_each_address() {
     compare("datapath flows for tunnels", 2, |costs| {
         costs.flows_of_tunnels.try_into().unwrap()
