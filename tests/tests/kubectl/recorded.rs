@@ -45,6 +45,7 @@ fn the_plugin_merges_the_bundles_of_a_folder() {
     run("status").expect(1, &["steering 1 -\nworker-8", "its problems are unknown"]);
     run("neighbors 172.18.0.9").expect(1, &["duplicate: claimed by"]);
     run("audit").expect(0, &["worker-7 br-ex yes", "worker-8 br-ex yes"]);
+    run("bindings").expect(0, &["worker-7 br-ex", "worker-8 br-ex"]);
     let why = "why tenant-1 172.18.0.9";
     run(why).expect(
         2,

@@ -43,6 +43,28 @@ fn doctor_and_audit_group_what_several_nodes_find_and_keep_each_nodes_verdict() 
 }
 
 #[test]
+fn bindings_counts_rows_from_the_fields_of_the_first_release_and_keeps_each_nodes_verdict() {
+    let plugin = Plugin::new(cluster(2, |number, words| {
+        assert_eq!(words, ["bindings", "--output", "json"]);
+        let total = json!({"right": 5, "missing": 1, "stale": 0, "wrong": number, "expiring": 0, "other_datapath": 0});
+        let bridge = json!({"bridge": "br-ex", "bindings": vec![json!({}); 5_000], "followers": [{}, {}], "total": total});
+        prints(&json!([bridge]), number as i32)
+    }));
+    let lines = [
+        "node-001 br-ex 5000 2 5 1 0 1",
+        "lists the rows:\n node-001\n",
+    ];
+    plugin.run("bindings").expect(1, &lines);
+    let report = plugin
+        .run("-v 6 bindings --node node-000 -o json")
+        .expect(0, &[])
+        .json();
+    assert_eq!(report["nodes"]["node-000"]["bridges"][0]["followers"], 2);
+    let version = plugin.run("version --client -o json").json();
+    assert_eq!(version["version"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
 fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_done() {
     let plugin = Plugin::new(cluster(5, |number, words| {
         let mut answer =

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
+pub mod bindings;
 pub mod doctor;
 pub mod dry_run;
 pub mod incidents;

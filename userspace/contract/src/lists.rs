@@ -132,7 +132,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for First<T> {
 }
 
 /// The length of a list. `--dry-run=counts` prints that number in place of the list.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Count(pub usize);
 
 impl<'de> Deserialize<'de> for Count {

@@ -15,6 +15,7 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24);
     bin_name = "kubectl neighsteer",
     version,
     args_override_self = true,
+    args = flags_without_effect(),
     after_help = "\
 Examples:
   kubectl neighsteer incidents
@@ -45,6 +46,22 @@ impl Args {
     pub(crate) fn pod_namespace(&self) -> Option<&str> {
         self.selection.namespace.as_deref()
     }
+}
+
+/// The global flags of kubectl and oc for their logs, caches and profiles. Aliases and scripts pass them to every command.
+fn flags_without_effect() -> impl Iterator<Item = clap::Arg> {
+    let with_value = "cache-dir kuberc log-backtrace-at log-dir log-file log-file-max-size log-flush-frequency loglevel \
+                      profile profile-output stderrthreshold vmodule";
+    let switches = "add-dir-header alsologtostderr disable-compression logtostderr match-server-version one-output \
+                    skip-headers skip-log-headers warnings-as-errors";
+    let flag = |name: &'static str| clap::Arg::new(name).long(name).global(true).hide(true);
+    let switch = move |name| flag(name).num_args(0..=1).require_equals(true);
+    let level = flag("v").short('v').value_name("LEVEL").num_args(0..=1);
+    let flags = with_value
+        .split(' ')
+        .map(flag)
+        .chain(switches.split(' ').map(switch));
+    flags.chain([level.value_parser(clap::value_parser!(u32))])
 }
 
 /// The values of `-o`.
@@ -80,7 +97,9 @@ pub(crate) enum Command {
     /// Check on each node that everything is in place for the agent
     Doctor,
     /// Check each node's bridges, and count their resubmits
-    Audit(Audit),
+    Audit(Bridges),
+    /// Compare the followers' MAC bindings with the source's
+    Bindings(Bridges),
     /// Make the selected agents remove their flows and rows, until `resume` or a reboot
     Pause {
         /// Pause every node. Without this flag, --node or --node-selector is required
@@ -99,23 +118,29 @@ pub(crate) enum Command {
         #[arg(value_name = "FOLDER")]
         folder: Option<PathBuf>,
     },
+    /// Show the plugin's version; `status` shows those of the agents
+    Version {
+        /// Accepted as in kubectl
+        #[arg(long = "client", hide = true)]
+        _client: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Audit {
+pub(crate) struct Bridges {
     /// Only this bridge
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
 }
 
-impl Audit {
-    /// The arguments of `neighsteer` that run this audit on a node.
-    pub(crate) fn arguments(&self) -> Vec<&str> {
+impl Bridges {
+    /// The arguments of `neighsteer` that run `command` for these bridges.
+    pub(crate) fn arguments(&self, command: &'static str) -> Vec<&str> {
         let bridge = self
             .bridge
             .iter()
             .flat_map(|name| ["--bridge", name.as_str()]);
-        ["audit"].into_iter().chain(bridge).collect()
+        [command].into_iter().chain(bridge).collect()
     }
 }
 
@@ -138,7 +163,7 @@ pub(crate) struct Why {
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Agents")]
 pub(crate) struct Selection {
-    /// For `why` the pod's namespace; for other commands the agents' namespace
+    /// The agents' namespace, or for `why` the pod's
     #[arg(short, long, global = true, value_parser = name)]
     pub(crate) namespace: Option<String>,
     /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, or that of the context]
@@ -217,6 +242,9 @@ pub(crate) struct Access {
     /// The UID to impersonate
     #[arg(long, global = true, hide_short_help = true, value_name = "UID")]
     pub(crate) as_uid: Option<String>,
+    /// An extra field of the user to impersonate. Repeatable
+    #[arg(long, global = true, hide_short_help = true, value_name = "KEY=VALUE")]
+    pub(crate) as_user_extra: Vec<String>,
     /// The API server's URL
     #[arg(short, long, global = true, hide_short_help = true, value_name = "URL")]
     pub(crate) server: Option<String>,
@@ -233,6 +261,12 @@ pub(crate) struct Access {
     /// The bearer token
     #[arg(long, global = true, hide_short_help = true)]
     pub(crate) token: Option<String>,
+    /// The user name for basic authentication
+    #[arg(long, global = true, hide_short_help = true)]
+    pub(crate) username: Option<String>,
+    /// The password for basic authentication
+    #[arg(long, global = true, hide_short_help = true)]
+    pub(crate) password: Option<String>,
     /// The user's certificate
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE")]
     pub(crate) client_certificate: Option<String>,
@@ -255,6 +289,8 @@ impl Access {
             &mut self.tls_server_name,
             &mut self.certificate_authority,
             &mut self.token,
+            &mut self.username,
+            &mut self.password,
             &mut self.client_certificate,
             &mut self.client_key,
         ] {

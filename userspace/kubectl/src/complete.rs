@@ -70,7 +70,8 @@ pub(crate) async fn run(words: &[String]) {
 /// The candidates for a command's flags or subcommands, each with its help after a tab.
 fn names(command: &Command, of_flags: bool) -> Vec<String> {
     if of_flags {
-        let flags = command.get_arguments().filter_map(|flag| {
+        let flags = command.get_arguments().filter(|flag| !flag.is_hide_set());
+        let flags = flags.filter_map(|flag| {
             let help = flag.get_help().map(ToString::to_string);
             Some(format!(
                 "--{}\t{}",

@@ -37,7 +37,7 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
                 complete::run(words).await;
                 Ok(ExitCode::SUCCESS)
             }
-            _ => commands::run(&parse(commit, &words)).await,
+            _ => commands::run(&parse(commit, &words), commit).await,
         }
     };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -56,9 +56,7 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
 
 /// Parses the command line of this process, whose arguments are `words`. Exits after `--help`, `--version` or an error.
 fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
-    let commit = commit.map_or_else(String::new, |commit| format!(" (commit {commit})"));
-    let version = format!("{}{commit}", env!("CARGO_PKG_VERSION"));
-    let mut root = args::Args::command().version(version);
+    let mut root = args::Args::command().version(commands::version::short(commit));
     root.build();
     let mut arguments = Vec::from_iter(std::env::args_os());
     // clap drops the values that a repeatable flag has before the subcommand if it also has some after it.

@@ -44,9 +44,14 @@ pub(crate) fn print(
             lines.join("\n") + "\n"
         }
     };
-    match io::stdout().lock().write_all(text.as_bytes()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
-        written => written.context("cannot write to standard output")?,
-    }
+    write(&text)?;
     Ok(report.exit_code(coverage).into())
+}
+
+/// Writes to standard output. A reader that has gone is no error.
+pub(crate) fn write(text: &str) -> anyhow::Result<()> {
+    match io::stdout().lock().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("cannot write to standard output"),
+    }
 }

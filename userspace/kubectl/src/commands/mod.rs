@@ -5,12 +5,13 @@ mod check;
 mod neighbors;
 mod recorded;
 mod status;
+pub(crate) mod version;
 mod why;
 
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::bail;
-use neighsteer_contract::{List, audit::Audit, incidents::Incidents};
+use neighsteer_contract::{List, audit::Audit, bindings::Bindings, incidents::Incidents};
 
 use crate::{
     api::Api,
@@ -18,8 +19,8 @@ use crate::{
     clock::now_ms,
     fleet::{Agent, Fleet, agents, least_right},
     merge::{
-        Coverage, Report, audit::AuditReport, caveats, doctor::DoctorReport, incidents,
-        pause::PauseReport,
+        Coverage, Report, audit::AuditReport, bindings::BindingsReport, caveats,
+        doctor::DoctorReport, incidents, pause::PauseReport,
     },
     output::print,
 };
@@ -28,9 +29,14 @@ use crate::{
 const QUICK: Duration = Duration::from_secs(15);
 /// The default of `--request-timeout` for commands that read databases, trace frames or wait for a bridge.
 const SLOW: Duration = Duration::from_mins(1);
+/// The largest answer of `bindings`, which lists every row that differs.
+const MAX_BINDINGS_MIB: usize = 256;
 
 /// Runs the command, prints its report, and returns the exit code.
-pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<ExitCode> {
+    if let Command::Version { .. } = args.command {
+        return version::run(args.output, commit);
+    }
     match &*args.from {
         [] => {}
         [path] => return recorded::run(args, path),
@@ -71,6 +77,8 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Command::Check => print(format, check::run(fleet).await?),
         Command::Doctor => print(format, doctor(fleet).await?),
         Command::Audit(flags) => print(format, audit(fleet, flags).await?),
+        Command::Bindings(flags) => print(format, bindings(fleet, flags).await?),
+        Command::Version { .. } => version::run(format, commit),
         Command::Pause { .. } => print(format, pause(fleet, "pause").await?),
         Command::Resume { .. } => print(format, pause(fleet, "resume").await?),
         Command::Bundle { folder } => print(format, bundle::run(fleet, folder.as_deref()).await?),
@@ -104,12 +112,26 @@ async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
     Ok((report, coverage))
 }
 
-async fn audit(fleet: &Fleet, flags: &args::Audit) -> anyhow::Result<(AuditReport, Coverage)> {
-    let query = async |agent: &Agent| fleet.json(agent, &flags.arguments()).await;
+async fn audit(fleet: &Fleet, flags: &args::Bridges) -> anyhow::Result<(AuditReport, Coverage)> {
+    let query = async |agent: &Agent| fleet.json(agent, &flags.arguments("audit")).await;
     let mut report = AuditReport::default();
     let merge = |agent: &Agent, (audits, code): (List<Audit>, u8)| {
         fleet.add_caveats(agent, audits.iter().filter_map(caveats::of_audit));
         report.add(&agent.node, audits.0, code);
+    };
+    let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+    Ok((report, coverage))
+}
+
+async fn bindings(
+    fleet: &Fleet,
+    flags: &args::Bridges,
+) -> anyhow::Result<(BindingsReport, Coverage)> {
+    let arguments = flags.arguments("bindings");
+    let query = async |agent: &Agent| fleet.long_json(agent, &arguments, MAX_BINDINGS_MIB).await;
+    let mut report = BindingsReport::default();
+    let merge = |agent: &Agent, (bridges, code): (List<Bindings>, u8)| {
+        report.add(&agent.node, bridges.0, code);
     };
     let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
     Ok((report, coverage))

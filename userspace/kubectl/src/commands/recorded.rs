@@ -14,6 +14,7 @@ use neighsteer_bundles::{FORMAT, Found, Input};
 use neighsteer_contract::{
     List,
     audit::Audit,
+    bindings::Bindings,
     incidents::Incidents,
     neighbors::{Neighbor, Wanted},
     status::Status,
@@ -29,6 +30,7 @@ use crate::{
     merge::{
         Coverage, Report,
         audit::AuditReport,
+        bindings::BindingsReport,
         caveats, incidents, neighbors,
         owners::Owners,
         status::{NodeStatus, StatusReport},
@@ -60,9 +62,10 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
         Command::Status => print(format, open()?.status()),
         Command::Incidents { all } => print(format, open()?.incidents(*all)),
         Command::Neighbors { wanted } => print(format, open()?.neighbors(*wanted)),
-        Command::Audit(audit) => print(format, open()?.audit(&audit.arguments())?),
+        Command::Audit(audit) => print(format, open()?.audit(&audit.arguments("audit"))?),
+        Command::Bindings(flags) => print(format, open()?.bindings(&flags.arguments("bindings"))?),
         Command::Why(why) => print(format, open()?.why(why, args.pod_namespace())?),
-        _ => bail!("--from is for status, incidents, neighbors, audit and why"),
+        _ => bail!("--from is for status, incidents, neighbors, audit, bindings and why"),
     }
 }
 
@@ -200,15 +203,37 @@ impl Recorded {
     }
 
     fn audit(&self, arguments: &[&str]) -> anyhow::Result<(AuditReport, Coverage)> {
-        let (mut report, mut coverage) = (AuditReport::default(), self.coverage());
+        let mut report = AuditReport::default();
+        let coverage =
+            self.run_on_each(arguments, |node, audits: List<Audit>, code, coverage| {
+                coverage.add_caveats(node, audits.iter().filter_map(caveats::of_audit));
+                report.add(node, audits.0, code);
+            })?;
+        Ok((report, coverage))
+    }
+
+    fn bindings(&self, arguments: &[&str]) -> anyhow::Result<(BindingsReport, Coverage)> {
+        let mut report = BindingsReport::default();
+        let coverage = self.run_on_each(arguments, |node, bridges: List<Bindings>, code, _| {
+            report.add(node, bridges.0, code);
+        })?;
+        Ok((report, coverage))
+    }
+
+    /// Runs `neighsteer` on each bundle, and merges each node's answer and exit code.
+    fn run_on_each<T: DeserializeOwned>(
+        &self,
+        arguments: &[&str],
+        mut merge: impl FnMut(&Text, T, u8, &mut Coverage),
+    ) -> anyhow::Result<Coverage> {
+        let mut coverage = self.coverage();
         for (node, found) in &self.bundles {
             let (stdout, exit) = neighsteer(arguments, &self.input, found)?;
             coverage.add_caveats(node, exit.caveats());
-            match exit.answer::<List<Audit>>(serde_json::from_slice(&stdout)) {
-                Ok((audits, code)) => {
+            match exit.answer(serde_json::from_slice(&stdout)) {
+                Ok((answer, code)) => {
                     coverage.answered += 1;
-                    coverage.add_caveats(node, audits.iter().filter_map(caveats::of_audit));
-                    report.add(node, audits.0, code);
+                    merge(node, answer, code, &mut coverage);
                 }
                 Err(error) => {
                     let reason = Text::new(error.to_string());
@@ -216,7 +241,7 @@ impl Recorded {
                 }
             }
         }
-        Ok((report, coverage))
+        Ok(coverage)
     }
 
     fn why(&self, args: &Why, namespace: Option<&str>) -> anyhow::Result<(WhyReport, Coverage)> {

@@ -3,6 +3,7 @@
 //! No report depends on the order in which the nodes answer.
 
 pub(crate) mod audit;
+pub(crate) mod bindings;
 pub(crate) mod bundle;
 pub(crate) mod caveats;
 pub(crate) mod check;

@@ -1,0 +1,76 @@
+//! `bindings`: how many of the followers' rows differ from the source's, on each bridge.
+
+use std::collections::BTreeMap;
+
+use neighsteer_contract::bindings::Bindings;
+use serde::Serialize;
+
+use super::{Coverage, Report, section, table};
+use crate::text::{Text, names};
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct BindingsReport {
+    nodes: BTreeMap<Text, NodeBindings>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeBindings {
+    /// Whether `neighsteer bindings` reported a fault by its exit code. A row in flight is no fault.
+    has_fault: bool,
+    bridges: Vec<Bindings>,
+}
+
+impl BindingsReport {
+    pub(crate) fn add(&mut self, node: &Text, bridges: Vec<Bindings>, exit_code: u8) {
+        let has_fault = exit_code != 0;
+        self.nodes
+            .insert(node.clone(), NodeBindings { has_fault, bridges });
+    }
+}
+
+impl Report for BindingsReport {
+    fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
+        let header = [
+            "NODE",
+            "BRIDGE",
+            "BINDINGS",
+            "FOLLOWERS",
+            "RIGHT",
+            "MISSING",
+            "STALE",
+            "WRONG",
+            "EXPIRING",
+            "OTHER-DATAPATH",
+        ];
+        let rows = self.nodes.iter().flat_map(|(node, answer)| {
+            answer.bridges.iter().map(move |bridge| {
+                let rows = &bridge.total;
+                let states = [
+                    rows.right,
+                    rows.missing,
+                    rows.stale,
+                    rows.wrong,
+                    rows.expiring,
+                    rows.other_datapath,
+                ];
+                let mut cells = vec![node.to_string(), bridge.bridge.to_string()];
+                cells
+                    .extend([bridge.bindings.0, bridge.followers.0].map(|count| count.to_string()));
+                cells.extend(states.map(|count| count.to_string()));
+                cells
+            })
+        });
+        let mut lines = table(&header, if is_wide { header.len() } else { 8 }, rows);
+        let faulty = self.nodes.iter().filter(|(_, answer)| answer.has_fault);
+        let faulty = Vec::from_iter(faulty.map(|(node, _)| node));
+        let faulty = (!faulty.is_empty()).then(|| names(faulty, is_wide));
+        let heading =
+            "nodes whose rows differ; `neighsteer bindings` in the agent's pod lists the rows:";
+        lines.extend(section(heading, faulty.into_iter()));
+        lines
+    }
+
+    fn has_findings(&self) -> bool {
+        self.nodes.values().any(|answer| answer.has_fault)
+    }
+}
