@@ -2,6 +2,7 @@
 //! targets in `fuzz/fuzz_targets` and the replay of their corpus (`fuzz_corpus`) call the same ones.
 
 mod capture;
+mod certificate;
 mod flow_text;
 mod framing;
 mod input;
@@ -20,7 +21,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 8] = [
     Target {
         name: "framing",
         run: framing::run,
@@ -48,6 +49,10 @@ pub const TARGETS: [Target; 7] = [
     Target {
         name: "capture",
         run: capture::run,
+    },
+    Target {
+        name: "certificate",
+        run: certificate::run,
     },
 ];
 

@@ -1,9 +1,10 @@
 //! The plugin and the agent use the credentials that a real kubectl uses.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use crate::{
     network::{Network, SERVED},
+    plugin::{Ended, binary},
     routes::{cluster, network},
 };
 
@@ -83,14 +84,27 @@ fn the_last_of_two_equal_keys_wins() {
 }
 
 #[test]
-fn two_users_or_contexts_of_one_name_are_refused() {
+fn the_global_flags_of_kubectl_are_accepted() {
     let (network, port) = network();
-    for others in [
-        ["{name: u, user: {token: other}}", ""],
-        ["", "{name: c, context: {cluster: c}}"],
-    ] {
-        write_config(&network, port, "token: invented-token", others);
-        network.expect(&[], &[]);
+    write_config(&network, port, "", ["", ""]);
+    network.expect_of_plugin(
+        "--username a --password b -v 2 --cache-dir cache",
+        &[],
+        &["login a:b"],
+    );
+    let options = Command::new("kubectl").arg("options").output().unwrap();
+    let options = String::from_utf8(options.stdout).unwrap();
+    let flags = options
+        .split_whitespace()
+        .filter(|word| word.starts_with("--"));
+    let flags = Vec::from_iter(flags.filter_map(|word| word.strip_suffix(':')?.split_once('=')));
+    assert!(flags.len() > 20, "{options}");
+    for (flag, default) in flags {
+        let flag = format!("{flag}={}", if default == "false" { default } else { "1" });
+        let output = Command::new(binary())
+            .args([&flag, "version", &flag])
+            .output();
+        Ended::from(output.unwrap()).expect(0, &[env!("CARGO_PKG_VERSION")]);
     }
 }
 

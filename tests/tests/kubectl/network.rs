@@ -14,11 +14,9 @@ use std::{
     time::Duration,
 };
 
-use neighsteer_tests::lab::wait_until;
+use neighsteer_tests::{lab::wait_until, plugin::binary};
 use tempfile::TempDir;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
-
-use crate::plugin::binary;
 
 /// What a server notes for a request with the kubeconfig's token.
 pub const SERVED: &str = "served";
@@ -105,11 +103,21 @@ impl Network {
             let request = head(&mut client)?;
             if tls.is_none() || request.contains("Bearer invented-token") {
                 notes.lock().unwrap().push(SERVED.to_owned());
+            } else if request.contains("Basic YTpi") {
+                notes.lock().unwrap().push("login a:b".to_owned());
             }
             let body = r#"{"kind":"List","apiVersion":"v1","metadata":{"resourceVersion":"1"},"items":[]}"#;
             let length = body.len();
             write!(client, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")?;
             client.flush()
+        })
+    }
+
+    /// An HTTP proxy that refuses every request.
+    pub fn refusing_proxy(&mut self) -> u16 {
+        self.listen(|mut client, _| {
+            head(&mut client)?;
+            client.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n")
         })
     }
 
@@ -177,9 +185,14 @@ impl Network {
         .unwrap();
     }
 
-    /// Runs a client, and compares what the servers and proxies have noted.
+    /// Runs a client, and compares what the servers and proxies have noted. Returns its standard error.
     #[track_caller]
-    fn run(&self, mut client: Command, variables: &[(&str, &str)], expected: &[&str]) {
+    pub fn run(
+        &self,
+        mut client: Command,
+        variables: &[(&str, &str)],
+        expected: &[&str],
+    ) -> String {
         client.env_clear().current_dir(self.folder());
         client.env("PATH", std::env::var_os("PATH").unwrap());
         client
@@ -204,6 +217,7 @@ impl Network {
         notes.dedup();
         let config = fs::read_to_string(self.folder().join("config")).unwrap_or_default();
         assert_eq!(notes, expected, "{client:?}\n{config}\n{errors}");
+        errors
     }
 
     /// kubectl and the plugin, with these flags.
@@ -241,8 +255,13 @@ impl Network {
 
     #[track_caller]
     pub fn expect_of_agent(&self, variables: &[(&str, &str)], expected: &[&str]) {
+        self.run(self.agent(&["--kubeconfig=config"]), variables, expected);
+    }
+
+    /// A command of the agent that reads the Nodes, and finds no Open vSwitch or OVN.
+    pub fn agent(&self, flags: &[&str]) -> Command {
         let mut agent = Command::new(neighsteer_tests::lab::binary().unwrap());
-        agent.args("doctor --nodes kubernetes --kubeconfig config".split(' '));
+        agent.args(["doctor", "--nodes=kubernetes"]).args(flags);
         let nothing = self.folder().join("nothing").display().to_string();
         for flag in ["ovs-db", "ovn-nb", "ovn-sb"] {
             agent.arg(format!("--{flag}=unix:{nothing}"));
@@ -250,7 +269,7 @@ impl Network {
         for flag in ["ovs-rundir", "state-dir", "bpffs"] {
             agent.arg(format!("--{flag}={nothing}"));
         }
-        self.run(agent, variables, expected);
+        agent
     }
 }
 
@@ -263,7 +282,7 @@ impl Drop for Network {
     }
 }
 
-fn plugin() -> Command {
+pub fn plugin() -> Command {
     let mut plugin = Command::new(binary());
     plugin.arg("status");
     plugin

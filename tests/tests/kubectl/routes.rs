@@ -73,6 +73,8 @@ fn the_variables_choose_a_proxy_for_a_server_that_is_not_loopback() {
         );
     }
     network.expect(&[("HTTP_PROXY", &proxy), ("ALL_PROXY", &proxy)], direct);
+    let refusing = format!("127.0.0.1:{}", network.refusing_proxy());
+    network.expect(&[("HTTPS_PROXY", &refusing)], &[]);
 }
 
 #[test]

@@ -4,6 +4,10 @@
 mod chart;
 mod command_line;
 mod fixtures;
+mod kubeconfigs;
+#[path = "../kubectl/network.rs"]
+#[expect(dead_code, reason = "the plugin's tests use more of it")]
+mod network;
 mod output;
 #[path = "../lab_agent/rig.rs"]
 #[expect(dead_code, reason = "the other tests with an agent use more of it")]

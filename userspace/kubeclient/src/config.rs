@@ -3,14 +3,14 @@
 
 use std::fs;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kube::{
     Config,
     config::{AuthInfo, Cluster, ExecAuthCluster, Kubeconfig, KubeconfigError},
 };
 use secrecy::{ExposeSecret as _, SecretString};
-use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
-use crate::error::Error;
+use crate::{credential_plugin::has_credentials, error::Error, warning::Warn};
 
 /// Merges kubeconfigs as kubectl does: the first file that defines a name or the current context wins.
 ///
@@ -32,7 +32,7 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
 ///
 /// # Errors
 /// If the context leads to no server, or its settings are invalid.
-pub fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
+pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     let name = kubeconfig.current_context.filter(|name| !name.is_empty());
     let name = name.ok_or(KubeconfigError::CurrentContextNotSet)?;
     let mut contexts = kubeconfig.contexts.into_iter();
@@ -47,31 +47,37 @@ pub fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
     let user = users.find(|named| Some(&named.name) == context.user.as_ref());
     let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
     normalize(&mut cluster, &mut user);
-    refuse_contradictions(&cluster, &user)?;
+    warn_of_contradictions(&cluster, &user, warn);
     // kubectl sends `token` only if `tokenFile` gives none.
     let token_file = user
         .token_file
         .as_ref()
         .and_then(|path| fs::metadata(path).ok());
-    if token_file.is_some_and(|file| file.is_file() && file.len() > 0) {
-        user.token = None;
+    if token_file.is_some_and(|file| file.is_file() && file.len() > 0)
+        && user.token.take().is_some()
+    {
+        warn(
+            "the kubeconfig has token and tokenFile, and tokenFile is used: to use token, remove tokenFile",
+        );
     }
 
     let loaded = ExecAuthCluster::try_from(&cluster)?;
-    let authority = loaded.certificate_authority_data.as_deref();
-    let authorities = authority.map(authorities).transpose()?;
     let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
-    if is_insecure && authorities.is_some() {
-        return Err(Error::Setting(
-            "insecure-skip-tls-verify and a certificate authority exclude each other",
-        ));
-    }
     let mut server = cluster.server.ok_or(KubeconfigError::MissingClusterUrl)?;
     if !server.contains("://") {
         server.insert_str(0, "http://");
     }
+    let has_tls = server.to_ascii_lowercase().starts_with("https://");
+    let authority = loaded.certificate_authority_data.as_deref();
+    let authorities = authority.map(|pem| authorities(pem, warn));
+    if has_tls && !is_insecure && authorities.as_ref().is_some_and(Vec::is_empty) {
+        return Err(Error::Setting("the certificate authority is not valid PEM"));
+    }
     // Like kubectl, send no credentials to a server without TLS.
-    if !server.to_ascii_lowercase().starts_with("https://") {
+    if !has_tls {
+        if has_credentials(&user) || user.exec.is_some() {
+            warn("the kubeconfig's server has no TLS, so it gets no credentials: use an https URL");
+        }
         user = AuthInfo::default();
     }
     if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
@@ -90,42 +96,61 @@ pub fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
     Ok(config)
 }
 
-/// Refuses the pairs of settings that kubectl refuses, of which kube would silently ignore one.
-fn refuse_contradictions(cluster: &Cluster, user: &AuthInfo) -> Result<(), Error> {
-    let has_certificate =
-        user.client_certificate.is_some() || user.client_certificate_data.is_some();
-    let contradiction = if cluster.certificate_authority.is_some()
-        && cluster.certificate_authority_data.is_some()
-    {
-        "certificate-authority and certificate-authority-data exclude each other"
-    } else if user.client_certificate.is_some() && user.client_certificate_data.is_some() {
-        "client-certificate and client-certificate-data exclude each other"
-    } else if has_certificate && user.client_key.is_some() && user.client_key_data.is_some() {
-        "client-key and client-key-data exclude each other"
-    } else if user.token.is_some() && (user.username.is_some() || user.password.is_some()) {
-        "a token and a username or password exclude each other"
-    } else {
-        return Ok(());
-    };
-    Err(Error::Setting(contradiction))
+/// Warns of the pairs of settings that kubectl refuses, and of which kube ignores one.
+fn warn_of_contradictions(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
+    let authority = [
+        &cluster.certificate_authority,
+        &cluster.certificate_authority_data,
+    ]
+    .map(Option::is_some);
+    let login = [user.username.is_some(), user.password.is_some()];
+    for (applies, warning) in [
+        (
+            cluster.insecure_skip_tls_verify == Some(true) && authority.contains(&true),
+            "the kubeconfig has insecure-skip-tls-verify and certificate-authority, and the server is not verified: remove insecure-skip-tls-verify",
+        ),
+        (
+            authority == [true; 2],
+            "the kubeconfig has certificate-authority and certificate-authority-data, and the data is used: remove one",
+        ),
+        (
+            user.client_certificate.is_some() && user.client_certificate_data.is_some(),
+            "the kubeconfig has client-certificate and client-certificate-data, and the data is used: remove one",
+        ),
+        (
+            user.client_key.is_some() && user.client_key_data.is_some(),
+            "the kubeconfig has client-key and client-key-data, and the data is used: remove one",
+        ),
+        (
+            user.token.is_some() && login == [true; 2],
+            "the kubeconfig has token, username and password, and token is ignored: remove token, or the other two",
+        ),
+        (
+            user.token.is_some() && login[0] != login[1],
+            "the kubeconfig has token with username or password, and token is used: remove the other",
+        ),
+    ] {
+        if applies {
+            warn(warning);
+        }
+    }
 }
 
-/// The certificates of a PEM file, in DER. A block that cannot be decoded is skipped, as in Go.
-fn authorities(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    const BEGIN: &str = "\n-----BEGIN ";
+/// The certificates of a PEM file, in DER. A block that is commented out or cannot be decoded is skipped, as in Go.
+fn authorities(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
+    let pem = String::from_utf8_lossy(pem);
     // Each block is parsed alone, so that a block without an end does not hide the next one.
-    let pem = format!("\n{}", String::from_utf8_lossy(pem));
-    let blocks = pem
-        .split(BEGIN)
-        .skip(1)
-        .map(|block| format!("{BEGIN}{block}"));
-    let certificates =
-        blocks.filter_map(|block| CertificateDer::from_pem_slice(block.as_bytes()).ok());
-    let certificates = Vec::from_iter(certificates.map(|der| der.to_vec()));
-    if certificates.is_empty() {
-        return Err(Error::Setting("the certificate authority is not valid PEM"));
-    }
-    Ok(certificates)
+    let parts = pem.split("-----BEGIN CERTIFICATE-----");
+    let certificates = parts.clone().zip(parts.skip(1)).filter_map(|(before, block)| {
+        let prefix = before.rsplit('\n').next().filter(|text| !text.contains('#'))?;
+        let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
+        let der = STANDARD.decode(String::from_iter(base64.split_whitespace())).ok()?;
+        if !prefix.is_empty() {
+            warn("certificate-authority has a byte order mark or other text before a BEGIN CERTIFICATE: remove that text");
+        }
+        Some(der)
+    });
+    certificates.collect()
 }
 
 fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
@@ -187,7 +212,7 @@ mod tests {
                  clusters: [{{name: a, cluster: {{server: '{scheme}127.0.0.1:6443'}}}}]\n\
                  users: [{{name: a, user: {{token: secret}}}}]\n"
             );
-            let config = config(Kubeconfig::from_yaml(&text).unwrap()).unwrap();
+            let config = config(Kubeconfig::from_yaml(&text).unwrap(), |_| {}).unwrap();
             assert_eq!(config.auth_info.token.is_some(), has_token, "{scheme}");
         }
     }

@@ -3,7 +3,7 @@
 use std::{
     future::{Ready, ready},
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -21,7 +21,7 @@ use hyper_util::{
 use tokio::time::timeout;
 use tower::Service as _;
 
-use crate::{proxy::Proxy, tls::Tls};
+use crate::{proxy::Proxy, tls::Tls, warning::Warn};
 
 /// How long a connection is idle before its first TCP keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -29,6 +29,10 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered TCP keepalives that end a connection.
 const KEEPALIVE_RETRIES: u32 = 3;
+/// How long a pod waits for the proxy before it also tries a direct connection.
+const PROXY_HEAD_START: Duration = Duration::from_secs(2);
+
+pub(crate) const DIRECT_IN_POD: &str = "the proxy in HTTPS_PROXY does not reach the API server, so this pod connects directly: add the API server to NO_PROXY";
 
 trait Io: Read + Write + Send + Unpin {}
 
@@ -39,6 +43,11 @@ pub(crate) struct Connector {
     /// The TLS settings; `None` if neither the server nor the proxy has TLS.
     pub(crate) tls: Option<Tls>,
     pub(crate) timeout: Option<Duration>,
+    /// Whether the client uses a pod's service account.
+    pub(crate) is_in_pod: bool,
+    /// The end of a failed connection's error: how to choose the other route. Empty if no variable names a proxy.
+    pub(crate) advice: &'static str,
+    pub(crate) warn: Warn,
 }
 
 pub(crate) struct Stream {
@@ -67,14 +76,53 @@ impl Connector {
     }
 
     async fn route(&self, server: Uri) -> io::Result<Stream> {
-        let io = match &self.proxy {
-            None => tcp(server.clone()).await?,
-            Some(proxy) => {
-                let io = self.through(proxy, server.clone()).await;
-                io.map_err(|error| failed(proxy, &error))?
-            }
+        let mut proxied = match &self.proxy {
+            None => return self.directly(&server).await,
+            Some(proxy) => Box::pin(self.by_proxy(proxy, &server)),
         };
-        self.secured(io, &server).await
+        if !self.is_in_pod {
+            return proxied.await;
+        }
+        // In a pod, 0.1.0 ignored HTTPS_PROXY and 0.2.0 used it. Clusters depend on either route.
+        let mut direct = pin!(async {
+            self.directly(&server)
+                .await
+                .inspect(|_| (self.warn)(DIRECT_IN_POD))
+        });
+        let result = match timeout(PROXY_HEAD_START, &mut proxied).await {
+            Ok(result) => result,
+            Err(_) => tokio::select! {
+                result = &mut proxied => result,
+                result = &mut direct => return if result.is_ok() { result } else { proxied.await },
+            },
+        };
+        match result {
+            Err(error) => direct.await.or(Err(error)),
+            connected => connected,
+        }
+    }
+
+    async fn directly(&self, server: &Uri) -> io::Result<Stream> {
+        let io = tcp(server.clone())
+            .await
+            .map_err(|error| match self.advice {
+                "" => error,
+                _ => self.failed("the connection", &error),
+            });
+        self.secured(io?, server).await
+    }
+
+    async fn by_proxy(&self, proxy: &Proxy, server: &Uri) -> io::Result<Stream> {
+        let io = self.through(proxy, server.clone()).await;
+        let io = io.map_err(|error| self.failed(&format!("the proxy {}", proxy.url), &error))?;
+        self.secured(io, server).await
+    }
+
+    /// An error with the innermost cause and the advice: hyper's outer errors say nothing of use.
+    fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
+        let causes = std::iter::successors(Some(error), |&error| error.source());
+        let cause = causes.last().unwrap_or(error);
+        io::Error::other(format!("{what} fails: {cause}{}", self.advice))
     }
 
     async fn through(&self, proxy: &Proxy, server: Uri) -> io::Result<Stream> {
@@ -134,13 +182,6 @@ fn with_port(server: Uri) -> Uri {
     }
     let host = server.host().unwrap_or_default();
     format!("http://{host}:80").parse().unwrap_or(server)
-}
-
-/// An error that names the proxy and the innermost cause: hyper's outer errors say nothing of use.
-fn failed(proxy: &Proxy, error: &(dyn std::error::Error + 'static)) -> io::Error {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    let (url, cause) = (&proxy.url, causes.last().unwrap_or(error));
-    io::Error::other(format!("the proxy {url} fails: {cause}"))
 }
 
 /// A connector that hands an open connection to hyper's SOCKS or CONNECT client.

@@ -19,6 +19,8 @@ use serde_json::json;
 use tokio::{sync::Mutex, task::spawn_blocking};
 use tower::BoxError;
 
+use crate::warning::Warn;
+
 /// The plugin's output. It has no `Debug`, which would print the secrets.
 #[derive(Deserialize)]
 struct ExecCredential {
@@ -50,18 +52,35 @@ pub(crate) struct CredentialPlugin {
 impl CredentialPlugin {
     /// Takes the plugin out of `user`, runs it, and puts its client certificate into `user`. Blocks. `None` without a
     /// plugin, or if the user has other credentials: the plugin is then removed, but not run.
-    pub(crate) fn start(user: &mut AuthInfo) -> Result<Option<Self>, AuthError> {
-        let has_credentials = user.token.is_some()
-            || user.token_file.is_some()
-            || user.username.is_some()
-            || user.auth_provider.is_some()
-            || user.client_certificate.is_some()
-            || user.client_certificate_data.is_some();
-        let Some(exec) = user.exec.take().filter(|_| !has_credentials) else {
+    pub(crate) fn start(user: &mut AuthInfo, warn: Warn) -> Result<Option<Self>, AuthError> {
+        let Some(exec) = user.exec.take() else {
             return Ok(None);
         };
+        if has_credentials(user) {
+            if has_certificate(user) {
+                warn(
+                    "the kubeconfig has exec and client-certificate, and exec is ignored: to use exec, remove client-certificate",
+                );
+            }
+            return Ok(None);
+        }
+        if user.username.is_some() {
+            warn("the kubeconfig has exec and username, and exec is used: remove username");
+        }
+        if exec.interactive_mode == Some(ExecInteractiveMode::Always) && !io::stdin().is_terminal()
+        {
+            warn(
+                "the kubeconfig has interactiveMode: Always, but the credential plugin runs without a terminal: use IfAvailable",
+            );
+        }
         let status = run(&exec)?;
-        let token = Mutex::new(status.token()?);
+        let token = status.token()?;
+        if token.header.is_none() && status.identity().is_none() {
+            warn(
+                "the kubeconfig's exec gave no token and no certificate, so the server gets no credentials",
+            );
+        }
+        let token = Mutex::new(token);
         if let Some((certificate, key)) = status.identity() {
             user.client_certificate_data = Some(STANDARD.encode(certificate));
             user.client_key_data = Some(STANDARD.encode(key).into());
@@ -79,7 +98,9 @@ impl CredentialPlugin {
             .is_some_and(|expiry| expiry <= Timestamp::now());
         if has_expired && token.header.is_some() {
             let exec = Arc::clone(&self.exec);
-            *token = spawn_blocking(move || run(&exec)?.token()).await??;
+            let renewed = spawn_blocking(move || run(&exec)?.token()).await??;
+            renewed.header.as_ref().ok_or(AuthError::ExecPluginFailed)?;
+            *token = renewed;
         }
         Ok(token.header.clone())
     }
@@ -95,10 +116,8 @@ impl Status {
         let header = filled(self.token.as_deref()).map(|token| format!("Bearer {token}").parse());
         let mut header: Option<HeaderValue> =
             header.transpose().map_err(AuthError::InvalidBearerToken)?;
-        match &mut header {
-            Some(header) => header.set_sensitive(true),
-            None if self.identity().is_none() => return Err(AuthError::ExecPluginFailed),
-            None => {}
+        if let Some(header) = &mut header {
+            header.set_sensitive(true);
         }
         let expiry = self.expiration_timestamp.as_deref().map(str::parse);
         let expiry = expiry.transpose();
@@ -107,18 +126,30 @@ impl Status {
     }
 }
 
+/// Whether the user has credentials other than a credential plugin.
+pub(crate) fn has_credentials(user: &AuthInfo) -> bool {
+    user.token.is_some()
+        || user.token_file.is_some()
+        || (user.username.is_some() && user.password.is_some())
+        || user.auth_provider.is_some()
+        || has_certificate(user)
+}
+
+fn has_certificate(user: &AuthInfo) -> bool {
+    user.client_certificate.is_some() || user.client_certificate_data.is_some()
+}
+
 fn filled(text: Option<&str>) -> Option<&str> {
     text.map(str::trim).filter(|text| !text.is_empty())
 }
 
 fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
     let program = exec.command.as_deref().ok_or(AuthError::MissingCommand)?;
-    let is_interactive =
-        exec.interactive_mode != Some(ExecInteractiveMode::Never) && io::stdin().is_terminal();
-    if exec.interactive_mode == Some(ExecInteractiveMode::Always) && !is_interactive {
-        let error = io::Error::other("it needs a terminal (interactiveMode: Always)");
-        return Err(AuthError::AuthExecStart(error));
-    }
+    let is_interactive = match exec.interactive_mode {
+        Some(ExecInteractiveMode::Always) => true,
+        Some(ExecInteractiveMode::Never) => false,
+        _ => io::stdin().is_terminal(),
+    };
     let mut spec = json!({"interactive": is_interactive});
     if let (Some(cluster), Some(spec)) = (&exec.cluster, spec.as_object_mut()) {
         spec.insert("cluster".to_owned(), json!(cluster));

@@ -1,5 +1,5 @@
-//! A client that reaches the API server wherever kubectl does, by the same route, and refuses the certificates that
-//! kubectl refuses. kube's own rules for proxies, certificates and credential plugins differ from those of Go.
+//! A client that reaches the API server wherever kubectl does, by the same route. kube's own rules for proxies,
+//! certificates and credential plugins differ from those of Go.
 //!
 //! This crate is for the agent and `kubectl neighsteer` only, and promises no stable interface.
 #![doc(hidden)]
@@ -12,7 +12,7 @@ mod parse;
 mod proxy;
 mod redact;
 mod tls;
-mod x509;
+mod warning;
 
 use std::sync::Arc;
 
@@ -32,20 +32,46 @@ pub use self::{
     error::Error,
     parse::parse,
     redact::{describe, redacted},
+    tls::Verifier,
+    warning::Warn,
 };
-use self::{connect::Connector, credential_plugin::CredentialPlugin, proxy::Proxy, tls::Tls};
+use self::{
+    connect::{Connector, DIRECT_IN_POD},
+    credential_plugin::CredentialPlugin,
+    proxy::Proxy,
+    tls::Tls,
+};
 
 /// Makes a client of the API server that retries no request. The call blocks while it reads files or runs a credential
 /// plugin, and needs a tokio runtime.
 ///
 /// # Errors
 /// If the proxy, the certificates or the credentials cannot be used.
-pub fn client(mut config: Config) -> Result<Client, Error> {
+pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
+    // kube sets this file only for a pod's service account.
+    let is_in_pod = config.root_cert_file.is_some();
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let proxy = match &config.proxy_url {
         Some(url) => Some(Proxy::new(url)?),
-        None => Proxy::from_environment(&config.cluster_url, |name| std::env::var(name).ok())?,
+        None => match Proxy::from_environment(&config.cluster_url, variable) {
+            Err(_) if is_in_pod => {
+                warn(DIRECT_IN_POD);
+                None
+            }
+            proxy => proxy?,
+        },
     };
-    let plugin = CredentialPlugin::start(&mut config.auth_info);
+    let has_variable = variable("HTTPS_PROXY")
+        .or(variable("https_proxy"))
+        .is_some();
+    let advice = match (&proxy, &config.proxy_url) {
+        (Some(_), None) => "; to connect directly, add the API server to NO_PROXY",
+        (None, _) if has_variable && !is_in_pod => {
+            "; HTTPS_PROXY does not apply to this server: to use a proxy, set proxy-url in the kubeconfig"
+        }
+        _ => "",
+    };
+    let plugin = CredentialPlugin::start(&mut config.auth_info, warn);
     let plugin = Arc::new(plugin.map_err(|error| Error::Credentials(error.into()))?);
     let is_tls = |url: &http::Uri| url.scheme_str() == Some("https");
     let needs_tls = is_tls(&config.cluster_url) || proxy.iter().any(|proxy| is_tls(&proxy.url));
@@ -60,6 +86,9 @@ pub fn client(mut config: Config) -> Result<Client, Error> {
         proxy,
         tls,
         timeout: config.connect_timeout,
+        is_in_pod,
+        advice,
+        warn,
     });
     let connector = tower::service_fn(move |server| Arc::clone(&connector).connect(server));
     let http = HttpClient::builder(TokioExecutor::new()).build::<_, Body>(connector);

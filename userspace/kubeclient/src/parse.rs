@@ -6,26 +6,28 @@ use kube::config::Kubeconfig;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
-use crate::error::Error;
+use crate::{error::Error, warning::Warn};
 
 /// Parses the text of the kubeconfig at `path`, and resolves its relative paths against that file's directory.
 ///
 /// # Errors
-/// If the text is not YAML, has a value of the wrong type, or has two entries of one name.
-pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, Error> {
+/// If the text is not YAML, or has a value of the wrong type.
+pub fn parse(text: &str, path: &Path, warn: Warn) -> Result<Kubeconfig, Error> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
     let documents: Vec<Value> =
         serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default();
     // The strict parser goes first, because only its error has a line number.
     let strict = Kubeconfig::from_yaml(text);
     let mut kubeconfig = strict.or_else(|error| parse_leniently(&documents).ok_or(error))?;
-    documents.iter().try_for_each(refuse_like_kubectl)?;
+    for document in &documents {
+        warn_of_oddities(document, warn);
+    }
     resolve_paths(&mut kubeconfig, path.parent().unwrap_or(path));
     Ok(kubeconfig)
 }
 
-/// Refuses a YAML document that kube accepts but kubectl does not.
-fn refuse_like_kubectl(document: &Value) -> Result<(), Error> {
+/// Warns of what kube accepts in a YAML document, but kubectl does not.
+fn warn_of_oddities(document: &Value, warn: Warn) {
     let entries = |list| {
         document
             .get(list)
@@ -35,22 +37,31 @@ fn refuse_like_kubectl(document: &Value) -> Result<(), Error> {
     };
     let mut switches =
         entries("clusters").filter_map(|named| named.pointer("/cluster/insecure-skip-tls-verify"));
-    // kube would take "true" in quotes for true, and verify no certificate.
     if switches.any(Value::is_string) {
-        return Err(Error::Setting(
-            "insecure-skip-tls-verify must be true or false, without quotes",
-        ));
+        warn(
+            "the kubeconfig has insecure-skip-tls-verify in quotes, which is read as a boolean: remove the quotes",
+        );
     }
-    for list in ["clusters", "contexts", "users"] {
+    for (list, warning) in [
+        (
+            "clusters",
+            "the kubeconfig has two clusters of one name, and the first is used: remove one",
+        ),
+        (
+            "contexts",
+            "the kubeconfig has two contexts of one name, and the first is used: remove one",
+        ),
+        (
+            "users",
+            "the kubeconfig has two users of one name, and the first is used: remove one",
+        ),
+    ] {
         let mut seen = BTreeSet::new();
         let mut names = entries(list).filter_map(|named| named.get("name")?.as_str());
         if !names.all(|name| seen.insert(name)) {
-            return Err(Error::Setting(
-                "two of its clusters, contexts or users have the same name: remove one",
-            ));
+            warn(warning);
         }
     }
-    Ok(())
 }
 
 /// Parses a kubeconfig that kube refuses but kubectl accepts: `null` and missing fields count as empty, and the last of

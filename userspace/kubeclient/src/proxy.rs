@@ -65,7 +65,8 @@ impl Proxy {
             url.insert_str(0, "http://");
         }
         // Go ignores a variable that is no URL.
-        url.parse().ok().as_ref().map(Self::new).transpose()
+        let proxy = url.parse().ok().as_ref().map(Self::new).transpose();
+        proxy.map_err(|_| Error::Setting("the proxy's protocol in HTTPS_PROXY or HTTP_PROXY is not supported: to connect directly, add the API server to NO_PROXY"))
     }
 
     pub(crate) fn is_socks(&self) -> bool {

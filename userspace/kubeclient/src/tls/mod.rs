@@ -1,5 +1,8 @@
 //! TLS settings: the trusted certificate authorities, and the client certificate.
 
+mod certificate;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 use std::{fs, io, sync::Arc};
@@ -21,7 +24,7 @@ use tokio_rustls::{
     },
 };
 
-use self::verify::Verifier;
+pub use self::verify::Verifier;
 use crate::{error::Error, proxy::host};
 
 pub(crate) struct Tls {

@@ -1,72 +1,141 @@
-//! Has rustls verify a server by the rules of Go.
+//! Verifies the API server's certificate with rustls and webpki.
+//!
+//! webpki builds the chain, and checks its signatures, dates, CA flags, path lengths, purposes and names. It checks
+//! nothing of a trusted certificate, and no `keyCertSign`, so this file does.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{net::IpAddr, time::Duration};
 
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, Error, OtherError, PeerMisbehaved, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::WebPkiSupportedAlgorithms,
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{self, WebPkiSupportedAlgorithms},
+    pki_types::{
+        AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName,
+        SignatureVerificationAlgorithm, UnixTime,
+    },
+    server::ParsedCertificate,
 };
 
-use crate::x509::{Certificate, Refusal, verify_chain};
+use super::certificate::{Certificate, Role};
 
+/// The verifier of the API server's certificate.
 #[derive(Debug)]
-pub(super) struct Verifier {
-    /// The trusted certificates in DER. `None` with `insecure-skip-tls-verify`: a server's certificates must then only parse.
-    pub(super) roots: Option<Vec<Vec<u8>>>,
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
+pub struct Verifier {
+    /// The trusted certificates in DER. `None` with `insecure-skip-tls-verify`, which accepts every server.
+    pub roots: Option<Vec<Vec<u8>>>,
+    pub algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
-    /// Verifies the handshake's signature with at most `max_algorithms` of the algorithms for its scheme. Accepts any
-    /// signature with `insecure-skip-tls-verify`.
-    fn verify_handshake(
+    fn verify_chain(
         &self,
-        message: &[u8],
-        server: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-        max_algorithms: usize,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        if self.roots.is_some() {
-            let mut schemes = self.algorithms.mapping.iter();
-            let scheme = schemes.find(|(scheme, _)| *scheme == signature.scheme);
-            let (_, algorithms) =
-                scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-            let algorithms = algorithms.iter().copied().take(max_algorithms);
-            let key = Certificate::parse(server)?.key;
-            key.verify(algorithms, message, signature.signature())?;
+        server: &Certificate,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let issuer =
+            |der: &[u8]| Certificate::parse(der, Role::Issuer).filter(|issuer| issuer.may_sign);
+        let intermediates = Vec::from_iter(intermediates.iter().filter_map(|der| issuer(der)));
+        let sent = Vec::from_iter(intermediates.iter().chain([server]));
+        let (mut anchors, mut unusable) = (RootCertStore::empty(), None);
+        for root in self.roots.iter().flatten().filter_map(|der| issuer(der)) {
+            if root.is_authority && sent.iter().any(|sent| sent.issuer == root.subject) {
+                let added = check_trusted(&root, now).and_then(|()| anchors.add(root.copy));
+                unusable = unusable.or(added.err());
+            }
         }
-        Ok(HandshakeSignatureValid::assertion())
+        if let Some(error) = unusable.filter(|_| anchors.is_empty()) {
+            return Err(error);
+        }
+        let algorithms = self.algorithms.all.iter();
+        let algorithms = Vec::from_iter(algorithms.map(|&algorithm| OnOriginal {
+            algorithm,
+            sent: &sent,
+        }));
+        let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
+            algorithms.iter().map(|algorithm| algorithm as _).collect();
+        let copies = Vec::from_iter(intermediates.iter().map(|issuer| issuer.copy.clone()));
+        let server = ParsedCertificate::try_from(&server.copy)?;
+        verify_server_cert_signed_by_trust_anchor(&server, &anchors, &copies, now, &algorithms)
+    }
+}
+
+/// Checks the dates and the purpose of a trusted certificate.
+fn check_trusted(trusted: &Certificate, time: UnixTime) -> Result<(), Error> {
+    let [not_before, not_after] = trusted
+        .validity
+        .map(Duration::from_secs)
+        .map(UnixTime::since_unix_epoch);
+    Err(Error::from(if time < not_before {
+        CertificateError::NotValidYetContext { time, not_before }
+    } else if time > not_after {
+        CertificateError::ExpiredContext { time, not_after }
+    } else if !trusted.may_serve {
+        CertificateError::InvalidPurpose
+    } else {
+        return Ok(());
+    }))
+}
+
+fn parse(der: &[u8], role: Role<'_>) -> Result<Certificate, CertificateError> {
+    Certificate::parse(der, role).ok_or(CertificateError::BadEncoding)
+}
+
+/// An algorithm that verifies the signature of a certificate's copy against the bytes that the server has sent.
+#[derive(Debug)]
+struct OnOriginal<'a> {
+    algorithm: &'static dyn SignatureVerificationAlgorithm,
+    sent: &'a [&'a Certificate],
+}
+
+impl SignatureVerificationAlgorithm for OnOriginal<'_> {
+    fn verify_signature(
+        &self,
+        key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let original = self.sent.iter().find(|sent| sent.signed_in_copy == message);
+        let signed = &original.ok_or(InvalidSignature)?.signed;
+        self.algorithm.verify_signature(key, signed, signature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.algorithm.public_key_alg_id()
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.algorithm.signature_alg_id()
     }
 }
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        server: &CertificateDer<'_>,
+        original: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // Go refuses a malformed certificate of the server even if no chain needs it, and skips a malformed root.
-        let server = Certificate::parse(server)?;
-        let intermediates = intermediates.iter().map(|der| Certificate::parse(der));
-        let intermediates = intermediates.collect::<Result<Vec<_>, _>>()?;
         let Some(roots) = &self.roots else {
             return Ok(ServerCertVerified::assertion());
         };
-        let roots = Vec::from_iter(roots.iter().filter_map(|der| Certificate::parse(der).ok()));
-        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        verify_chain(&server, &intermediates, &roots, self.algorithms, now_s)?;
-        if server.is_for(name) {
-            return Ok(ServerCertVerified::assertion());
+        let name = match name {
+            ServerName::IpAddress(address) => IpAddr::from(*address).to_canonical().into(),
+            name => name.clone(),
+        };
+        let server = parse(original, Role::Server(&name))?;
+        if roots.iter().any(|root| **root == **original) {
+            check_trusted(&server, now)?;
+        } else {
+            self.verify_chain(&server, intermediates, now)?;
         }
-        Err(Error::from(CertificateError::NotValidForNameContext {
-            expected: name.to_owned(),
-            presented: server.hosts(),
-        }))
+        verify_server_name(&ParsedCertificate::try_from(&server.copy)?, &name)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -75,7 +144,12 @@ impl ServerCertVerifier for Verifier {
         server: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(message, server, signature, usize::MAX)
+        if self.roots.is_none() {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        // Only the key is read, which is the same in each role.
+        let server = parse(server, Role::Issuer)?;
+        crypto::verify_tls12_signature(message, &server.copy, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -84,64 +158,19 @@ impl ServerCertVerifier for Verifier {
         server: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        use SignatureScheme::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512};
-        // TLS 1.3 forbids PKCS #1, and its schemes name the curve, which is that of their first algorithm.
-        if [RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512].contains(&signature.scheme) {
-            return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
+        if self.roots.is_none() {
+            return Ok(HandshakeSignatureValid::assertion());
         }
-        self.verify_handshake(message, server, signature, 1)
+        let server = parse(server, Role::Issuer)?;
+        crypto::verify_tls13_signature(message, &server.copy, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let mut schemes = self.algorithms.supported_schemes();
         // ring cannot verify P-521, which does not matter if nothing is verified.
-        schemes.extend(
-            self.roots
-                .is_none()
-                .then_some(SignatureScheme::ECDSA_NISTP521_SHA512),
-        );
+        if self.roots.is_none() {
+            schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        }
         schemes
-    }
-}
-
-/// A reason for which rustls has no variant. rustls prints it with `Debug`.
-#[derive(thiserror::Error)]
-#[error("{0}")]
-struct Reason(String);
-
-impl fmt::Debug for Reason {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        let at = |seconds: i64| {
-            UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()))
-        };
-        let other =
-            |text: &str| CertificateError::Other(OtherError(Arc::new(Reason(text.to_owned()))));
-        Self::InvalidCertificate(match refusal {
-            Refusal::UnknownIssuer => CertificateError::UnknownIssuer,
-            Refusal::BadSignature => CertificateError::BadSignature,
-            Refusal::NotForServers => CertificateError::InvalidPurpose,
-            Refusal::UnknownCriticalExtension => CertificateError::UnhandledCriticalExtension,
-            Refusal::Expired(not_after) => CertificateError::ExpiredContext {
-                time: UnixTime::now(),
-                not_after: at(not_after),
-            },
-            Refusal::NotValidYet(not_before) => CertificateError::NotValidYetContext {
-                time: UnixTime::now(),
-                not_before: at(not_before),
-            },
-            Refusal::Malformed(field) => other(&format!("a certificate has a malformed {field}")),
-            Refusal::UnsupportedAlgorithm => other("a signature's algorithm is not supported"),
-            Refusal::IssuerIsNoAuthority => other("an issuer may not sign certificates"),
-            Refusal::PathTooLong => other("the chain is longer than an issuer allows"),
-            Refusal::NameNotPermitted => other("an issuer's name constraints forbid a name"),
-            Refusal::NoValidPolicy => other("the chain has no valid certificate policy"),
-            Refusal::TooComplex => other("the chain has too many issuers or name constraints"),
-        })
     }
 }

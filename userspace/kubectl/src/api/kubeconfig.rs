@@ -1,11 +1,13 @@
 //! Makes a client from the user's kubeconfig. That file holds secrets, so no error quotes its content.
 
 use std::{
+    collections::{BTreeSet, HashMap},
     env,
     fs::File,
     io,
     io::Read as _,
     path::{Path, PathBuf},
+    sync::Mutex,
 };
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -27,17 +29,29 @@ const MAX_KUBECONFIG: u64 = 16 << 20;
 const MAX_TOKEN: u64 = 1 << 20;
 
 pub(super) fn client(access: &Access) -> anyhow::Result<Client> {
+    ensure!(
+        !(access.insecure_skip_tls_verify && access.certificate_authority.is_some()),
+        "--insecure-skip-tls-verify and --certificate-authority exclude each other"
+    );
     let config = config(access).map_err(|error| anyhow!(describe(&error)));
     let mut config = config.context("cannot use the kubeconfig")?;
     impersonate(access, &mut config.auth_info)?;
     trim_token(&mut config.auth_info)?;
-    neighsteer_kubeclient::client(config).map_err(|error| match error {
+    neighsteer_kubeclient::client(config, warn).map_err(|error| match error {
         ClientError::Setting(text) => anyhow!(text),
         error => {
             let other = "the kubeconfig's certificates or key cannot be used";
             anyhow!(redacted(&error).unwrap_or_else(|| other.to_owned()))
         }
     })
+}
+
+/// Prints a warning once, although each file or connection may cause it.
+fn warn(text: &'static str) {
+    static PRINTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    if PRINTED.lock().is_ok_and(|mut printed| printed.insert(text)) {
+        eprintln!("warning: {text}");
+    }
 }
 
 /// Reads the file of `--kubeconfig`, or else the existing files of `$KUBECONFIG`, or else `~/.kube/config`.
@@ -68,7 +82,7 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
             )));
         }
         let text = text::decode(&bytes).map_err(io::Error::other)?;
-        neighsteer_kubeclient::parse(&text, path)
+        neighsteer_kubeclient::parse(&text, path, warn)
             .map_err(|error| io::Error::other(describe(&error)))
     };
     read().map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))
@@ -106,14 +120,16 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     let mut users = file.auth_infos.into_iter();
     let user = users.find(|named| named.name == user_name);
     if user.is_none() && access.user.is_some() {
-        return Err(ClientError::Setting("it does not have the user of --user"));
+        warn(
+            "the kubeconfig does not have the user of --user, so none of its credentials are used",
+        );
     }
     let mut cluster = cluster.and_then(|named| named.cluster).unwrap_or_default();
     let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
     apply_flags(access, &mut cluster, &mut user);
     context.user = Some(user_name.clone());
     let name = "chosen".to_owned();
-    neighsteer_kubeclient::config(Kubeconfig {
+    let chosen = Kubeconfig {
         clusters: vec![NamedCluster {
             name: context.cluster.clone(),
             cluster: Some(cluster),
@@ -131,7 +147,8 @@ fn config(access: &Access) -> Result<Config, ClientError> {
             ..NamedContext::default()
         }],
         ..Kubeconfig::default()
-    })
+    };
+    neighsteer_kubeclient::config(chosen, warn)
 }
 
 fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
@@ -146,6 +163,12 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     }
     if let Some(token) = &access.token {
         (user.token, user.token_file) = (Some(token.as_str().into()), None);
+        // kube would prefer the kubeconfig's login to the flag.
+        (user.username, user.password) = (None, None);
+    }
+    user.username = access.username.clone().or(user.username.take());
+    if let Some(password) = &access.password {
+        user.password = Some(password.as_str().into());
     }
     if let Some(path) = &access.client_certificate {
         (user.client_certificate, user.client_certificate_data) = (Some(path.clone()), None);
@@ -155,12 +178,28 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     }
 }
 
-/// Applies `--as`, `--as-group` and `--as-uid`. Each flag overrides only its own field of the kubeconfig.
+/// Applies `--as`, `--as-group`, `--as-uid` and `--as-user-extra`. Each flag overrides only its own field of the kubeconfig.
 fn impersonate(access: &Access, user: &mut AuthInfo) -> anyhow::Result<()> {
     user.impersonate = access.as_user.clone().or(user.impersonate.take());
     user.impersonate_uid = access.as_uid.clone().or(user.impersonate_uid.take());
     if !access.as_group.is_empty() {
         user.impersonate_groups = Some(access.as_group.clone());
+    }
+    if !access.as_user_extra.is_empty() {
+        ensure!(
+            user.impersonate.is_some(),
+            "--as-user-extra needs a user to impersonate: add --as"
+        );
+        let extras = user.impersonate_user_extra.insert(HashMap::new());
+        for extra in &access.as_user_extra {
+            let (key, value) = extra
+                .split_once('=')
+                .context("--as-user-extra takes KEY=VALUE")?;
+            extras
+                .entry(key.to_owned())
+                .or_default()
+                .push(value.to_owned());
+        }
     }
     ensure!(
         user.impersonate.is_some() || (access.as_group.is_empty() && access.as_uid.is_none()),

@@ -2,6 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use der::{AnyRef, Decode as _, Tag, Tagged as _};
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, SignatureScheme,
     client::{
@@ -37,9 +38,10 @@ impl ServerCertVerifier for AuthorityVerifier {
             // rustls checks the name last, so the rest of the certificate is valid.
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                 expected,
-                presented,
+                ..
             })) => {
-                let presented = conflicting_names(&presented, end_entity, server_name);
+                let presented = conflicting_names(end_entity, server_name);
+                let presented = presented.ok_or(CertificateError::BadEncoding)?;
                 if presented.is_empty() {
                     return Ok(ServerCertVerified::assertion());
                 }
@@ -81,25 +83,34 @@ impl ServerCertVerifier for AuthorityVerifier {
 
 /// For a certificate whose alternative names do not match `server_name`: the names that make this
 /// an error, by the rules of [`AuthorityVerifier`]. If there is none, the certificate is accepted.
-fn conflicting_names(
-    presented: &[String],
-    end_entity: &CertificateDer<'_>,
-    server_name: &ServerName<'_>,
-) -> Vec<String> {
-    if presented.is_empty() {
-        let name = common_name(end_entity)
-            .filter(|name| names_a_host(name) && !is_named(server_name, name));
-        return name.into_iter().collect();
+/// `None` if the names cannot be read.
+fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option<Vec<String>> {
+    const DNS: u32 = 2;
+    const IP: u32 = 7;
+    let fields = children(*children(AnyRef::from_der(certificate).ok()?)?.first()?)?;
+    // webpki has accepted the certificate, so it has version 3 and no unique identifiers.
+    let (subject, extensions) = (*fields.get(5)?, fields.get(7).copied());
+    let names = extensions.map_or(Some(Vec::new()), alternative_names)?;
+    if names.is_empty() {
+        let name =
+            common_name(subject).filter(|name| names_a_host(name) && !is_named(server_name, name));
+        return Some(name.into_iter().collect());
     }
-    // rustls gives the names only as debug text.
-    let names = presented.iter().filter_map(|name| match server_name {
-        ServerName::IpAddress(_) => name.strip_prefix("IpAddress(")?.strip_suffix(')'),
-        _ => name
-            .strip_prefix("DnsName(\"")?
-            .strip_suffix("\")")
-            .filter(|name| could_be_a_host_name(name)),
-    });
-    names.map(str::to_owned).collect()
+    let names = names
+        .iter()
+        .filter_map(|name| match (server_name, name.tag().number().0) {
+            (ServerName::IpAddress(_), IP) => {
+                let ipv4 = <[u8; 4]>::try_from(name.value()).map(IpAddr::from);
+                let address =
+                    ipv4.or_else(|_| <[u8; 16]>::try_from(name.value()).map(IpAddr::from));
+                Some(address.map_or_else(|_| "an invalid address".to_owned(), |ip| ip.to_string()))
+            }
+            (ServerName::DnsName(_), DNS) => String::from_utf8(name.value().to_vec())
+                .ok()
+                .filter(|name| could_be_a_host_name(name)),
+            _ => None,
+        });
+    Some(names.collect())
 }
 
 fn could_be_a_host_name(name: &str) -> bool {
@@ -120,46 +131,35 @@ fn is_named(server: &ServerName<'_>, name: &str) -> bool {
     }
 }
 
-/// The first common name of a certificate's subject.
-fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    const SEQUENCE: u8 = 0x30;
-    const SET: u8 = 0x31;
-    const OBJECT_IDENTIFIER: u8 = 0x06;
-    /// The DER encoding of OID 2.5.4.3.
-    const COMMON_NAME: [u8; 3] = [0x55, 0x04, 0x03];
-    let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-    let mut names = certificate.subject();
-    while let Some((SET, mut set, rest)) = element(names) {
-        names = rest;
-        while let Some((SEQUENCE, pair, rest)) = element(set) {
-            set = rest;
-            let (OBJECT_IDENTIFIER, kind, value) = element(pair)? else {
-                return None;
-            };
-            if kind == COMMON_NAME {
-                let (_, text, _) = element(value)?;
-                return String::from_utf8(text.to_vec()).ok();
-            }
+fn alternative_names(extensions: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+    const SUBJECT_ALT_NAME: [u8; 3] = [0x55, 29, 17];
+    for extension in children(*children(extensions)?.first()?)? {
+        let parts = children(extension)?;
+        if parts.first()?.value() == SUBJECT_ALT_NAME {
+            return Vec::from_der(parts.last()?.value()).ok();
         }
     }
-    None
+    Some(Vec::new())
 }
 
-/// Splits the first DER element off `der`: its tag, its content, and the remaining bytes.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&tag, rest) = der.split_first()?;
-    let (&first, rest) = rest.split_first()?;
-    let (length, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81..=0x84 => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            let length = bytes
-                .iter()
-                .fold(0_usize, |length, byte| length << 8 | usize::from(*byte));
-            (length, rest)
+/// The first common name of a certificate's subject.
+fn common_name(subject: AnyRef<'_>) -> Option<String> {
+    const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
+    let mut attributes = children(subject)?
+        .into_iter()
+        .filter_map(children)
+        .flatten();
+    attributes.find_map(|attribute| match *children(attribute)? {
+        [kind, text] if kind.value() == COMMON_NAME => {
+            String::from_utf8(text.value().to_vec()).ok()
         }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
+        _ => None,
+    })
+}
+
+fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+    AnyRef::new(Tag::Sequence, parent.value())
+        .ok()?
+        .decode_as()
+        .ok()
 }

@@ -48,7 +48,7 @@ impl Access {
     pub(super) fn client(&self) -> Result<Client, SourceError> {
         let mut config = self.config()?;
         kubeconfig::trim_token(&mut config.auth_info)?;
-        neighsteer_kubeclient::client(config).map_err(|error| {
+        neighsteer_kubeclient::client(config, kubeconfig::warn).map_err(|error| {
             let cause = neighsteer_kubeclient::redacted(&error)
                 .map_or_else(|| error.into(), BoxError::from);
             SourceError::new("the credentials or TLS settings cannot be used", cause)

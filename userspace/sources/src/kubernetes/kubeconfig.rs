@@ -1,6 +1,6 @@
 //! Reads a kubeconfig. It holds secrets, so no error about it quotes any of its content.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path, sync::Mutex};
 
 use kube::{
     Config,
@@ -19,16 +19,24 @@ const MAX_KUBECONFIG: u64 = 16 << 20;
 /// The size limit of a token file, in bytes. No server accepts a longer header.
 const MAX_TOKEN: u64 = 1 << 20;
 
+/// Logs a warning once, although the kubeconfig is read again for each client.
+pub(super) fn warn(text: &'static str) {
+    static LOGGED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    if LOGGED.lock().is_ok_and(|mut logged| logged.insert(text)) {
+        tracing::warn!("{text}");
+    }
+}
+
 /// Reads the client configuration of `context`, or of the kubeconfig's current context for `None`.
 pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceError> {
     let name = path.display();
     // kube's own reader would wait for the writer of a FIFO, and read a device for ever.
     let text = plain_file::read_text(path, MAX_KUBECONFIG)
         .map_err(|error| SourceError::new(format!("cannot read the kubeconfig {name}"), error))?;
-    let kubeconfig = neighsteer_kubeclient::parse(&text, path);
+    let kubeconfig = neighsteer_kubeclient::parse(&text, path, warn);
     let config = kubeconfig.and_then(|mut kubeconfig| {
         kubeconfig.current_context = context.map(str::to_owned).or(kubeconfig.current_context);
-        neighsteer_kubeclient::config(kubeconfig)
+        neighsteer_kubeclient::config(kubeconfig, warn)
     });
     config.map_err(|error| {
         let cause = match (&error, context) {

@@ -1,0 +1,211 @@
+//! Kubeconfigs and variables with which 0.1.0 connected, and which 0.2.0 refused or read differently.
+
+use std::{fs, net::TcpListener, process::Command};
+
+use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
+
+use crate::network::{Network, SERVED, plugin};
+
+/// A server whose certificate is in `ca.crt` and whose key is in `ca.key`, and its port. `other.crt` is unrelated.
+fn network() -> (Network, u16) {
+    let names = ["127.0.0.1", "0.0.0.0"].map(str::to_owned);
+    let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(names.clone()).unwrap());
+    let mut network = Network::new();
+    network.write("ca.crt", &own.cert.pem());
+    network.write("ca.key", &own.signing_key.serialize_pem());
+    network.write("other.crt", &other.cert.pem());
+    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let tls = ServerConfig::builder().with_no_client_auth();
+    let tls = tls.with_single_cert(vec![own.cert.der().clone()], key.into());
+    let port = network.server(Some(tls.unwrap()));
+    (network, port)
+}
+
+/// The plugin and the agent reach what is expected, print `text` once, and print no secret.
+#[track_caller]
+fn expect(network: &Network, expected: &[&str], text: &str) {
+    for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
+        let errors = network.run(client, &[], expected);
+        assert_eq!(errors.matches(text).count(), 1, "{text}: {errors}");
+        assert!(!errors.contains("invented"), "{errors}");
+    }
+}
+
+#[test]
+fn the_kubeconfigs_of_0_1_0_connect_with_a_warning() {
+    let (network, port) = network();
+    for (name, warning) in [
+        (
+            "insecure-with-ca",
+            "insecure-skip-tls-verify and certificate-authority",
+        ),
+        ("token-and-username", "token with username"),
+        ("two-of-one-name", "two contexts of one name"),
+    ] {
+        let folder = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/released/5ecc4e67/kubeconfigs"
+        );
+        let text = fs::read_to_string(format!("{folder}/{name}.yaml")).unwrap();
+        let text = text.replace("16443", &port.to_string());
+        network.write("config", &text.replace("invented", "invented-token"));
+        expect(&network, &[SERVED], warning);
+    }
+}
+
+#[test]
+fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
+    let (network, port) = network();
+    let [certificate, key] = ["ca.crt", "ca.key"].map(|name| {
+        let output = Command::new("base64")
+            .arg("-w0")
+            .arg(network.folder().join(name))
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    });
+    let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
+    network.write("marked.crt", &format!("\u{feff}{pem}"));
+    network.write("indented.crt", &format!("\n{pem}").replace('\n', "\r\n  "));
+    let trusted = &*format!("certificate-authority-data: {certificate}");
+    let both = &*format!("{trusted}, certificate-authority: other.crt");
+    let identity = format!("client-certificate-data: {certificate}, client-key-data: {key}");
+    let server = format!("server: 'https://127.0.0.1:{port}'");
+    for (cluster, user, warning) in [
+        (
+            "insecure-skip-tls-verify: true, certificate-authority: other.crt",
+            "",
+            "is not verified",
+        ),
+        (
+            "insecure-skip-tls-verify: true, certificate-authority: ca.key",
+            "",
+            "is not verified",
+        ),
+        ("insecure-skip-tls-verify: 'true'", "", "in quotes"),
+        ("certificate-authority: marked.crt", "", "byte order mark"),
+        ("certificate-authority: indented.crt", "", "other text"),
+        (both, "", "certificate-authority-data"),
+        (
+            trusted,
+            "client-certificate: gone",
+            "client-certificate-data",
+        ),
+        (trusted, "client-key: gone", "client-key-data"),
+        (trusted, "password: invented", "token is used"),
+    ] {
+        network.write_config(
+            &format!("{server}, {cluster}"),
+            &format!("{identity}, {user}"),
+        );
+        expect(&network, &[SERVED], warning);
+    }
+    network.write_config(&format!("{server}, {trusted}"), "username: a, password: b");
+    expect(&network, &["login a:b"], "token is ignored");
+    network.write_config(&format!("{server}, insecure-skip-tls-verify: 'false'"), "");
+    expect(&network, &[], "in quotes");
+}
+
+#[test]
+fn a_user_has_the_credentials_of_0_1_0_or_a_warning_says_how_to_get_them() {
+    let (network, port) = network();
+    network.write("token", "invented-token");
+    network.write("login", r#"{"status": {"token": "invented-token"}}"#);
+    network.write("nothing", r#"{"status": {}}"#);
+    for (user, expected, warning) in [
+        (
+            "token: invented-token}}, {name: u, user: {token: old",
+            &[SERVED][..],
+            "two users",
+        ),
+        (
+            "exec: {command: cat, args: [login], interactiveMode: Always}",
+            &[SERVED],
+            "interactiveMode",
+        ),
+        (
+            "exec: {command: cat, args: [login]}, username: a",
+            &[SERVED],
+            "exec is used",
+        ),
+        (
+            "exec: {command: cat, args: [nothing]}",
+            &[],
+            "exec gave no token",
+        ),
+        // 0.2.0 contradicts 0.1.0 in these two, and wins.
+        (
+            "token: old, tokenFile: token",
+            &[SERVED],
+            "remove tokenFile",
+        ),
+        (
+            "exec: {command: cat, args: [login]}, client-certificate: ca.crt, client-key: ca.key",
+            &[],
+            "remove client-certificate",
+        ),
+    ] {
+        let text = format!(
+            "current-context: c\ncontexts: [{{name: c, context: {{cluster: c, user: u}}}}]\n\
+             clusters: [{{name: c, cluster: {{server: 'https://127.0.0.1:{port}', certificate-authority: ca.crt}}}}]\n\
+             users: [{{name: u, user: {{{user}}}}}]\n"
+        );
+        network.write("config", &text);
+        expect(&network, expected, warning);
+    }
+    network.expect_of_plugin_alone("--user gone --token invented-token", &[SERVED]);
+}
+
+#[test]
+fn a_pod_connects_directly_if_the_proxy_does_not_reach_the_server() {
+    let (mut network, port) = network();
+    network.write("token", "invented-token");
+    network.write("namespace", "default");
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let account = "mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/kubernetes.io && \
+                   ln -s \"$PWD\" /var/run/secrets/kubernetes.io/serviceaccount && exec \"$@\"";
+    for (scheme, proxy, expected) in [
+        (
+            "http",
+            network.http_proxy(port),
+            &["CONNECT 0.0.0.0 -", SERVED][..],
+        ),
+        ("http", network.refusing_proxy(), &[SERVED]),
+        ("http", silent.local_addr().unwrap().port(), &[SERVED]),
+        ("socks4", port, &[SERVED]),
+    ] {
+        let (agent, mut pod) = (network.agent(&[]), Command::new("unshare"));
+        pod.args(["--mount", "sh", "-c", account, "sh"]);
+        pod.arg(agent.get_program()).args(agent.get_args());
+        let variables = [
+            // It leads to 127.0.0.1, but does not count as loopback.
+            ("KUBERNETES_SERVICE_HOST", "0.0.0.0"),
+            ("KUBERNETES_SERVICE_PORT", &port.to_string()),
+            ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy}")),
+        ];
+        let errors = network.run(pod, &variables, expected);
+        assert!(
+            expected != [SERVED] || errors.contains("HTTPS_PROXY"),
+            "{errors}"
+        );
+    }
+}
+
+#[test]
+fn with_a_kubeconfig_the_error_of_a_proxy_says_how_to_connect_directly() {
+    let (mut network, port) = network();
+    let proxy = format!("http://a:invented@127.0.0.1:{}", network.refusing_proxy());
+    network.write_config(
+        &format!("server: 'https://0.0.0.0:{port}', certificate-authority: ca.crt"),
+        "",
+    );
+    // 0.1.0 compared NO_PROXY with the proxy's address. 0.2.0 compares it with the server's, and wins.
+    let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", "127.0.0.1")];
+    for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
+        let errors = network.run(client, &variables, &[]);
+        assert!(
+            errors.contains("add the API server to NO_PROXY"),
+            "{errors}"
+        );
+        assert!(!errors.contains("invented"), "{errors}");
+    }
+}

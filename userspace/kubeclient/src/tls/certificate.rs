@@ -1,0 +1,245 @@
+//! Makes the copy of a certificate that webpki verifies.
+//!
+//! webpki has the rules of browsers, and no options. It refuses some certificates that clusters have and kubectl accepts,
+//! so the copy lacks what webpki would object to. [`Certificate::relax`] lists the changes to extensions.
+
+use std::net::Ipv6Addr;
+
+use der::{Any, Decode as _, Encode as _, Tag, TagNumber, Tagged as _};
+use jiff::civil::{DateTime, date};
+use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, ServerName};
+
+const KEY_USAGE: &[u8] = &[0x55, 29, 15];
+const SUBJECT_ALT_NAME: &[u8] = &[0x55, 29, 17];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
+const NAME_CONSTRAINTS: &[u8] = &[0x55, 29, 30];
+const CERTIFICATE_POLICIES: &[u8] = &[0x55, 29, 32];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
+
+const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
+const KEY_CERT_SIGN: u8 = 0x04;
+const VERSION_3: &[u8] = &[2, 1, 2];
+
+const VERSION: Tag = tag(0, true);
+const EXTENSIONS: Tag = tag(3, true);
+const EMAIL: Tag = tag(1, false);
+const DNS: Tag = tag(2, false);
+const URI: Tag = tag(6, false);
+const IP: Tag = tag(7, false);
+
+#[derive(Clone, Copy)]
+pub(super) enum Role<'a> {
+    /// The certificate of the server with this name.
+    Server(&'a ServerName<'a>),
+    Issuer,
+}
+
+#[derive(Debug)]
+pub(super) struct Certificate {
+    pub(super) copy: CertificateDer<'static>,
+    /// The `TBSCertificate` of the original, which the issuer has signed.
+    pub(super) signed: Vec<u8>,
+    /// The `TBSCertificate` of the copy.
+    pub(super) signed_in_copy: Vec<u8>,
+    pub(super) issuer: Any,
+    pub(super) subject: Any,
+    /// The first and the last second of the validity, since the epoch.
+    pub(super) validity: [u64; 2],
+    /// Whether it has `CA:TRUE`, or is of a version without extensions.
+    pub(super) is_authority: bool,
+    /// Whether the key usage allows `keyCertSign`.
+    pub(super) may_sign: bool,
+    /// Whether the extended key usage allows `serverAuth`.
+    pub(super) may_serve: bool,
+}
+
+impl Certificate {
+    /// `None` if the certificate is malformed. The copy has version 3, no unique identifiers, and no date before 1970.
+    pub(super) fn parse(original: &[u8], role: Role<'_>) -> Option<Self> {
+        let [signed, algorithm, signature] = list(original)?.try_into().ok()?;
+        let signed = signed.to_der().ok()?;
+        let mut fields = list(&signed)?;
+        let version = (fields.first()?.tag() == VERSION).then(|| fields.remove(0));
+        let has_extensions = version.is_some_and(|version| version.value() == VERSION_3);
+        let extensions = match fields.pop_if(|last| has_extensions && last.tag() == EXTENSIONS) {
+            Some(field) => list(field.value())?,
+            None => Vec::new(),
+        };
+        fields.truncate(6);
+        let [_serial, _algorithm, issuer, validity, subject, _key] = &mut *fields else {
+            return None;
+        };
+        let [mut start, end] = children(validity)?.try_into().ok()?;
+        let mut this = Self {
+            copy: Vec::new().into(),
+            signed,
+            signed_in_copy: Vec::new(),
+            issuer: issuer.clone(),
+            subject: subject.clone(),
+            validity: [seconds(&start)?, seconds(&end)?],
+            is_authority: !has_extensions,
+            may_sign: true,
+            may_serve: true,
+        };
+        if this.validity[0] == 0 {
+            start = Any::new(Tag::UtcTime, *b"700101000000Z").ok()?;
+        }
+        *validity = parent(Tag::Sequence, &[start, end])?;
+        let mut kept = Vec::new();
+        for extension in extensions {
+            let mut parts = children(&extension)?;
+            let value = parts.pop()?;
+            let is_critical = parts.get(1).is_some_and(is_true);
+            match this.relax(parts.first()?.value(), is_critical, value.value(), role)? {
+                Change::Keep => kept.push(extension),
+                Change::Remove => {}
+                Change::Replace(items) => {
+                    parts.push(Any::new(Tag::OctetString, items.to_der().ok()?).ok()?);
+                    kept.push(parent(Tag::Sequence, &parts)?);
+                }
+            }
+        }
+        fields.insert(0, Any::new(VERSION, VERSION_3).ok()?);
+        fields.push(Any::new(EXTENSIONS, kept.to_der().ok()?).ok()?);
+        this.signed_in_copy = fields.to_der().ok()?;
+        let copy = vec![parent(Tag::Sequence, &fields)?, algorithm, signature];
+        this.copy = copy.to_der().ok()?.into();
+        Some(this)
+    }
+
+    /// Notes what an extension allows, and returns how the copy differs in it.
+    fn relax(
+        &mut self,
+        id: &[u8],
+        is_critical: bool,
+        value: &[u8],
+        role: Role<'_>,
+    ) -> Option<Change> {
+        Some(match (id, role) {
+            // `openssl req -x509` writes CA:TRUE into a server's certificate.
+            (BASIC_CONSTRAINTS, Role::Server(_)) => Change::Remove,
+            (BASIC_CONSTRAINTS, Role::Issuer) => {
+                self.is_authority = list(value)?.first().is_some_and(is_true);
+                Change::Keep
+            }
+            (KEY_USAGE, _) => {
+                let bits = Any::from_der(value).ok()?;
+                let bits = bits.value().get(1..)?;
+                self.may_sign &=
+                    bits.iter().all(|byte| *byte == 0) || bits.first()? & KEY_CERT_SIGN != 0;
+                Change::Keep
+            }
+            (EXTENDED_KEY_USAGE, _) => {
+                let purposes = list(value)?;
+                let has = |wanted| purposes.iter().any(|purpose| purpose.value() == wanted);
+                if purposes.is_empty() || has(ANY_PURPOSE) {
+                    return Some(Change::Remove);
+                }
+                self.may_serve &= has(SERVER_AUTH);
+                Change::Keep
+            }
+            // Every policy is accepted, but webpki refuses a list that is marked critical.
+            (CERTIFICATE_POLICIES, _) => Change::Remove,
+            (SUBJECT_ALT_NAME, _) => {
+                let names = list(value)?.into_iter();
+                Change::Replace(names.filter_map(|name| host(name, role)).collect())
+            }
+            (NAME_CONSTRAINTS, _) => Change::Replace(constraints(value, is_critical)?),
+            _ => Change::Keep,
+        })
+    }
+}
+
+enum Change {
+    Keep,
+    Remove,
+    /// The value becomes a SEQUENCE of these items.
+    Replace(Vec<Any>),
+}
+
+/// An alternative name in a form that webpki compares; `None` if it names no host.
+fn host(name: Any, role: Role<'_>) -> Option<Any> {
+    if name.tag() == IP {
+        let octets = <[u8; 16]>::try_from(name.value()).ok();
+        return match octets.and_then(|octets| Ipv6Addr::from(octets).to_ipv4_mapped()) {
+            Some(address) => Any::new(IP, address.octets()).ok(),
+            None => Some(name),
+        };
+    }
+    let text = str::from_utf8(name.value())
+        .ok()
+        .filter(|_| name.tag() == DNS)?;
+    let domain = text.strip_prefix("*.");
+    DnsName::try_from(domain.unwrap_or(text)).ok()?;
+    // webpki refuses a wildcard under a single label, such as `*.svc`.
+    match (domain.filter(|domain| !domain.contains('.')), role) {
+        (None, _) => Some(name),
+        (Some(domain), Role::Server(ServerName::DnsName(server))) => {
+            let (label, _) = server.as_ref().split_once('.')?;
+            Any::new(DNS, format!("{label}.{domain}").into_bytes()).ok()
+        }
+        (Some(_), _) => None,
+    }
+}
+
+/// The permitted and the excluded subtrees, without those that limit no host name or address. webpki refuses every
+/// chain below a constraint on directory names, even if it is not critical.
+fn constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
+    let mut lists = Vec::new();
+    for subtrees in list(value)? {
+        let mut kept = Vec::new();
+        for subtree in children(&subtrees)? {
+            let kind = children(&subtree)?.first()?.tag();
+            if [DNS, IP].contains(&kind) || (is_critical && ![EMAIL, URI].contains(&kind)) {
+                kept.push(subtree);
+            }
+        }
+        if !kept.is_empty() {
+            lists.push(parent(subtrees.tag(), &kept)?);
+        }
+    }
+    Some(lists)
+}
+
+/// A time as seconds since the epoch. An earlier time, which the crate `der` refuses, is 0.
+fn seconds(time: &Any) -> Option<u64> {
+    let century = match (time.tag(), time.value().first()?) {
+        (Tag::GeneralizedTime, _) => "",
+        (Tag::UtcTime, b'5'..) => "19",
+        (Tag::UtcTime, _) => "20",
+        _ => return None,
+    };
+    let time = DateTime::strptime("%Y%m%d%H%M%SZ", [century.as_bytes(), time.value()].concat());
+    let since = time.ok()?.duration_since(date(1970, 1, 1).into());
+    Some(since.as_secs().try_into().unwrap_or(0))
+}
+
+const fn tag(number: u32, constructed: bool) -> Tag {
+    let number = TagNumber(number);
+    Tag::ContextSpecific {
+        constructed,
+        number,
+    }
+}
+
+fn is_true(element: &Any) -> bool {
+    element.decode_as() == Ok(true)
+}
+
+/// The items of an encoded SEQUENCE.
+fn list(encoded: &[u8]) -> Option<Vec<Any>> {
+    Vec::from_der(encoded).ok()
+}
+
+fn children(parent: &Any) -> Option<Vec<Any>> {
+    Any::new(Tag::Sequence, parent.value())
+        .ok()?
+        .decode_as()
+        .ok()
+}
+
+fn parent(tag: Tag, children: &[Any]) -> Option<Any> {
+    let children = children.iter().map(|child| child.to_der().ok());
+    Any::new(tag, children.collect::<Option<Vec<_>>>()?.concat()).ok()
+}
