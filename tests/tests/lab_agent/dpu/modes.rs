@@ -2,9 +2,11 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use neighsteer_tests::lab::{AgentProcess, BRIDGE};
+use neighsteer_tests::lab::{
+    AgentProcess, BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6, node_manifest,
+};
 
-use super::support::{attached, dpu, wait_for_attachments};
+use super::support::{agent, attached, dpu, wait_for_attachments};
 use crate::rig::{Rig, STEER, eventually};
 
 const REPRESENTOR: &str = "pf0hpf";
@@ -110,6 +112,25 @@ fn audit_and_doctor_without_flags_describe_the_agent_of_a_dpu() {
         checks.contains("steers and mirrors") && checks.contains("dpu: IPv4"),
         "{checks}"
     );
+}
+
+#[test]
+fn a_dpu_finds_its_hosts_node_by_the_name_in_open_vswitch() {
+    let rig = dpu(1, REPRESENTOR);
+    let file = rig.lab.directory().join("host.json");
+    let host = node_manifest("host-7", "replaced-dpu", BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
+    std::fs::write(&file, host.to_string()).unwrap();
+    let _agent = agent(&rig, &["--nodes", file.to_str().unwrap()]);
+    for (name, has_node_object) in [("host-6", false), ("host-7", true)] {
+        let id = format!("external_ids:host-k8s-nodename={name}");
+        rig.lab.vsctl(["set", "Open_vSwitch", ".", &id]).unwrap();
+        rig.wait_for_status("the host's name", |status| {
+            let is_unknown = status["nodes"]["warnings"]
+                .to_string()
+                .contains("no node has this chassis");
+            (status["node"] == name && is_unknown != has_node_object).then_some(())
+        });
+    }
 }
 
 fn check(cell: Cell) {

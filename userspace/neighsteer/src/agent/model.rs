@@ -71,6 +71,13 @@ impl Model {
         &self.topology
     }
 
+    /// The `configured` name of this node, else `external_ids:host-k8s-nodename`: the host for which a DPU's ovnkube runs.
+    pub(crate) fn node_name<'a>(&'a self, configured: Option<&'a str>) -> Option<&'a str> {
+        let mut rows = self.rows.open_vswitch.values();
+        let host = rows.find_map(|row| row.external_ids.get("host-k8s-nodename"));
+        configured.or(host.map(|name| &**name).filter(|name| !name.is_empty()))
+    }
+
     /// This chassis' gateway routers.
     #[must_use]
     pub fn local_routers(&self) -> &[LocalRouter] {

@@ -20,6 +20,7 @@ use crate::{
         config::AgentConfig,
         ebpf::drop_support::why_tc_cannot_drop,
         mode::NodeMode,
+        model::Model,
         steering::{BridgeSteering, Desired, Statuses},
         word::{self, Word},
     },
@@ -29,7 +30,7 @@ use crate::{
     ovsdb::LockState,
     redirect,
     scans::Routers,
-    topology::{BridgeGroup, Skipped, Topology},
+    topology::{BridgeGroup, Skipped},
 };
 
 /// The agent's status. The JSON that the agent sends has further fields, such as `problems` and `resolver`.
@@ -39,7 +40,7 @@ pub struct AgentStatus {
     /// The agent's version.
     #[serde(deserialize_with = "word::one")]
     pub version: Word,
-    /// The node's name: `--node-name`, else that of its Node object, else the host name.
+    /// The node's name: `--node-name`, else that of its Node object, else `host-k8s-nodename`, else the host name.
     pub node: String,
     /// The version of the ovn-northd that was last active, such as `26.03.1`; `None` if it is not known.
     pub ovn_version: Option<String>,
@@ -101,7 +102,7 @@ impl AgentStatus {
     /// The status of an agent on the host of a DPU, which only runs the eBPF program.
     pub(crate) fn of_dpu_host(config: &AgentConfig, datapath: Vec<DatapathStatus>) -> Self {
         Self {
-            node: node_name(config, None),
+            node: node_name(config, None, None),
             settled: true,
             datapath,
             ..Self::new(config.connection.host.mode)
@@ -110,7 +111,7 @@ impl AgentStatus {
 
     /// The status of an agent on a node with OVS and OVN.
     pub(crate) fn of(parts: Parts<'_>) -> Self {
-        let (config, topology, mirrors) = (parts.config, parts.topology, parts.mirrors);
+        let (config, topology, mirrors) = (parts.config, parts.model.topology(), parts.mirrors);
         let settled = parts.desired.iter().all(|(bridge, desired)| {
             let status = parts.steering.get(bridge);
             status.is_some_and(|steering| {
@@ -123,7 +124,7 @@ impl AgentStatus {
             topology.group(bridge).is_some() || left_out.any(|skipped| *skipped.object == *bridge)
         };
         Self {
-            node: node_name(config, parts.nodes.zip(Some(topology))),
+            node: node_name(config, Some(parts.model), parts.nodes),
             ovn_version: (parts.northd_version)
                 .and_then(|version| version.trim().split('-').next())
                 .map(str::to_owned),
@@ -161,7 +162,7 @@ impl AgentStatus {
 /// The parts of the agent that its status is built from.
 pub(crate) struct Parts<'a> {
     pub(crate) config: &'a AgentConfig,
-    pub(crate) topology: &'a Topology,
+    pub(crate) model: &'a Model,
     /// The option `northd_internal_version` of OVN's databases.
     pub(crate) northd_version: Option<&'a str>,
     pub(crate) paused: bool,
@@ -176,14 +177,16 @@ pub(crate) struct Parts<'a> {
     pub(crate) incidents: &'a Incidents,
 }
 
-/// This node's name: `--node-name`, else the name of this chassis' Node object, else the host name.
-pub(crate) fn node_name(config: &AgentConfig, known: Option<(&NodeBindings, &Topology)>) -> String {
-    let node_object = || {
-        let (nodes, topology) = known?;
-        Some(nodes.own_name(topology)?.to_string())
-    };
+/// This node's name: `--node-name`, else the name of its Node object, else `host-k8s-nodename`, else the host name.
+pub(crate) fn node_name(
+    config: &AgentConfig,
+    model: Option<&Model>,
+    nodes: Option<&NodeBindings>,
+) -> String {
+    let node_object = || Some(nodes?.own_name(model?.topology())?.to_string());
+    let of_switch = || model?.node_name(None).map(str::to_owned);
     let name = config.nodes.name.clone().or_else(node_object);
-    name.unwrap_or_else(host_name)
+    name.or_else(of_switch).unwrap_or_else(host_name)
 }
 
 pub(crate) fn host_name() -> String {

@@ -46,6 +46,8 @@ const MAX_LOGGED_WARNINGS: usize = 10;
 #[derive(Debug)]
 pub struct NodeBindings {
     config: NodeConfig,
+    /// [`Model::node_name`] as of the last `follow_name`.
+    name: Option<String>,
     /// `None` if no source of nodes is configured: then rows of earlier runs are withdrawn.
     feed: Option<NodeFeed>,
     /// The northbound `Static_MAC_Binding` rows.
@@ -127,6 +129,7 @@ impl NodeBindings {
             probes: Probes::new(config, clock.clone()),
             rows: StaticRows::of_agent(client, clock, settings, lock, state, inherited),
             survey: JoinSet::new(),
+            name: nodes.name.clone(),
             config: nodes,
             feed,
             confirmations: Confirmations::default(),
@@ -170,11 +173,19 @@ impl NodeBindings {
         });
     }
 
+    /// Updates this node's name from the Open_vSwitch row. Returns whether it has changed.
+    pub(crate) fn follow_name(&mut self, model: &Model) -> bool {
+        let name = model
+            .node_name(self.config.name.as_deref())
+            .map(str::to_owned);
+        std::mem::replace(&mut self.name, name) != self.name
+    }
+
     /// The IPv4 address of this DPU's host, from this node's Node object.
     #[must_use]
     pub fn dpu_host_address(&self, topology: &Topology) -> Option<Ipv4Addr> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
-        let name = own_node(&inventory, topology, self.config.name.as_deref())?;
+        let name = own_node(&inventory, topology, self.name.as_deref())?;
         match inventory.nodes.get(name)?.dpu_host?.address {
             IpAddr::V4(address) => Some(address),
             IpAddr::V6(_) => None,
@@ -213,6 +224,7 @@ impl NodeBindings {
     ///
     /// All our other rows are deleted without `steering`, without a source of nodes, or with `Strategy::Asked`.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
+        self.follow_name(model);
         let (rows, topology) = (model.rows(), model.topology());
         let remembered = self.rows.remembered();
         let mut targets = targets(model.local_routers(), rows, topology, &remembered);
@@ -224,7 +236,7 @@ impl NodeBindings {
         }
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
         let own = OwnNode {
-            name: self.config.name.as_deref(),
+            name: self.name.as_deref(),
             masquerade: &self.config.settings.masquerade,
         };
         let wanted = wanted(inventory.as_deref(), model.local_routers(), topology, own);
@@ -324,11 +336,11 @@ impl NodeBindings {
         self.feed.as_ref()?.inventory()
     }
 
-    /// The name of this chassis' Node object, else of the one that `--node-name` names; `None` if neither is known.
+    /// The name of this chassis' Node object, else of the one that `--node-name` or `host-k8s-nodename` names; `None` if neither is known.
     #[must_use]
     pub fn own_name(&self, topology: &Topology) -> Option<Arc<str>> {
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory)?;
-        own_node(&inventory, topology, self.config.name.as_deref()).cloned()
+        own_node(&inventory, topology, self.name.as_deref()).cloned()
     }
 
     /// Adopts the addresses and MACs of an earlier run's static rows. Returns whether to plan rows and mirrors again:

@@ -19,8 +19,8 @@ use crate::statics::northd_version;
 impl Driver {
     pub(super) fn call(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         let answer = self.run_command(command)?;
-        let known = self.nodes.as_ref().zip(Some(self.model.topology()));
-        Ok(named(command, answer, &node_name(&self.config, known)))
+        let node = node_name(&self.config, Some(&self.model), self.nodes.as_ref());
+        Ok(named(command, answer, &node))
     }
 
     fn run_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
@@ -118,7 +118,7 @@ impl Driver {
     fn status(&self) -> AgentStatus {
         AgentStatus::of(Parts {
             config: &self.config,
-            topology: self.model.topology(),
+            model: &self.model,
             northd_version: northd_version(self.model.rows()).map(|version| &**version),
             paused: self.state.paused(),
             databases: &self.statuses,

@@ -32,6 +32,7 @@ pub struct NodeArgs {
     )]
     kube_context: Option<String>,
     /// The name of this node. Needed if no Node has this chassis in k8s.ovn.org/node-chassis-id
+    /// [default: external_ids:host-k8s-nodename of Open vSwitch]
     #[arg(long, value_name = "NAME", env = "NEIGHSTEER_NODE_NAME")]
     node_name: Option<String>,
     /// static: every follower has a static binding for each node IP. asked: each gateway router resolves a

@@ -44,7 +44,7 @@ pub(super) async fn check(
     }
     let model = model?;
     let own = OwnNode {
-        name: config.name.as_deref(),
+        name: model.node_name(config.name.as_deref()),
         masquerade: &config.settings.masquerade,
     };
     let bindings = wanted(
@@ -63,6 +63,6 @@ pub(super) async fn check(
         };
         report.warn("nodes", warning, advice);
     }
-    let name = own_node(&inventory, model.topology(), config.name.as_deref())?;
+    let name = own_node(&inventory, model.topology(), own.name)?;
     Some(inventory.nodes.get(name)?.masquerade.clone())
 }

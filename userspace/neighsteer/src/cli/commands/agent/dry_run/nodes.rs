@@ -100,7 +100,7 @@ pub(super) async fn plan(
         // The source has logged its warnings.
         let (inventory, _) = inventory(source).await?;
         let own = OwnNode {
-            name: config.nodes.name.as_deref(),
+            name: model.node_name(config.nodes.name.as_deref()),
             masquerade,
         };
         let wanted = wanted(Some(&inventory), model.local_routers(), topology, own);
