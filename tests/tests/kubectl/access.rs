@@ -112,7 +112,7 @@ fn flags_choose_the_agents_and_the_nodes() {
         ),
         (
             "-l a=b",
-            "in ovn-kubernetes, openshift-ovn-kubernetes, default: install the chart",
+            "in ovn-kubernetes, openshift-ovn-kubernetes, default, neighsteer: install the chart",
         ),
         ("--node node-001,gone", "no agent's pod is on gone"),
         (

@@ -166,7 +166,7 @@ pub(crate) struct Selection {
     /// The agents' namespace, or for `why` the pod's
     #[arg(short, long, global = true, value_parser = name)]
     pub(crate) namespace: Option<String>,
-    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, or that of the context]
+    /// The agents' namespace [default: ovn-kubernetes, openshift-ovn-kubernetes, that of the context, or neighsteer]
     #[arg(long, global = true, hide_short_help = true, value_name = "NAMESPACE", value_parser = name)]
     pub(crate) agent_namespace: Option<String>,
     /// The labels of the agents' pods

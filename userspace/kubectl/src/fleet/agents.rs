@@ -94,10 +94,15 @@ fn http_port(settings: &str) -> Option<u16> {
     port.parse().ok()
 }
 
-/// The namespaces that are searched for agents unless the user names one: OVN-Kubernetes', the context's, then `last`.
+/// The namespaces that are searched for agents unless the user names one: OVN-Kubernetes', the context's, `last`,
+/// then the one that the manual creates on OpenShift.
 pub(crate) fn usual_namespaces<'a>(api: &'a Api, last: Option<&'a str>) -> Vec<&'a str> {
     let mut namespaces = Vec::from(NAMESPACES);
-    for namespace in [api.default_namespace()].into_iter().chain(last) {
+    for namespace in [api.default_namespace()]
+        .into_iter()
+        .chain(last)
+        .chain(["neighsteer"])
+    {
         if is_name(namespace) && !namespaces.contains(&namespace) {
             namespaces.push(namespace);
         }
