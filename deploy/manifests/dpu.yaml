@@ -34,7 +34,7 @@ spec:
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
-      priorityClassName: system-node-critical
+      priorityClassName: neighsteer
       nodeSelector:
         kubernetes.io/os: linux
       affinity:
@@ -170,7 +170,7 @@ spec:
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
-      priorityClassName: system-node-critical
+      priorityClassName: neighsteer
       nodeSelector:
         kubernetes.io/os: linux
       affinity:
@@ -309,7 +309,7 @@ spec:
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
-      priorityClassName: system-node-critical
+      priorityClassName: neighsteer
       nodeSelector:
         kubernetes.io/os: linux
       affinity:
@@ -409,6 +409,15 @@ spec:
         # Outlives the pod: the record of what the agent changed on the bridges, and what was there before.
         - name: state
           hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
+---
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: neighsteer
+description: For neighsteer's agents. In an upgrade, a node has two of them, and the second must not evict a pod.
+# The highest value outside the system's own classes.
+value: 1000000000
+preemptionPolicy: Never
 ---
 apiVersion: v1
 kind: ServiceAccount

@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: neighsteer
-  namespace: openshift-ovn-kubernetes
+  namespace: neighsteer
   labels:
     k8s-app: neighsteer
 spec:
@@ -37,7 +37,7 @@ spec:
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
-      priorityClassName: system-node-critical
+      priorityClassName: neighsteer
       nodeSelector:
         kubernetes.io/os: linux
       affinity:
@@ -140,11 +140,20 @@ spec:
         - name: state
           hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
 ---
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: neighsteer
+description: For neighsteer's agents. In an upgrade, a node has two of them, and the second must not evict a pod.
+# The highest value outside the system's own classes.
+value: 1000000000
+preemptionPolicy: Never
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: neighsteer
-  namespace: openshift-ovn-kubernetes
+  namespace: neighsteer
 automountServiceAccountToken: false
 ---
 # The agent reads the nodes' addresses and MACs, which every router of a node needs. It writes only events about its
@@ -172,7 +181,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: neighsteer
-    namespace: openshift-ovn-kubernetes
+    namespace: neighsteer
 ---
 # Events about nodes are in this namespace.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -190,7 +199,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: neighsteer-scc
-  namespace: openshift-ovn-kubernetes
+  namespace: neighsteer
 rules:
   - apiGroups: ["security.openshift.io"]
     resources: ["securitycontextconstraints"]
@@ -209,13 +218,13 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: neighsteer
-    namespace: openshift-ovn-kubernetes
+    namespace: neighsteer
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: neighsteer-scc
-  namespace: openshift-ovn-kubernetes
+  namespace: neighsteer
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -223,7 +232,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: neighsteer
-    namespace: openshift-ovn-kubernetes
+    namespace: neighsteer
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -247,7 +256,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: neighsteer-viewer
-  namespace: openshift-ovn-kubernetes
+  namespace: neighsteer
 rules:
   - apiGroups: [""]
     resources: ["pods"]

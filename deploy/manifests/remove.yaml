@@ -175,6 +175,15 @@ spec:
         - name: state
           hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
 ---
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: neighsteer
+description: For neighsteer's agents. In an upgrade, a node has two of them, and the second must not evict a pod.
+# The highest value outside the system's own classes.
+value: 1000000000
+preemptionPolicy: Never
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,8 +1,7 @@
 # OpenShift 4.14 and later, where each node has its own OVN databases. Add `--set steer=true` to steer.
+# Install into a namespace of its own, `neighsteer`: see docs/install.md, "OpenShift".
 global:
   neighsteer:
-    # It allows privileged pods, and has no default node selector.
-    namespace: openshift-ovn-kubernetes
     hostPaths:
       ovn: /var/run/ovn-ic
     securityContextConstraints: privileged

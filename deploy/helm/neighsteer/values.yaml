@@ -1,4 +1,4 @@
-# README.md describes each value. A key that the chart does not know is refused.
+# README.md describes each value. A key that the chart does not know gets a warning in the notes, or is refused.
 
 # true: the agents steer. false: they observe. Not set: they observe, unless their settings have both feature gates.
 steer:
@@ -9,6 +9,13 @@ image:
   pullPolicy: "" # IfNotPresent
 imagePullSecrets: []
 
+# Takes effect only at an installation.
+fullnameOverride: "" # neighsteer
+commonLabels: {}
+commonAnnotations: {}
+
+rbac:
+  create: true
 serviceAccount:
   create: true
   # The agent reads the nodes with this account's token.
@@ -19,7 +26,10 @@ serviceAccount:
 podAnnotations: {}
 podLabels: {}
 podSecurityContext: {}
-priorityClassName: system-node-critical
+# Empty: the chart's own class, with which an upgrade evicts no pod; system-node-critical without that class or without maxSurge.
+priorityClassName: ""
+priorityClass:
+  create: true
 # These four are merged into the chart's own: requests of 10m and 40Mi, a limit of 512Mi, and what the agent needs.
 resources: {}
 securityContext: {}
@@ -27,6 +37,8 @@ livenessProbe: {}
 readinessProbe: {}
 volumes: []
 volumeMounts: []
+extraEnv: []
+extraArgs: []
 
 nodeSelector: {}
 tolerations:
@@ -38,6 +50,13 @@ tags:
   neighsteer-node: true
   neighsteer-dpu: false
   neighsteer-dpu-host: false
+
+# For DPUs that form a cluster of their own.
+dpuCluster:
+  # true: every node is a DPU. Not set: true with hostsSecret, or with DPF's value serviceDaemonSet.
+  enabled:
+  # A Secret for the hosts' API server: KUBERNETES_SERVICE_HOST, KUBERNETES_SERVICE_PORT, KUBERNETES_CA_DATA and TOKEN_FILE.
+  hostsSecret: ""
 
 # In the chart of OVN-Kubernetes, these values are in its own `global`.
 global:

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::http::Request;
 
 /// What the chart renders: API group and version, name in paths, kind, and whether it is in a namespace.
-const KINDS: [(&str, &str, &str, bool); 11] = [
+const KINDS: [(&str, &str, &str, bool); 12] = [
     ("v1", "configmaps", "ConfigMap", true),
     ("v1", "serviceaccounts", "ServiceAccount", true),
     ("v1", "services", "Service", true),
@@ -17,11 +17,13 @@ const KINDS: [(&str, &str, &str, bool); 11] = [
     (RBAC, "roles", "Role", true),
     (RBAC, "rolebindings", "RoleBinding", true),
     (NETWORKING, "networkpolicies", "NetworkPolicy", true),
+    (SCHEDULING, "priorityclasses", "PriorityClass", false),
     (PROMETHEUS, "prometheusrules", "PrometheusRule", true),
     (PROMETHEUS, "servicemonitors", "ServiceMonitor", true),
 ];
 const RBAC: &str = "rbac.authorization.k8s.io/v1";
 const NETWORKING: &str = "networking.k8s.io/v1";
+const SCHEDULING: &str = "scheduling.k8s.io/v1";
 const PROMETHEUS: &str = "monitoring.coreos.com/v1";
 
 /// By path.
@@ -68,7 +70,7 @@ fn discovery(path: &str) -> Option<Value> {
         return Some(json!({"kind": "APIVersions", "versions": ["v1"]}));
     }
     if path == "/apis" {
-        let groups = ["apps/v1", RBAC, NETWORKING, PROMETHEUS].map(|group| {
+        let groups = ["apps/v1", RBAC, NETWORKING, SCHEDULING, PROMETHEUS].map(|group| {
             let (name, version) = group.split_once('/').unwrap_or_default();
             let version = json!({"groupVersion": group, "version": version});
             json!({"name": name, "versions": [version], "preferredVersion": version})

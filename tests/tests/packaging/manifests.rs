@@ -12,6 +12,7 @@ use k8s_openapi::api::{
     core::v1::{ConfigMap, Service, ServiceAccount},
     networking::v1::NetworkPolicy,
     rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
+    scheduling::v1::PriorityClass,
 };
 use neighsteer_tests::{apiserver::ApiServer, lab::binary};
 use serde::{Serialize, de::DeserializeOwned};
@@ -56,6 +57,7 @@ fn kubernetes_knows_every_field_of_every_object() {
             "ConfigMap" => kept::<ConfigMap>(&object),
             "DaemonSet" => kept::<DaemonSet>(&object),
             "NetworkPolicy" => kept::<NetworkPolicy>(&object),
+            "PriorityClass" => kept::<PriorityClass>(&object),
             "Role" => kept::<Role>(&object),
             "RoleBinding" => kept::<RoleBinding>(&object),
             "Service" => kept::<Service>(&object),
@@ -67,7 +69,7 @@ fn kubernetes_knows_every_field_of_every_object() {
         assert_eq!(kept, object, "{file}");
         kinds.insert(kind.to_owned());
     }
-    assert_eq!(kinds.len(), 9, "{kinds:?}");
+    assert_eq!(kinds.len(), 10, "{kinds:?}");
 }
 
 #[test]

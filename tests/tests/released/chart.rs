@@ -1,8 +1,86 @@
 //! The values of the Helm chart.
 
-use serde_json::Value;
+use std::{collections::BTreeMap, fs, io::ErrorKind, process::Command};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::fixtures::{self, lost};
+
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/neighsteer");
+
+fn schema(name: &str) -> Value {
+    serde_json::from_slice(&fs::read(format!("{CHART}/{name}")).unwrap()).unwrap()
+}
+
+/// The DaemonSet of these values, and its warnings. `None` if Helm is missing.
+fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, values).unwrap();
+    let mut helm = Command::new("helm");
+    helm.args([
+        "template",
+        "neighsteer",
+        CHART,
+        "--namespace=ovn-kubernetes",
+    ]);
+    helm.arg("--show-only=templates/daemonset.yaml");
+    helm.args(is_upgrade.then_some("--is-upgrade"));
+    let output = match helm.arg("--values").arg(file.path()).output() {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            println!("SKIPPED: helm is not installed");
+            return None;
+        }
+        output => output.unwrap(),
+    };
+    assert!(output.status.success(), "{values}: {output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    let warnings = text.lines().filter(|line| line.starts_with("# WARNING"));
+    Some((serde_saphyr::from_str(&text).unwrap(), warnings.collect()))
+}
+
+#[test]
+fn values_that_a_release_accepted_take_effect_or_are_named_in_a_warning() {
+    #[derive(Default, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct Case {
+        values: String,
+        upgrade: bool,
+        warns: String,
+        gives: BTreeMap<String, Value>,
+    }
+    let cases = fixtures::read("accepted-values.yaml").concat();
+    for case in serde_saphyr::from_str::<Vec<Case>>(&cases).unwrap() {
+        let values = &case.values;
+        let Some((daemon_set, warnings)) = render(values, case.upgrade) else {
+            return;
+        };
+        let is_right =
+            warnings.contains(&case.warns) && warnings.is_empty() == case.warns.is_empty();
+        assert!(is_right, "{values}: {warnings}");
+        for (field, wanted) in &case.gives {
+            let found = daemon_set.pointer(field).unwrap_or(&Value::Null);
+            assert_eq!(found, wanted, "{values}: {field}");
+        }
+    }
+}
+
+#[test]
+fn a_key_that_a_release_did_not_know_may_have_a_value_of_any_type() {
+    let released: Value =
+        serde_json::from_str(include_str!("5ecc4e67/values.schema.json")).unwrap();
+    let known = schema("known-values.json");
+    let keys = known["properties"].as_object().unwrap().keys();
+    let keys = keys.filter(|key| released["properties"].get(key).is_none());
+    for value in
+        json!([null, true, false, 1.5, "a\nb: c", ["a"], [null], [{ "a": 1 }], { "a\n": [] }])
+            .as_array()
+            .unwrap()
+    {
+        let values = Value::from_iter(keys.clone().map(|key| (key.clone(), value.clone())));
+        render(&values.to_string(), false);
+    }
+}
 
 #[test]
 fn each_value_of_a_released_chart_is_still_one() {
@@ -16,15 +94,17 @@ fn each_value_of_a_released_chart_is_still_one() {
 #[test]
 fn the_schema_has_each_released_key_with_its_types_and_choices() {
     let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
-    let present = read(include_str!(
-        "../../../deploy/helm/neighsteer/values.schema.json"
-    ));
+    let [enforced, known] = ["values.schema.json", "known-values.json"].map(schema);
     let is_choice = |path: &str| {
         [".enum[]", ".type", ".type[]"]
             .iter()
             .any(|it| path.ends_with(it))
     };
     for former in fixtures::read("values.schema.json") {
-        assert_eq!(lost(&read(&former), &present, is_choice), [""; 0]);
+        let unknown = lost(&read(&former), &known, is_choice);
+        let mut missing = lost(&read(&former), &enforced, is_choice);
+        // Without a `const`, a key has more choices.
+        missing.retain(|key| unknown.contains(key) && !key.contains("Override.const"));
+        assert_eq!(missing, [""; 0]);
     }
 }

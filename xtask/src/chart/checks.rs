@@ -79,7 +79,7 @@ fn nested(values: &Values) -> anyhow::Result<Values> {
     Ok(Values::Json(top.into()))
 }
 
-/// Bad values are refused, and for the right reason.
+/// Bad values that no release accepted are refused, and for the right reason.
 pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let shared = |values| json!({ "global": { "neighsteer": values } });
     let against_the_schema = [
@@ -101,54 +101,7 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let cases = against_the_schema
         .map(|values| (values, "schema"))
         .into_iter();
-    let gate_off = json!({ "settings": { "disable-udn-arp-ndp-flood": false } });
-    let named = [
-        (one_gate, "needs enable-network-segmentation"),
-        (
-            json!({ "steer": true, "global": { "neighsteer": gate_off } }),
-            "contradicts",
-        ),
-        (
-            json!({ "podLabels": { "mode": "other" } }),
-            "podLabels.mode",
-        ),
-        (json!({ "enabled": false }), "parent chart"),
-        (json!({ "fullnameOverride": "other" }), "fullnameOverride"),
-        (
-            json!({ "monitorng": { "enableServiceMonitor": true } }),
-            "monitorng",
-        ),
-        (json!({ "image": { "tga": "1" } }), "tga"),
-        (
-            json!({ "tags": { "neighsteer-dpus": true } }),
-            "neighsteer-dpus",
-        ),
-        (
-            json!({ "resources": { "limits": { "memroy": "1Gi" } } }),
-            "memroy",
-        ),
-        (
-            json!({ "neighsteer-node": { "resources": { "limts": {} } } }),
-            "limts",
-        ),
-        (
-            json!({ "tolerations": [{ "efect": "NoSchedule" }] }),
-            "efect",
-        ),
-        (
-            json!({ "affinity": { "nodeAffinity": { "required": {} } } }),
-            "required",
-        ),
-        (
-            json!({ "volumes": [{ "name": "a", "secret": { "nmae": "b" } }] }),
-            "nmae",
-        ),
-        (
-            json!({ "networkPolicy": { "from": [{ "podSelector": { "labels": {} } }] } }),
-            "labels",
-        ),
-    ];
-    for (values, reason) in cases.chain(named) {
+    for (values, reason) in cases.chain([(one_gate, "needs enable-network-segmentation")]) {
         match helm.template(chart, &[Values::Json(values.clone())], "") {
             Ok(_) => bail!("the chart accepts {values}"),
             Err(error) if error.to_string().contains(reason) => {}

@@ -3,6 +3,7 @@
 mod checks;
 pub(crate) mod helm;
 mod pitfalls;
+mod platforms;
 mod profiles;
 mod usual;
 mod version;
@@ -73,9 +74,11 @@ fn render(workspace: &Workspace, to: &Path) -> anyhow::Result<()> {
     checks::as_subchart(&helm, &chart, &scratch)?;
     checks::bad_values(&helm, &chart)?;
     checks::other_values(&helm, &chart)?;
-    pitfalls::check(&usual::Chart {
+    let rendered = usual::Chart {
         helm: &helm,
         path: &chart,
-    })?;
+    };
+    pitfalls::check(&rendered)?;
+    platforms::check(&rendered)?;
     usual::check(&helm, &chart, &scratch)
 }

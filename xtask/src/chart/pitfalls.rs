@@ -20,7 +20,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
 }
 
 /// Checks that the manifest has one warning, which contains `text`.
-fn warns(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
+pub(super) fn warns(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
     let found = warnings(chart, values)?;
     ensure!(
         matches!(found.as_slice(), [warning] if warning.contains(text)),
@@ -29,7 +29,7 @@ fn warns(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn is_quiet(chart: &Chart, values: &Value) -> anyhow::Result<()> {
+pub(super) fn is_quiet(chart: &Chart, values: &Value) -> anyhow::Result<()> {
     let found = warnings(chart, values)?;
     ensure!(
         found.is_empty(),

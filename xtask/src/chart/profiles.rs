@@ -27,13 +27,19 @@ pub(super) fn all(chart: &Path) -> [Profile; 8] {
     let monitoring = Values::Json(json!({ "monitoring": {
         "enableServiceMonitor": true, "enablePrometheusRule": true, "enableDashboard": true,
     } }));
+    let namespace =
+        Values::Json(json!({ "global": { "neighsteer": { "namespace": "neighsteer" } } }));
     let policy = Values::Json(json!({ "networkPolicy": { "enabled": true } }));
     [
         profile("observe", vec![], ""),
         profile("steer", vec![file("values-steer.yaml")], ""),
         profile("dpu", vec![file("values-dpu.yaml")], ""),
         profile("dpu-host", vec![file("values-dpu-host.yaml")], ""),
-        profile("openshift", vec![file("values-openshift.yaml")], ""),
+        profile(
+            "openshift",
+            vec![file("values-openshift.yaml"), namespace],
+            "",
+        ),
         profile("remove", vec![file("values-steer.yaml"), remove], ""),
         profile("monitoring", vec![monitoring], "/monitoring.yaml"),
         profile("network-policy", vec![policy], "/network-policy.yaml"),

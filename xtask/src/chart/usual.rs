@@ -293,6 +293,7 @@ impl Chart<'_> {
                 "helm uninstall neighsteer",
             ),
             (json!({ "global": { "neighster": {} } }), "global.neighster"),
+            (json!({ "monitorng": {} }), "monitorng"),
             (json!({ "tags": null }), "tags is empty"),
             (
                 json!({ "image": { "repository": "registry.example/agent:7" } }),

@@ -30,6 +30,16 @@ pub(crate) const ACTIONLINT: Program = Program {
 };
 
 impl Program {
+    /// Copies the program into `target/trees`, so that `.cargo/run` gives it to the tests, also in another root.
+    pub(crate) fn provide_to_tests(&self, workspace: &Workspace) -> anyhow::Result<()> {
+        let folder = workspace.target.join("trees/conda/wrappers");
+        files::make_folder(&folder)?;
+        // The copy may be the program in `PATH`, or be running.
+        let part = folder.join("part");
+        files::copy(&self.ensure(workspace)?, &part)?;
+        files::rename(&part, &folder.join(self.name))
+    }
+
     /// The program's path. micromamba installs a missing program; without micromamba, the one in `PATH` is taken.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
         let Self {

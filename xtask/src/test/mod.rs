@@ -20,6 +20,7 @@ use crate::{
     },
     lab,
     setup::{
+        conda::HELM,
         fresh::{self, Release},
         kernels::Kernel,
         trees,
@@ -87,6 +88,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             "the newest OVN is {}",
             trees::NEWEST.ovn_version(workspace)?
         );
+    }
+    if tiers.contains(&Tier::Lab)
+        && let Err(error) = HELM.provide_to_tests(workspace)
+    {
+        eprintln!("warning: the tests of the chart's values will be skipped: {error:#}");
     }
     build_ebpf::ensure(workspace)?;
     // Every target in one build: binaries built apart would get other features of the dependencies,

@@ -1,25 +1,6 @@
-{{- /* What values.schema.json cannot check. */}}
-
-{{- define "neighsteer.refuseConflicts" }}
-{{- range $key, $_ := pick (.Values.podLabels | default dict) "k8s-app" "mode" }}
-{{- fail (printf "podLabels.%s is the chart's own: the DaemonSet selects its pods by it" $key) }}
-{{- end }}
-{{- if hasKey (.Values.podAnnotations | default dict) "neighsteer/settings" }}
-{{- fail "podAnnotations.neighsteer/settings is the chart's own: use global.neighsteer.settings" }}
-{{- end }}
-{{- if and .Chart.IsRoot (eq (toString .Values.enabled) "false") }}
-{{- fail "enabled=false works only as the condition of a parent chart: use steer=false, or uninstall the release" }}
-{{- end }}
-{{- range $gate, $isOn := pick .Values.global.neighsteer.settings "enable-network-segmentation" "disable-udn-arp-ndp-flood" }}
-{{- if and $.Values.steer (not $isOn) }}
-{{- fail (printf "steer=true contradicts global.neighsteer.settings.%s=false: set steer=false to observe, or that setting to true to steer" $gate) }}
-{{- end }}
-{{- end }}
-{{- end }}
-
 {{- /* Values without an effect or with a harmful one, as a JSON array of sentences. The notes show them, and so do comments of the DaemonSets. */}}
 {{- define "neighsteer.warnings" }}
-{{- $warnings := list }}
+{{- $warnings := .Values._derived.warnings }}
 {{- $global := .Values.global }}
 {{- /* A parent's `global` has its own keys. Tools also add some to that of a chart without a parent, so none is refused. */}}
 {{- if .Chart.IsRoot }}
@@ -110,7 +91,7 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- $hasToken := or (dig "automount" true (.Values.serviceAccount | default dict)) (contains "/run/secrets/kubernetes.io/serviceaccount" (toJson .Values.volumeMounts)) }}
+{{- $hasToken := or .Values.dpuCluster.hostsSecret (dig "automount" true (.Values.serviceAccount | default dict)) (contains "/run/secrets/kubernetes.io/serviceaccount" (toJson (list .Values.volumeMounts .Values.extraVolumeMounts))) }}
 {{- range $alias, $agent := .Subcharts }}
 {{- $settings := include "neighsteer.settings" (dict "top" $.Values "kind" $agent.Values) }}
 {{- if and (contains `nodes = "kubernetes"` $settings) (not (or $hasToken (contains "kubeconfig = " $settings))) }}
@@ -119,6 +100,9 @@
 {{- end }}
 {{- if eq (int $global.neighsteer.metricsPort) (int $global.neighsteer.localPort) }}
 {{- $warnings = append $warnings "global.neighsteer.metricsPort equals localPort, but the agent listens on each: change one" }}
+{{- end }}
+{{- if and (hasPrefix "openshift-" .Values._derived.namespace) (or .Values.monitoring.enableServiceMonitor .Values.monitoring.enablePrometheusRule) }}
+{{- $warnings = append $warnings "OpenShift does not support users' ServiceMonitors and rules in openshift-* namespaces: give the release a namespace of its own" }}
 {{- end }}
 {{- toJson $warnings }}
 {{- end }}

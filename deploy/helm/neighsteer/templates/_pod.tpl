@@ -1,30 +1,5 @@
 {{- /* The parts of an agent's pod that several values make. "top" is the chart's values, "kind" those of one kind of node. */}}
 
-{{- /* Helm removes a key that a values file leaves empty. Each template restores these keys first. */}}
-{{- define "neighsteer.restoreDefaults" }}
-{{- range $key := list "global" "monitoring" "networkPolicy" }}
-{{- $_ := set $.Values $key (index $.Values $key | default dict) }}
-{{- end }}
-{{- $shared := .Values.global.neighsteer | default dict }}
-{{- $_ := set .Values.global "neighsteer" $shared }}
-{{- $settings := dict "nodes" "kubernetes" "node-bindings" "asked" }}
-{{- range $key, $default := dict "settings" $settings "metricsAddress" "0.0.0.0" "metricsPort" 9478 "localPort" 9477 }}
-{{- if kindIs "invalid" (index $shared $key) }}
-{{- $_ := set $shared $key $default }}
-{{- end }}
-{{- end }}
-{{- range $agent := .Subcharts }}
-{{- range $key, $default := dict "updateStrategy" "RollingUpdate" "maxUnavailable" "5%" }}
-{{- if kindIs "invalid" (index $agent.Values $key) }}
-{{- $_ := set $agent.Values $key $default }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- /* A NetworkPolicy without `from` would allow all sources. */}}
-{{- $monitoring := dict "namespaceSelector" (dict "matchLabels" (dict "kubernetes.io/metadata.name" "monitoring")) }}
-{{- $_ := set .Values.networkPolicy "from" (.Values.networkPolicy.from | default (list $monitoring)) }}
-{{- end }}
-
 {{- /* The image, as JSON. Below another chart, `global.image` is that chart's program. */}}
 {{- define "neighsteer.image" }}
 {{- $image := dict "repository" "neighsteer" "tag" .Chart.AppVersion "pullPolicy" "IfNotPresent" }}
@@ -35,15 +10,22 @@
 {{- $_ := set $image $key ($value | empty | ternary (get $image $key) $text) }}
 {{- end }}
 {{- end }}
+{{- $own := .Values.image | default dict }}
+{{- if and $own.registry (or $own.repository (eq $image.repository "neighsteer")) }}
+{{- $_ := set $image "repository" (print $own.registry "/" $image.repository) }}
+{{- end }}
 {{- /* Only image.tag can be a digest: the tags in `global` render as they were released. */}}
-{{- $isDigest := regexMatch "^@?sha[0-9]+:" (toString (.Values.image | default dict).tag) }}
+{{- $isDigest := regexMatch "^@?sha[0-9]+:" (toString $own.tag) }}
 {{- $_ := set $image "reference" (print $image.repository ($isDigest | ternary (print "@" (trimPrefix "@" $image.tag)) (print ":" $image.tag))) }}
+{{- if and $own.digest (not (contains "@" $image.reference)) }}
+{{- $_ := set $image "reference" (print $image.reference "@" $own.digest) }}
+{{- end }}
 {{- toJson $image }}
 {{- end }}
 
 {{- /* The account's name as YAML, which quotes one such as "123". */}}
 {{- define "neighsteer.serviceAccountName" }}
-{{- (.Values.serviceAccount | default dict).name | default "neighsteer" | toYaml }}
+{{- (.Values.serviceAccount | default dict).name | default .Values._derived.name | toYaml }}
 {{- end }}
 
 {{- /* A kind's maxSurge, or nothing. Kubernetes allows only one of it and maxUnavailable, and released values set that. */}}
@@ -62,7 +44,7 @@
 {{- with $shared.metricsFrom }}
 {{- $_ := set $ports "metrics-from" . }}
 {{- end }}
-{{- $gates := .top.steer | empty | ternary dict (dict "enable-network-segmentation" true "disable-udn-arp-ndp-flood" true) }}
+{{- $gates := and .top.steer (dig "enable-network-segmentation" true (.kind.settings | default dict)) | empty | ternary dict (dict "enable-network-segmentation" true "disable-udn-arp-ndp-flood" true) }}
 {{- $settings := mergeOverwrite (deepCopy $shared.settings) $gates (.kind.settings | default dict | deepCopy) $ports (dict "mode" .kind.mode) }}
 {{- if eq (toString .top.steer) "false" }}
 {{- $settings = omit $settings "disable-udn-arp-ndp-flood" }}
@@ -70,6 +52,9 @@
 {{- if eq .kind.mode "dpu-host" }}
 {{- /* There is no Open vSwitch to steer, and no router that needs the nodes. */}}
 {{- $settings = omit $settings "nodes" "node-bindings" "enable-network-segmentation" "disable-udn-arp-ndp-flood" }}
+{{- end }}
+{{- if .top._derived.lacksHosts }}
+{{- $settings = omit $settings "nodes" }}
 {{- end }}
 {{- if $shared.remove }}
 {{- /* After `cleanup`, an agent that adds nothing keeps the pod ready. */}}
@@ -81,17 +66,25 @@
 {{- $settings | toToml | trim }}
 {{- end }}
 
-{{- /* A node must match one of the required terms, so each term also selects the kind of node. */}}
+{{- /* A node must match one of the required terms, so each term also selects the kind of node, and has one of DPF's terms. */}}
 {{- define "neighsteer.affinity" }}
 {{- $ofKind := list }}
-{{- range $mode := list "dpu" "dpu-host" }}
+{{- range $mode := .top.dpuCluster.enabled | ternary (list "dpu-host") (list "dpu" "dpu-host") }}
 {{- $ofKind = append $ofKind (dict "key" (print "k8s.ovn.org/" $mode) "operator" (eq $.kind.mode $mode | ternary "Exists" "DoesNotExist")) }}
 {{- end }}
 {{- $affinity := .top.affinity | default dict | deepCopy }}
 {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
-{{- $terms := dig "nodeAffinity" $required "nodeSelectorTerms" list $affinity | default (list dict) }}
-{{- range $term := $terms }}
-{{- $_ := set $term "matchExpressions" (concat $ofKind ($term.matchExpressions | default list)) }}
+{{- $terms := list }}
+{{- range $own := dig "nodeAffinity" $required "nodeSelectorTerms" list $affinity | default (list dict) }}
+{{- range $ofDpf := dig "nodeSelector" "nodeSelectorTerms" list $.top.serviceDaemonSet | default (list dict) }}
+{{- $term := dict }}
+{{- range $key, $first := dict "matchExpressions" $ofKind "matchFields" list }}
+{{- with concat $first (dig $key list $own) (dig $key list $ofDpf) }}
+{{- $_ := set $term $key . }}
+{{- end }}
+{{- end }}
+{{- $terms = append $terms $term }}
+{{- end }}
 {{- end }}
 {{- mergeOverwrite $affinity (dict "nodeAffinity" (dict $required (dict "nodeSelectorTerms" $terms))) | toYaml }}
 {{- end }}

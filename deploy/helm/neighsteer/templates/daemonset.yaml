@@ -1,17 +1,19 @@
 {{- /* `helm upgrade --reuse-values` brings the values of an earlier chart: any newer key may be missing. */}}
-{{- include "neighsteer.restoreDefaults" . }}
+{{- include "neighsteer.prepare" . }}
 {{- $top := .Values }}
 {{- $shared := .Values.global.neighsteer }}
 {{- $image := include "neighsteer.image" . | fromJson }}
 {{- $paths := mergeOverwrite (dict "openvswitch" "/var/run/openvswitch" "bpf" "/sys/fs/bpf" "state" "/run/neighsteer") ($shared.hostPaths | default dict) }}
 {{- $account := $top.serviceAccount | default dict }}
-{{- include "neighsteer.refuseConflicts" . }}
+{{- $dpf := $top.serviceDaemonSet }}
 {{- /* Helm leaves out the subcharts whose tags are off. They have values only. */}}
 {{- range $alias := list "neighsteer-dpu-host" "neighsteer-dpu" "neighsteer-node" }}
 {{- with get $.Subcharts $alias }}
 {{- $kind := .Values }}
 {{- $both := dict "top" $top "kind" $kind }}
-{{- $name := eq $kind.mode "full" | ternary "neighsteer" (printf "neighsteer-%s" $kind.mode) }}
+{{- $suffix := print "-" $kind.mode | trimSuffix "-full" }}
+{{- $hasRemoteHost := and $top.dpuCluster.enabled (eq $kind.mode "dpu") }}
+{{- $hostsSecret := and $hasRemoteHost $top.dpuCluster.hostsSecret }}
 {{- /* `cleanup` needs the old agent gone. */}}
 {{- $surge := $shared.remove | empty | ternary (include "neighsteer.maxSurge" $kind) "" }}
 ---
@@ -21,12 +23,11 @@
 # Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
 apiVersion: apps/v1
 kind: DaemonSet
-metadata:
-  name: {{ $name }}
-  namespace: {{ $shared.namespace | default $.Release.Namespace }}
-  labels:
-    k8s-app: neighsteer
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" $suffix "labels" (merge (dict "k8s-app" "neighsteer") $dpf.labels) "annotations" $dpf.annotations) }}
 spec:
+  {{- if hasKey $top "revisionHistoryLimit" }}
+  revisionHistoryLimit: {{ int $top.revisionHistoryLimit }}
+  {{- end }}
   selector:
     matchLabels:
       k8s-app: neighsteer
@@ -49,11 +50,11 @@ spec:
       labels:
         k8s-app: neighsteer
         mode: {{ $kind.mode }}
-        {{- with $top.podLabels }}
+        {{- with merge dict $dpf.labels $top.podLabels $top.commonLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        {{- with $top.podAnnotations }}
+        {{- with merge dict $dpf.annotations $top.podAnnotations $top.commonAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
         {{- with $shared.securityContextConstraints }}
@@ -72,7 +73,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       serviceAccountName: {{ include "neighsteer.serviceAccountName" $ }}
-      automountServiceAccountToken: {{ and (ne $kind.mode "dpu-host") (dig "automount" true $account) }}
+      automountServiceAccountToken: {{ and (ne $kind.mode "dpu-host") (not $hostsSecret) (dig "automount" true $account) }}
       {{- with $top.podSecurityContext }}
       securityContext:
         {{- toYaml . | nindent 8 }}
@@ -80,7 +81,8 @@ spec:
       # The uplink is an interface of the node.
       hostNetwork: true
       dnsPolicy: Default
-      priorityClassName: {{ $top.priorityClassName | default "system-node-critical" | toYaml }}
+      {{- /* Without maxSurge, the new pod needs only the old pod's room, and must get it back from a pod that took it meanwhile. */}}
+      priorityClassName: {{ $top.priorityClassName | default (and $surge $top._derived.hasPriorityClass $top._derived.name) | default "system-node-critical" | toYaml }}
       nodeSelector:
         {{- mergeOverwrite (dict "kubernetes.io/os" "linux") ($top.nodeSelector | default dict) ($kind.nodeSelector | default dict) | toYaml | nindent 8 }}
       affinity:
@@ -91,17 +93,30 @@ spec:
       {{- range $command := ternary (list "cleanup" "agent") (list "agent") (default false $shared.remove) }}
       {{ eq $command "agent" | ternary "containers" "initContainers" }}:
         - name: {{ $command }}
-          image: {{ $image.reference }}
+          image: {{ toYaml $image.reference }}
           imagePullPolicy: {{ $image.pullPolicy }}
-          args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"]
+          args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"{{ range eq $command "agent" | ternary $top.extraArgs list }}, {{ toJson . }}{{ end }}]
           env:
+            {{- if $hostsSecret }}
+            {{- range list "KUBERNETES_SERVICE_HOST" "KUBERNETES_SERVICE_PORT" }}
+            - name: {{ . }}
+              valueFrom:
+                secretKeyRef: { name: {{ quote $hostsSecret }}, key: {{ . }} }
+            {{- end }}
+            {{- end }}
+            {{- /* The DPU's name means nothing in the hosts' cluster. The agent finds that of its host in Open vSwitch. */}}
+            {{- if not $hasRemoteHost }}
             - name: NEIGHSTEER_NODE_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            {{- end }}
             {{- if $surge }}
             # Not in the settings: the agents of earlier releases refuse an unknown one.
             - { name: NEIGHSTEER_WAIT_FOR_LOCK, value: "true" }
+            {{- end }}
+            {{- with $top.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- if eq $command "agent" }}
           # These probes fail only if the agent hangs, not because of an incident.
@@ -129,7 +144,10 @@ spec:
             # The pod also sees a bpf file system that the node mounts later.
             - { name: bpf, mountPath: /sys/fs/bpf, mountPropagation: HostToContainer }
             - { name: state, mountPath: /run/neighsteer }
-            {{- with $top.volumeMounts }}
+            {{- if $hostsSecret }}
+            - { name: hosts-cluster, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            {{- end }}
+            {{- with concat ($top.volumeMounts | default list) ($top.extraVolumeMounts | default list) }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
       {{- end }}
@@ -152,7 +170,17 @@ spec:
         # Outlives the pod: the record of what the agent changed on the bridges, and what was there before.
         - name: state
           hostPath: { path: {{ $paths.state }}, type: DirectoryOrCreate }
-        {{- with $top.volumes }}
+        {{- with $hostsSecret }}
+        - name: hosts-cluster
+          projected:
+            sources:
+              - secret:
+                  name: {{ quote . }}
+                  items: [{ key: TOKEN_FILE, path: token }, { key: KUBERNETES_CA_DATA, path: ca.crt }]
+              - downwardAPI:
+                  items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }]
+        {{- end }}
+        {{- with concat ($top.volumes | default list) ($top.extraVolumes | default list) }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
 {{- end }}

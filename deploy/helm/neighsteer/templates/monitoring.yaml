@@ -1,13 +1,9 @@
-{{- include "neighsteer.restoreDefaults" . }}
-{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
+{{- include "neighsteer.prepare" . }}
+{{- $namespace := toYaml .Values._derived.namespace }}
 {{- if .Values.monitoring.enableServiceMonitor }}
 apiVersion: v1
 kind: Service
-metadata:
-  name: neighsteer-prometheus-discovery
-  namespace: {{ $namespace }}
-  labels:
-    k8s-app: neighsteer
+{{ include "neighsteer.metadata" (dict "top" $.Values "name" (print (trunc 42 .Values._derived.name) "-prometheus-discovery") "labels" (dict "k8s-app" "neighsteer")) }}
 spec:
   selector:
     k8s-app: neighsteer
@@ -19,14 +15,7 @@ spec:
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
-metadata:
-  name: monitor-neighsteer
-  namespace: {{ $namespace }}
-  labels:
-    k8s-app: neighsteer
-    {{- with .Values.monitoring.commonServiceMonitorSelectorLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+{{ include "neighsteer.metadata" (dict "top" $.Values "name" (print "monitor-" .Values._derived.name) "labels" (merge dict (.Values.monitoring.commonServiceMonitorSelectorLabels | default dict) (dict "k8s-app" "neighsteer"))) }}
 spec:
   endpoints:
     - interval: 30s
@@ -43,13 +32,7 @@ spec:
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-metadata:
-  name: neighsteer
-  namespace: {{ $namespace }}
-  {{- with .Values.monitoring.commonServiceMonitorSelectorLabels }}
-  labels:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+{{ include "neighsteer.metadata" (dict "top" $.Values "labels" .Values.monitoring.commonServiceMonitorSelectorLabels) }}
 spec:
   {{- .Files.Get "monitoring/rules.yaml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}
@@ -57,11 +40,7 @@ spec:
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: neighsteer-dashboard
-  namespace: {{ $namespace }}
-  labels:
-    grafana_dashboard: "1"
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-dashboard" "labels" (dict "grafana_dashboard" "1")) }}
 data:
   neighsteer.json: |-
     {{- .Files.Get "monitoring/dashboard.json" | nindent 4 }}

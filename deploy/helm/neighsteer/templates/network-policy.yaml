@@ -1,13 +1,8 @@
-{{- include "neighsteer.restoreDefaults" . }}
-{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
+{{- include "neighsteer.prepare" . }}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata:
-  name: neighsteer
-  namespace: {{ $namespace }}
-  labels:
-    k8s-app: neighsteer
+{{ include "neighsteer.metadata" (dict "top" $.Values "labels" (dict "k8s-app" "neighsteer")) }}
 spec:
   podSelector:
     matchLabels:

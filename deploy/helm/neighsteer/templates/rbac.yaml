@@ -1,19 +1,15 @@
-{{- include "neighsteer.restoreDefaults" . }}
-{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
+{{- include "neighsteer.prepare" . }}
+{{- $namespace := toYaml .Values._derived.namespace }}
+{{- $name := .Values._derived.name }}
 {{- $account := .Values.serviceAccount | default dict }}
 {{- $accountName := include "neighsteer.serviceAccountName" . }}
 {{- if dig "create" true $account }}
 apiVersion: v1
 kind: ServiceAccount
-metadata:
-  name: {{ $accountName }}
-  namespace: {{ $namespace }}
-  {{- with $account.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+{{ include "neighsteer.metadata" (dict "top" $.Values "name" $account.name "annotations" $account.annotations) }}
 automountServiceAccountToken: false
 {{- end }}
+{{- if .Values._derived.hasRoles }}
 ---
 {{- /* Without a DaemonSet, the role has the warnings. */}}
 {{- if not .Subcharts }}
@@ -25,8 +21,7 @@ automountServiceAccountToken: false
 # own node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata:
-  name: neighsteer
+{{ include "neighsteer.metadata" (dict "top" $.Values "namespace" "") }}
 rules:
   - apiGroups: [""]
     resources: ["nodes"]
@@ -37,12 +32,11 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata:
-  name: neighsteer
+{{ include "neighsteer.metadata" (dict "top" $.Values "namespace" "") }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: neighsteer
+  name: {{ toYaml $name }}
 subjects:
   - kind: ServiceAccount
     name: {{ $accountName }}
@@ -51,9 +45,7 @@ subjects:
 # Events about nodes are in this namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: neighsteer-events
-  namespace: default
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-events" "namespace" "default") }}
 rules:
   - apiGroups: [""]
     resources: ["events"]
@@ -61,13 +53,11 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata:
-  name: neighsteer-events
-  namespace: default
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-events" "namespace" "default") }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: neighsteer-events
+  name: {{ $name }}-events
 subjects:
   - kind: ServiceAccount
     name: {{ $accountName }}
@@ -77,9 +67,7 @@ subjects:
 # OpenShift admits a pod with the host's network and folders only if its account may use such constraints.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: neighsteer-scc
-  namespace: {{ $namespace }}
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-scc") }}
 rules:
   - apiGroups: ["security.openshift.io"]
     resources: ["securitycontextconstraints"]
@@ -88,15 +76,14 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata:
-  name: neighsteer-scc
-  namespace: {{ $namespace }}
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-scc") }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: neighsteer-scc
+  name: {{ $name }}-scc
 subjects:
   - kind: ServiceAccount
     name: {{ $accountName }}
     namespace: {{ $namespace }}
+{{- end }}
 {{- end }}

@@ -1,11 +1,9 @@
-{{- include "neighsteer.restoreDefaults" . }}
-{{- $namespace := .Values.global.neighsteer.namespace | default .Release.Namespace }}
+{{- include "neighsteer.prepare" . }}
+{{- if .Values._derived.hasRoles }}
 # For users of `kubectl neighsteer` who only look: see docs/reference/plugin.md, "Rights". The chart binds these roles to nobody.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: neighsteer-viewer
-  namespace: {{ $namespace }}
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-viewer") }}
 rules:
   - apiGroups: [""]
     resources: ["pods"]
@@ -17,8 +15,7 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata:
-  name: neighsteer-viewer
+{{ include "neighsteer.metadata" (dict "top" $.Values "suffix" "-viewer" "namespace" "") }}
 rules:
   # `why` finds the pod's node.
   - apiGroups: [""]
@@ -31,3 +28,4 @@ rules:
   - apiGroups: ["k8s.ovn.org"]
     resources: ["egressips"]
     verbs: ["list"]
+{{- end }}

@@ -1,0 +1,36 @@
+# neighsteer as a service of NVIDIA's DPF: see docs/reference/platforms.md. Replace REGISTRY and VERSION.
+apiVersion: svc.dpu.nvidia.com/v1alpha1
+kind: DPUServiceCredentialRequest
+metadata:
+  name: neighsteer-dpu
+  namespace: dpf-operator-system
+spec:
+  type: tokenFile
+  duration: 24h
+  serviceAccount: { name: neighsteer-dpu, namespace: dpf-operator-system }
+  secret: { name: neighsteer-hosts, namespace: dpf-operator-system }
+  metadata:
+    labels:
+      # DPF copies the Secrets with this label to the DPUs' cluster.
+      dpu.nvidia.com/image-pull-secret: ""
+---
+apiVersion: svc.dpu.nvidia.com/v1alpha1
+kind: DPUService
+metadata:
+  name: neighsteer
+  namespace: dpf-operator-system
+spec:
+  helmChart:
+    source:
+      repoURL: oci://REGISTRY/charts
+      chart: neighsteer
+      version: VERSION
+    values:
+      steer: false
+      image:
+        repository: REGISTRY/neighsteer
+      dpuCluster:
+        hostsSecret: neighsteer-hosts
+      # The agents read nothing in the DPUs' cluster.
+      rbac:
+        create: false

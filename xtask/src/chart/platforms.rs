@@ -1,0 +1,75 @@
+//! What the chart does on full nodes, on OpenShift and under NVIDIA's DPF.
+
+use serde_json::json;
+
+use super::{
+    pitfalls::{is_quiet, warns},
+    usual::Chart,
+};
+
+const POD: &str = "/spec/template/spec";
+
+/// Runs all checks of this file.
+pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
+    a_surge_pod_preempts_only_on_request(chart)?;
+    dpf_gets_agents_for_dpus(chart)?;
+    let reserved = json!({
+        "global": { "neighsteer": { "namespace": "openshift-ovn-kubernetes" } },
+        "monitoring": { "enablePrometheusRule": true },
+    });
+    warns(chart, &reserved, "a namespace of its own")
+}
+
+fn a_surge_pod_preempts_only_on_request(chart: &Chart) -> anyhow::Result<()> {
+    let critical = "system-node-critical";
+    for (values, class) in [
+        (json!({}), "neighsteer"),
+        // What `--reuse-values` brings from 0.2.0.
+        (
+            json!({ "priorityClassName": critical, "priorityClass": null }),
+            "neighsteer",
+        ),
+        (json!({ "priorityClassName": critical }), critical),
+        (json!({ "neighsteer-node": { "maxSurge": 0 } }), critical),
+    ] {
+        chart.expect(&values, POD, &[("priorityClassName", json!(class))])?;
+    }
+    warns(chart, &json!({ "priorityClassName": critical }), "evicts")
+}
+
+fn dpf_gets_agents_for_dpus(chart: &Chart) -> anyhow::Result<()> {
+    warns(
+        chart,
+        &json!({ "serviceDaemonSet": {} }),
+        "dpuCluster.hostsSecret",
+    )?;
+    let pool = json!({ "key": "pool", "operator": "Exists" });
+    let values = json!({
+        "dpuCluster": { "hostsSecret": "hosts" },
+        "serviceDaemonSet": {
+            "labels": { "service": "a" },
+            "annotations": { "note": "b" },
+            "nodeSelector": { "nodeSelectorTerms": [{ "matchExpressions": [pool] }] },
+            "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 2 } },
+        },
+    });
+    is_quiet(chart, &values)?;
+    let no_host = json!({ "key": "k8s.ovn.org/dpu-host", "operator": "DoesNotExist" });
+    let terms = "template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+    let fields = [
+        ("template/metadata/labels/mode", json!("dpu")),
+        ("template/metadata/labels/service", json!("a")),
+        ("template/metadata/annotations/note", json!("b")),
+        ("template/spec/automountServiceAccountToken", json!(false)),
+        (
+            "template/spec/containers/0/env/0/name",
+            json!("KUBERNETES_SERVICE_HOST"),
+        ),
+        (terms, json!([{ "matchExpressions": [no_host, pool] }])),
+        (
+            "updateStrategy/rollingUpdate",
+            json!({ "maxUnavailable": 2 }),
+        ),
+    ];
+    chart.expect(&values, "/spec", &fields)
+}
