@@ -16,7 +16,7 @@ use crate::demo::Progress;
 /// Arguments of `neighsteer-lab cluster`.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The folder with `bin`, `images` and, for `test`, `former` and `last`
+    /// The folder with `bin`, `images` and, for `test`, the sources of the releases
     folder: PathBuf,
     #[command(subcommand)]
     verb: Verb,
@@ -30,6 +30,8 @@ enum Verb {
         shape: Shape,
         #[arg(long)]
         keep: bool,
+        #[arg(long)]
+        step: Vec<usize>,
     },
     Shell {
         #[arg(last = true)]
@@ -45,7 +47,7 @@ impl Options {
         let folder = &self.folder;
         let result = match &self.verb {
             Verb::Up(shape) => up(folder, shape),
-            Verb::Test { shape, keep } => test(folder, shape, *keep),
+            Verb::Test { shape, keep, step } => test(folder, shape, step, *keep),
             Verb::Shell { command } => shell(folder, command),
             Verb::Down => Record::remove(folder).map(|()| eprintln!("the cluster is down")),
         };
@@ -89,12 +91,13 @@ fn leave_up(cluster: Cluster) -> Result<()> {
     Ok(())
 }
 
-fn test(folder: &Path, shape: &Shape, keep: bool) -> Result<()> {
+fn test(folder: &Path, shape: &Shape, numbers: &[usize], keep: bool) -> Result<()> {
+    let steps = scenario::steps(numbers)?;
     let before = Host::read();
     let mut progress = Progress::new();
-    progress.begin(Cluster::STEPS + scenario::steps());
+    progress.begin(Cluster::STEPS + steps.len() as u64);
     let cluster = start(folder, shape, &mut progress)?;
-    let result = scenario::play(&cluster, folder, keep, &mut progress);
+    let result = scenario::play(&cluster, folder, &steps, keep, &mut progress);
     if keep {
         return leave_up(cluster).and(result);
     }

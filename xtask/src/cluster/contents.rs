@@ -22,7 +22,7 @@ pub(super) fn write_programs(
     shape: &Shape,
     folder: &Path,
 ) -> anyhow::Result<()> {
-    for given in shape.agent.iter().chain(&shape.plugin) {
+    for given in shape.agent.iter().chain(&shape.plugin).chain(&shape.image) {
         ensure!(given.is_file(), "{} is not a file", given.display());
     }
     let mut programs = kubernetes::ensure(workspace)?;
@@ -52,7 +52,7 @@ pub(super) fn write_programs(
     Ok(())
 }
 
-/// Writes three images into `images`: the agent, the agent again as `neighsteer:next` to upgrade to, and the pod sandbox.
+/// Writes the images of the agent and of the pod sandbox into `images`.
 pub(super) fn write_images(
     workspace: &Workspace,
     shape: &Shape,
@@ -62,16 +62,13 @@ pub(super) fn write_images(
     let (images, scratch) = (folder.join("images"), folder.join("image"));
     files::remove(&images)?;
     files::make_folder(&images)?;
-    let agent = or_built(workspace, &shape.agent, "neighsteer");
-    let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
-    image::write_bare(&agent, &name, &scratch, &images.join("agent.tar"))?;
-    files::remove(&scratch)?;
-    image::write_bare(
-        &agent,
-        "neighsteer:next",
-        &scratch,
-        &images.join("next.tar"),
-    )?;
+    let archive = images.join("agent.tar");
+    if let Some(given) = &shape.image {
+        files::copy(given, &archive)?;
+    } else {
+        let agent = or_built(workspace, &shape.agent, "neighsteer");
+        image::write_bare(&agent, "neighsteer:built", &scratch, &archive)?;
+    }
     files::remove(&scratch)?;
     files::make_folder(&scratch.join("root"))?;
     let busybox = CONTAINERS.unwrapped(workspace, "busybox")?;

@@ -1,46 +1,44 @@
-//! The chart and the image of a release that `cluster test` upgrades from.
+//! The charts and images of the releases that `cluster test` upgrades from.
 
 use std::path::Path;
 
 use crate::{exec, files, package::image, progress, workspace::Workspace};
 
-/// Unpacks a commit into the folder `name`, and adds its agent to the images as `neighsteer:NAME`.
+/// Each release's version as it prints it, and its commit.
+const RELEASES: [(&str, &str); 3] = [
+    ("0.1.0", "a98ed01"),
+    ("0.1.0", "5ecc4e67"),
+    ("0.2.0", "15b93395"),
+];
+
+/// Unpacks each release into the folder `VERSION-COMMIT`, and adds its agent to the images with that tag.
+/// `agents` has a built agent for each commit.
 pub(super) fn write(
     workspace: &Workspace,
-    commit: &str,
-    name: &str,
-    given: Option<&Path>,
+    agents: Option<&Path>,
     folder: &Path,
 ) -> anyhow::Result<()> {
-    let source = folder.join(name);
-    workspace.unpack(commit, &source)?;
-
-    let target = folder.join(format!("{name}-target"));
-    let built = target.join("debug/neighsteer");
-    if given.is_none() {
-        let mut cargo = workspace.cargo();
-        cargo.args([
-            "build",
-            "--locked",
-            "--package=neighsteer",
-            "--manifest-path",
-        ]);
-        cargo.arg(source.join("Cargo.toml"));
-        cargo.arg("--target-dir").arg(&target);
-        exec::step(format!("building the agent of {commit}"), &mut cargo)?;
+    for (version, commit) in RELEASES {
+        let tag = format!("{version}-{commit}");
+        let source = folder.join(&tag);
+        workspace.unpack(commit, &source)?;
+        let agent = if let Some(agents) = agents {
+            agents.join(commit)
+        } else {
+            let target = folder.join(format!("{commit}-target"));
+            let mut cargo = workspace.cargo();
+            cargo.args(["build", "--locked", "--package=neighsteer"]);
+            cargo.arg("--manifest-path").arg(source.join("Cargo.toml"));
+            cargo.arg("--target-dir").arg(&target);
+            exec::step(format!("building the agent of {commit}"), &mut cargo)?;
+            target.join("debug/neighsteer")
+        };
+        let step = progress::step(format!("making the image of {commit}"));
+        let scratch = folder.join("image");
+        let to = folder.join(format!("images/{tag}.tar"));
+        image::write_bare(&agent, &format!("neighsteer:{tag}"), &scratch, &to)?;
+        files::remove(&scratch)?;
+        step.done();
     }
-    let step = progress::step(format!("making the image of {commit}"));
-    let (scratch, to) = (
-        folder.join("image"),
-        folder.join(format!("images/{name}.tar")),
-    );
-    image::write_bare(
-        given.unwrap_or(&built),
-        &format!("neighsteer:{name}"),
-        &scratch,
-        &to,
-    )?;
-    files::remove(&scratch)?;
-    step.done();
     Ok(())
 }

@@ -28,12 +28,12 @@ pub(crate) enum Verb {
     Test {
         #[command(flatten)]
         shape: Shape,
-        /// The agent of a98ed01, to upgrade from [default: it is built from git]
-        #[arg(long, value_name = "FILE")]
-        former: Option<PathBuf>,
-        /// The agent of 5ecc4e67, to upgrade from [default: it is built from git]
-        #[arg(long, value_name = "FILE")]
-        last: Option<PathBuf>,
+        /// A folder with the agents to upgrade from, named a98ed01, 5ecc4e67 and 15b93395 [default: they are built from git]
+        #[arg(long, value_name = "FOLDER")]
+        released: Option<PathBuf>,
+        /// Run only these steps, by their numbers in the test's output
+        #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
+        steps: Vec<usize>,
         /// Stop at the first step that fails, and leave the cluster up
         #[arg(long)]
         keep: bool,
@@ -64,12 +64,15 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
             build(workspace, shape)?;
             contents::write_images(workspace, shape, &folder)?;
             if let Verb::Test {
-                former, last, keep, ..
+                released,
+                steps,
+                keep,
+                ..
             } = verb
             {
-                former::write(workspace, "a98ed01", "former", former.as_deref(), &folder)?;
-                former::write(workspace, "5ecc4e67", "last", last.as_deref(), &folder)?;
+                former::write(workspace, released.as_deref(), &folder)?;
                 command.arg("test").args(keep.then_some("--keep"));
+                command.args(steps.iter().map(|step| format!("--step={step}")));
                 command.current_dir(&workspace.root);
             } else {
                 command.arg("up");

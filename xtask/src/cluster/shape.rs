@@ -19,6 +19,9 @@ pub(crate) struct Shape {
     /// The agent for the image [default: a debug build]
     #[arg(long, value_name = "FILE", env = "NEIGHSTEER_BIN")]
     pub(super) agent: Option<PathBuf>,
+    /// The agent's image, as `podman save` or `docker save` writes it [default: one is made of --agent]
+    #[arg(long, value_name = "FILE")]
+    pub(super) image: Option<PathBuf>,
     /// The plugin of kubectl [default: a debug build]
     #[arg(long, value_name = "FILE")]
     pub(super) plugin: Option<PathBuf>,

@@ -9,6 +9,9 @@ pub(super) const STEER_ALL: &str =
 pub(super) const OBSERVE: &str = "helm upgrade … --set steer=false";
 pub(super) const UPGRADE: &str = "helm upgrade … --set image.tag=TAG";
 pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
+pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";
+/// The flows to delete after a rollback to 0.2.0.
+pub(super) const FALLBACK_FLOWS: &str = "cookie=0x6e65696766616c6c/-1";
 pub(super) const WAIT: &str =
     "kubectl --namespace ovn-kubernetes rollout status daemonset --selector k8s-app=neighsteer";
 pub(super) const REMOVE: [&str; 3] = [
@@ -55,6 +58,8 @@ mod tests {
         let rollout = include_str!("../../../../docs/rollout.md");
         let steps = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK];
         has_all("Roll out", rollout, &[&steps[..], &REMOVE].concat());
+        let upgrades = include_str!("../../../../docs/reference/upgrades.md");
+        has_all("Upgrades", upgrades, &[MAKE_ROOM, FALLBACK_FLOWS]);
         let chart = include_str!("../../../../deploy/helm/neighsteer/README.md");
         let steps = [&[INSTALL, UPGRADE, ROLL_BACK][..], &REMOVE].concat();
         has_all("the chart's README", chart, &steps);

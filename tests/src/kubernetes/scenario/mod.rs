@@ -2,8 +2,11 @@
 
 mod bundle;
 mod docs;
+mod dpf;
 mod false_alarm;
 mod faults;
+mod full_node;
+mod one_off;
 mod rights;
 mod rollout;
 mod scene;
@@ -18,7 +21,7 @@ use super::{cluster::Cluster, node::Node, user::TRANSCRIPT};
 use crate::{demo::Progress, lab::check_interrupted};
 
 /// What a step's failure means for the next ones.
-#[derive(PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
 enum Then {
     Stop,
     Continue,
@@ -26,7 +29,12 @@ enum Then {
 
 type Step = (&'static str, fn(&Scene) -> Result<()>, Then);
 
-const STEPS: [Step; 21] = [
+const STEPS: [Step; 25] = [
+    (
+        "audit runs once from the image, and gives a verdict",
+        one_off::audit,
+        Then::Continue,
+    ),
     (
         "the chart is installed, and the agents observe",
         rollout::install,
@@ -86,13 +94,18 @@ const STEPS: [Step; 21] = [
         Then::Stop,
     ),
     (
+        "an upgrade evicts no pod from a full node",
+        full_node::upgrade,
+        Then::Stop,
+    ),
+    (
         "the agents go back to observing",
         rollout::go_back,
         Then::Stop,
     ),
     ("removal leaves nothing", rollout::remove, Then::Stop),
     (
-        "the former release steers, and the plugin reads it",
+        "0.1.0-alpha.2 steers, and the plugin reads it",
         rollout::install_former,
         Then::Stop,
     ),
@@ -104,21 +117,36 @@ const STEPS: [Step; 21] = [
         Then::Stop,
     ),
     (
-        "the last release is upgraded, and rolled back",
-        upgrades::from_the_last_release_and_back,
+        "0.1.0 is upgraded with the values that it ignored, and rolled back",
+        upgrades::from_0_1_0_and_back,
+        Then::Stop,
+    ),
+    (
+        "0.2.0 is upgraded, and rolled back",
+        upgrades::from_0_2_0_and_back,
+        Then::Stop,
+    ),
+    (
+        "with DPF's values, an agent has its host's name and the hosts' credentials",
+        dpf::install,
         Then::Stop,
     ),
 ];
 
-/// The number of steps that [`play`] announces.
-pub(super) fn steps() -> u64 {
-    STEPS.len() as u64
+/// The numbers of the steps to run: those given, or all. The first has the number 1.
+pub(super) fn steps(numbers: &[usize]) -> Result<Vec<usize>> {
+    let last = STEPS.len();
+    let all_exist = numbers.iter().all(|number| (1..=last).contains(number));
+    ensure!(all_exist, "the steps have the numbers 1 to {last}");
+    let is_chosen = |number: &usize| numbers.is_empty() || numbers.contains(number);
+    Ok((1..=last).filter(is_chosen).collect())
 }
 
 /// Runs the steps, and prints a line for each.
 pub(super) fn play(
     cluster: &Cluster,
     folder: &Path,
+    numbers: &[usize],
     stop_at_first: bool,
     progress: &mut Progress,
 ) -> Result<()> {
@@ -132,8 +160,10 @@ pub(super) fn play(
         folder,
         before,
     };
+    let all = (1_usize..).zip(STEPS);
+    let steps = Vec::from_iter(all.filter(|(number, _)| numbers.contains(number)));
     let mut results = Vec::new();
-    for (name, step, then) in STEPS {
+    for &(_, (name, step, then)) in &steps {
         progress.step(name);
         let result = step(&scene);
         let stops = result.is_err() && (stop_at_first || then == Then::Stop);
@@ -143,18 +173,18 @@ pub(super) fn play(
         }
     }
     progress.end();
-    for (nth, (name, ..)) in STEPS.iter().enumerate() {
+    for (nth, (number, (name, ..))) in steps.iter().enumerate() {
         match results.get(nth) {
-            Some(Ok(())) => println!("ok      {name}"),
-            Some(Err(error)) => println!("FAILED  {name}: {error:#}"),
-            None => println!("not run {name}"),
+            Some(Ok(())) => println!("ok      {number:2} {name}"),
+            Some(Err(error)) => println!("FAILED  {number:2} {name}: {error:#}"),
+            None => println!("not run {number:2} {name}"),
         }
     }
     let passed = results.iter().flatten().count();
     ensure!(
-        passed == STEPS.len(),
+        passed == steps.len(),
         "{passed} of {} steps passed; {} has all commands and their output",
-        STEPS.len(),
+        steps.len(),
         folder.join(TRANSCRIPT).display()
     );
     Ok(())

@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(super) const IMAGE: &str = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
-const FORMER_IMAGE: &str = "neighsteer:former";
+const FORMER_IMAGE: &str = "neighsteer:0.1.0-a98ed01";
 
 pub(super) fn install(scene: &Scene) -> Result<()> {
     scene.follow_docs(docs::INSTALL)?;
@@ -66,7 +66,7 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
         .iter()
         .try_for_each(|command| scene.follow_docs(command))?;
     let kinds = "pods,daemonsets,controllerrevisions,configmaps,secrets,serviceaccounts,\
-                 roles,rolebindings,clusterroles,clusterrolebindings";
+                 roles,rolebindings,clusterroles,clusterrolebindings,priorityclasses";
     until("the chart's objects to go", || {
         let names = scene.cluster.user.run(&format!(
             "kubectl get {kinds} --all-namespaces --output name"
@@ -82,11 +82,12 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
     scene.cluster.nodes.iter().try_for_each(first_pings_arrive)
 }
 
-/// Installs the chart of an earlier release, steering. `name` is the release's folder, and its image's tag.
-pub(super) fn install_release(scene: &Scene, name: &str) -> Result<()> {
+/// Installs the chart of an earlier release, steering. The image's tag is the name of the release's folder.
+pub(super) fn install_release(scene: &Scene, image: &str, options: &str) -> Result<()> {
+    let name = image.trim_start_matches("neighsteer:");
     let mut helm = scene.cluster.user.command("sh");
     let line = format!(
-        "{} --values deploy/helm/neighsteer/values-steer.yaml --set global.neighsteer.image.tag={name}",
+        "{} --values deploy/helm/neighsteer/values-steer.yaml --set global.neighsteer.image.tag={name} {options}",
         docs::INSTALL
     );
     helm.args(["-c", &line])
@@ -97,7 +98,7 @@ pub(super) fn install_release(scene: &Scene, name: &str) -> Result<()> {
 }
 
 pub(super) fn install_former(scene: &Scene) -> Result<()> {
-    install_release(scene, "former")?;
+    install_release(scene, FORMER_IMAGE, "")?;
     scene.expect_agents(true, FORMER_IMAGE)?;
     scene
         .plugin("check")?
@@ -167,7 +168,7 @@ fn ensure_bridges_are_as_before(scene: &Scene) -> Result<()> {
     })
 }
 
-fn ensure_as_before(scene: &Scene, counts: impl Fn(&str) -> bool) -> Result<()> {
+pub(super) fn ensure_as_before(scene: &Scene, counts: impl Fn(&str) -> bool) -> Result<()> {
     for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
         let now = node.inventory()?;
         let added = now.difference(before).filter(|line| counts(line));

@@ -7,17 +7,15 @@ use neighsteer::ids::Mac;
 use serde_json::Value;
 
 use super::{
-    docs,
-    rollout::{self, IMAGE},
+    docs, full_node, rollout,
     scene::{KUBECTL, Scene},
 };
 use crate::{
     kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::until},
+    lab::BRIDGE,
     new_neighbours::NewNeighbours,
 };
 
-/// The image of 5ecc4e67, the last release whose agent cannot wait for another.
-const LAST_IMAGE: &str = "neighsteer:last";
 /// The MAC of the host that gets one new address after another.
 const HOST_MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 0x0c]);
 const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
@@ -49,8 +47,7 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
         all > 0 && late.is_empty(),
         "of {all} connections, these waited for a retry: {late:?}"
     );
-    scene.expect_agents(true, "neighsteer:next")?;
-    rollout::upgrade(scene)
+    scene.expect_agents(true, "neighsteer:next")
 }
 
 pub(super) fn to_a_missing_tag(scene: &Scene) -> Result<()> {
@@ -105,13 +102,45 @@ fn old_agents_stay(
     (scene.cluster.nodes.iter()).try_for_each(|node| scene.expect_agent(node, true))
 }
 
-pub(super) fn from_the_last_release_and_back(scene: &Scene) -> Result<()> {
-    rollout::install_release(scene, "last")?;
-    scene.expect_agents(true, LAST_IMAGE)?;
+pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
+    let (image, user) = ("neighsteer:0.1.0-5ecc4e67", &scene.cluster.user);
+    let ignored = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,commonLabels.team=net,monitorng=1";
+    rollout::install_release(scene, image, ignored)?;
+    scene.expect_agents(true, image)?;
+    // Today's chart with the old image, whose agent cannot wait for another.
+    let named = [
+        "fullnameOverride",
+        "namespaceOverride",
+        "rbac.create",
+        "monitorng",
+        "maxSurge",
+    ];
+    user.attempt(&docs::typed("helm upgrade …"))?
+        .ending_with(0)?
+        .printing(&named)?;
+    scene.expect_agents(true, image)?;
+    let labelled = format!("{KUBECTL} get daemonsets --selector team=net --output name");
+    user.attempt(&labelled)?.printing(&["/neighsteer"])?;
     rollout::upgrade(scene)?;
+    scene.follow_docs(&format!("{} 1", docs::ROLL_BACK))?;
+    scene.expect_agents(true, image)?;
+    rollout::upgrade_and_remove(scene)
+}
+
+pub(super) fn from_0_2_0_and_back(scene: &Scene) -> Result<()> {
+    let image = "neighsteer:0.2.0-15b93395";
+    rollout::install_release(scene, image, "")?;
+    scene.expect_agents(true, image)?;
+    // `--reuse-values` brings that chart's priority class, which preempts.
+    full_node::upgrade(scene)?;
     scene.follow_docs(docs::ROLL_BACK)?;
-    scene.expect_agents(true, LAST_IMAGE)?;
-    scene.follow_docs(docs::UPGRADE)?;
-    scene.expect_agents(true, IMAGE)?;
-    rollout::remove(scene)
+    scene.expect_agents(true, image)?;
+    for node in &scene.cluster.nodes {
+        node.lab
+            .ofctl_on(BRIDGE, &["del-flows"], &[docs::FALLBACK_FLOWS])?;
+        until("`audit` to find nothing", || {
+            scene.on_node(node, "audit")?.ending_with(0)
+        })?;
+    }
+    rollout::upgrade_and_remove(scene)
 }

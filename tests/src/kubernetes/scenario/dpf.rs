@@ -1,0 +1,70 @@
+//! The files of deploy/dpf, with the values and the Secret that DPF makes of them.
+//!
+//! One cluster stands for both. The pod's own account gets no rights, so only the Secret's token can read the Nodes.
+
+use std::fs;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{
+    docs, rollout,
+    scene::{KUBECTL, Scene},
+};
+use crate::kubernetes::{network::API_SERVER, wait::until};
+
+const SERVICE: &str = include_str!("../../../../deploy/dpf/service.yaml");
+const ROLES: &str = "--filename deploy/dpf/hosts-rbac.yaml";
+const DPF: &str = "kubectl --namespace dpf-operator-system";
+
+pub(super) fn install(scene: &Scene) -> Result<()> {
+    let (node, user) = (scene.cluster.first()?, &scene.cluster.user);
+    let (request, service) = SERVICE.split_once("\n---\n").context("no DPUService")?;
+    let request: Value = serde_saphyr::from_str(request)?;
+    let (account, secret) = (
+        &request["spec"]["serviceAccount"]["name"],
+        &request["spec"]["secret"]["name"],
+    );
+    user.run(&format!(
+        "kubectl create namespace dpf-operator-system
+        {DPF} create serviceaccount {account}
+        kubectl apply {ROLES}
+        {KUBECTL} create secret generic {secret} --from-literal TOKEN_FILE=$({DPF} create token {account}) \
+            --from-file KUBERNETES_CA_DATA=\"$HOME/../authority.pem\" \
+            --from-literal KUBERNETES_SERVICE_HOST={API_SERVER} --from-literal KUBERNETES_SERVICE_PORT=443"
+    ))?;
+
+    let mut values =
+        serde_saphyr::from_str::<Value>(service)?["spec"]["helmChart"]["values"].take();
+    let term = json!({ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": [node.name] }] });
+    values["serviceDaemonSet"] = json!({ "nodeSelector": { "nodeSelectorTerms": [term] } });
+    values["image"] = json!({});
+    values["fullnameOverride"] = json!("neighsteer-renamed");
+    fs::write(user.home().join("dpf.json"), values.to_string())?;
+    // The chassis identifies no Node, so the agent needs the name.
+    let host = &scene.cluster.last()?.name;
+    user.run(&format!(
+        "kubectl annotate node {} --overwrite k8s.ovn.org/node-chassis-id=other",
+        node.name
+    ))?;
+    let id = format!("external_ids:host-k8s-nodename={host}");
+    node.lab.vsctl(["set", "Open_vSwitch", ".", &id])?;
+
+    user.run(&format!("{} --values ~/dpf.json", docs::INSTALL))?;
+    scene.follow_docs(docs::WAIT)?;
+    until("the agent to read the hosts' Nodes", || {
+        let status = scene.on_node(node, "status --output json")?.json()?;
+        let knows_all = status["nodes"]["source"]["nodes"]["known"] == scene.cluster.nodes.len();
+        ensure!(
+            status["mode"] == "dpu" && status["node"] == **host && knows_all,
+            "{status}"
+        );
+        Ok(())
+    })?;
+    scene.follow_docs(docs::REMOVE[0])?;
+    user.run(&format!(
+        "{KUBECTL} rollout status daemonset neighsteer-renamed-dpu --timeout 6m"
+    ))?;
+    user.run(&format!("kubectl delete {ROLES}; {DPF} delete serviceaccount {account}; {KUBECTL} delete secret {secret}"))?;
+    rollout::remove(scene)
+}
