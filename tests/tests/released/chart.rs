@@ -28,7 +28,9 @@ fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
     helm.args(is_upgrade.then_some("--is-upgrade"));
     let output = match helm.arg("--values").arg(file.path()).output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            println!("SKIPPED: helm is not installed");
+            neighsteer_tests::skip(
+                "helm is not in PATH; `cargo xtask test` fetches it with micromamba",
+            );
             return None;
         }
         output => output.unwrap(),
