@@ -30,9 +30,9 @@ pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Writes a script that can be started.
-pub(crate) fn write_program(file: &Path, text: &str) -> anyhow::Result<()> {
-    write(file, text)?;
+/// Writes a file that can be started.
+pub(crate) fn write_program(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    write(file, content)?;
     fs::set_permissions(file, Permissions::from_mode(0o755))
         .with_context(|| format!("cannot write {}", file.display()))
 }

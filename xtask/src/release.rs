@@ -11,7 +11,7 @@ use crate::{
     arm64, build_ebpf,
     chart::{self, helm::Helm},
     exec, files,
-    package::{self, agent::Agent, plugin},
+    package::{self, agent::Agent, format::Format, plugin},
     workspace::Workspace,
 };
 
@@ -26,9 +26,12 @@ pub(crate) struct Args {
     /// Add the packages and the image for nodes and DPUs of arm64
     #[arg(long)]
     arm64: bool,
-    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. It needs that target's C compiler. Repeatable
-    #[arg(long, value_name = "TARGET")]
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its programs from FOLDER. Repeatable
+    #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
+    /// The repository to which the image will be pushed, as the packaged chart's default
+    #[arg(long, value_name = "NAME")]
+    image_repository: Option<String>,
 }
 
 /// Runs the verb.
@@ -39,6 +42,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     // A run that fails must not leave the files of an earlier one.
     let folder = workspace.target.join("release-files");
     files::remove(&folder)?;
+    Format::ALL.into_iter().try_for_each(Format::check)?;
     ensure!(
         args.profile != "release" || git(workspace, &["status", "--porcelain"])?.is_empty(),
         "the clone has uncommitted changes, so the programs would print a commit that is not their source: commit the changes, or try with --profile dev"
@@ -62,20 +66,30 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             ensure_names_commit(workspace, program)?;
         }
     }
-    let mut agents = vec![Agent::own(own.clone())];
+    let mut agents = vec![Agent::read(own.clone())?];
     if args.arm64 {
         arm64::run(workspace, &arm64::Args { release: true })?;
-        agents.push(Agent::arm64(workspace));
+        agents.push(Agent::arm64(workspace)?);
     }
     for agent in &agents {
-        made.extend(package::pack(workspace, &args.profile, agent, &own)?);
+        made.extend(package::pack(
+            workspace,
+            &args.profile,
+            agent,
+            &own,
+            &Format::ALL,
+        )?);
     }
 
     files::make_folder(&folder)?;
     for file in made {
         files::copy(&file, &folder.join(files::name(&file)))?;
     }
-    let (helm, source) = (Helm::new(workspace)?, workspace.root.join(chart::PATH));
+    let (helm, source) = (
+        Helm::new(workspace)?,
+        workspace.target.join("package/chart"),
+    );
+    copy_chart(workspace, &source, args.image_repository.as_deref())?;
     helm.package(&source, &folder)?;
     let packed = folder.join(format!("neighsteer-{VERSION}.tgz"));
     ensure!(
@@ -84,6 +98,20 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     );
     write_checksums(&folder)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Copies the chart. The repository goes into the template, because one in `values.yaml` would override `global.image`.
+fn copy_chart(workspace: &Workspace, to: &Path, repository: Option<&str>) -> anyhow::Result<()> {
+    files::remove(to)?;
+    files::copy_folder(&workspace.root.join(chart::PATH), to)?;
+    let Some(repository) = repository else {
+        return Ok(());
+    };
+    let file = to.join("templates/_pod.tpl");
+    let [old, new] = ["neighsteer", repository].map(|name| format!("\"repository\" {name:?}"));
+    let text = files::read(&file)?;
+    ensure!(text.contains(&old), "{} has no {old}", file.display());
+    files::write(&file, text.replace(&old, &new))
 }
 
 /// The first word of the changelog's first section.
@@ -130,6 +158,14 @@ fn git(workspace: &Workspace, arguments: &[&str]) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_published_chart_defaults_to_the_published_image() {
+        let (workspace, folder) = (Workspace::discover().unwrap(), tempfile::tempdir().unwrap());
+        copy_chart(&workspace, folder.path(), Some("example.org/agent")).unwrap();
+        let template = files::read(&folder.path().join("templates/_pod.tpl")).unwrap();
+        assert!(template.contains(r#""repository" "example.org/agent""#));
+    }
 
     #[test]
     fn the_newest_version_of_the_changelog_is_that_of_the_workspace() {

@@ -26,7 +26,7 @@ pub(super) fn write(
     let deployed = |name: &str| files::read(&workspace.root.join("deploy").join(name));
     let write = |name: &str, text: &str| files::write(&root.join(name), text);
     let program = root.join("usr/bin/neighsteer");
-    files::copy_stripped(agent.strip, &agent.binary, &program)?;
+    files::copy_stripped(&agent.strip(), &agent.binary, &program)?;
     let unit = deployed("neighsteer.service")?;
     // What stands in front says how to install it by hand.
     let (_, unit) = unit
@@ -54,7 +54,11 @@ pub(super) fn write(
 }
 
 /// Writes the documentation, the SBOM and the licences.
-fn documents(workspace: &Workspace, root: &Path, crates: &[Package]) -> anyhow::Result<()> {
+pub(super) fn documents(
+    workspace: &Workspace,
+    root: &Path,
+    crates: &[Package],
+) -> anyhow::Result<()> {
     let (clone, docs) = (&workspace.root, root.join(DOCS));
     pages::copy(clone, &docs)?;
     let components = Vec::from_iter(crates.iter().map(sbom::component));

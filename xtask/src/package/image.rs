@@ -8,11 +8,14 @@ use serde_json::{Value, json};
 
 use super::{
     agent::Agent,
-    contents::DOCS,
+    contents::{self, DOCS},
     host_files::{self, HostFile},
     notices, sbom,
 };
-use crate::{exec, files, workspace::Package};
+use crate::{
+    exec, files,
+    workspace::{Package, Workspace},
+};
 
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
@@ -23,21 +26,19 @@ const NSSWITCH: &str = "etc/nsswitch.conf";
 /// Every node pulls the image.
 const MAX_IMAGE_BYTES: u64 = 25_000_000;
 
-/// Writes the image. `package` has the agent without debug information.
+/// Writes the image. Its files stay in `folder/root`, from where the Containerfile copies them.
 pub(super) fn write(
+    workspace: &Workspace,
     agent: &Agent,
-    package: &Path,
     folder: &Path,
     to: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
     files::remove(folder)?;
     let root = folder.join("root");
-    files::make_folder(&root.join("usr/bin"))?;
-    files::copy(&package.join(PROGRAM), &root.join(PROGRAM))?;
+    files::copy_stripped(&agent.strip(), &agent.binary, &root.join(PROGRAM))?;
     let libraries = add_libraries(agent, &root)?;
-    files::make_folder(&root.join("usr/share/doc"))?;
-    files::copy_folder(&package.join(DOCS), &root.join(DOCS))?;
+    contents::documents(workspace, &root, crates)?;
     let notices = root.join(DOCS).join(notices::NAME);
     files::write(
         &notices,
@@ -47,7 +48,7 @@ pub(super) fn write(
     components.extend(host_files::components(&libraries)?);
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
     check_sbom(&root)?;
-    if agent.architecture == "amd64" {
+    if agent.is_native() {
         starts(&root)?;
     }
 
@@ -68,9 +69,9 @@ pub(crate) fn write_bare(
     folder: &Path,
     to: &Path,
 ) -> anyhow::Result<()> {
-    let (agent, root) = (Agent::own(binary.to_owned()), folder.join("root"));
+    let (agent, root) = (Agent::read(binary.to_owned())?, folder.join("root"));
     files::remove(folder)?;
-    files::copy_stripped(agent.strip, binary, &root.join(PROGRAM))?;
+    files::copy_stripped(&agent.strip(), binary, &root.join(PROGRAM))?;
     add_libraries(&agent, &root)?;
     archive(folder, name, agent.architecture, &[ENTRYPOINT], to)
 }
@@ -98,6 +99,9 @@ pub(crate) fn archive(
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{unpacked}")] },
     });
     let config = blob(&blobs, CONFIG, config.to_string().as_bytes())?;
+    // Docker reads only this file, unless it keeps its images in containerd.
+    let docker = json!([{ "Config": blob_path(&config), "RepoTags": [name], "Layers": [blob_path(&layer)] }]);
+    files::write(&layout.join("manifest.json"), docker.to_string())?;
     let manifest = json!({
         "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer],
     });
@@ -120,7 +124,7 @@ pub(crate) fn archive(
 fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
     let libraries = libraries(agent)?;
     for library in &libraries {
-        files::copy_stripped(agent.strip, &library.from, &root.join(&library.to))?;
+        files::copy_stripped(&agent.strip(), &library.from, &root.join(&library.to))?;
     }
     files::write(&root.join(NSSWITCH), "hosts: files dns\n")?;
     Ok(libraries)
@@ -136,7 +140,7 @@ fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
             (false, _) => "usr/lib",
         };
         HostFile {
-            from: agent.libraries.join(&name),
+            from: agent.libraries().join(&name),
             to: Path::new(folder).join(name),
         }
     });
@@ -177,14 +181,24 @@ fn needed(binary: &Path) -> anyhow::Result<Vec<String>> {
 
 /// Runs the agent in a root that has only the files of the image.
 fn starts(root: &Path) -> anyhow::Result<()> {
-    let mut enter = Command::new("unshare");
-    enter
-        .args(["--user", "--map-root-user", "--root"])
-        .arg(root);
-    let output = exec::stdout(enter.args(["/usr/bin/neighsteer", "version"]));
-    output
-        .map(drop)
-        .context("the agent does not start in its image")
+    // Container builds forbid user namespaces, and only root may use chroot.
+    let ways: [(_, &[_]); 2] = [
+        ("chroot", &[]),
+        ("unshare", &["--user", "--map-root-user", "--root"]),
+    ];
+    for (program, options) in ways {
+        let run = |root: &Path, command: &[&str]| {
+            exec::stdout(Command::new(program).args(options).arg(root).args(command))
+        };
+        if run(Path::new("/"), &["true"]).is_ok() {
+            let started = run(root, &[ENTRYPOINT, "version"]).map(drop);
+            return started.context("the agent does not start in its image");
+        }
+    }
+    eprintln!(
+        "warning: the agent was not started in its image: that check needs chroot or a user namespace"
+    );
+    Ok(())
 }
 
 /// Packs a folder into a tar file. Equal files give equal bytes.
@@ -203,4 +217,47 @@ fn blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
     let digest = files::sha256(&file)?;
     files::rename(&file, &blobs.join(&digest))?;
     Ok(json!({ "mediaType": kind, "digest": format!("sha256:{digest}"), "size": content.len() }))
+}
+
+/// The path in the archive of a descriptor's blob.
+fn blob_path(descriptor: &Value) -> Option<String> {
+    let digest = descriptor.get("digest")?.as_str()?;
+    Some(format!("blobs/{}", digest.replace(':', "/")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dockers_manifest_names_the_tag_and_files_of_the_archive() {
+        let folder = tempfile::tempdir().unwrap();
+        let (folder, name) = (folder.path(), "neighsteer:1.2.3");
+        files::write(&folder.join("root/file"), "content").unwrap();
+        let tar = folder.join("image.tar");
+        archive(folder, name, "arm64", &[ENTRYPOINT], &tar).unwrap();
+        let member = |verb, path: &str| {
+            exec::stdout(
+                Command::new("tar")
+                    .arg(verb)
+                    .arg(&tar)
+                    .arg(format!("./{path}")),
+            )
+            .unwrap()
+        };
+        let read = |path: &str| serde_json::from_str::<Value>(&member("-xOf", path)).unwrap();
+        let image = &read("manifest.json")[0];
+        assert_eq!(image["RepoTags"], json!([name]));
+        assert_eq!(
+            read(image["Config"].as_str().unwrap())["architecture"],
+            "arm64"
+        );
+        member("-tf", image["Layers"][0].as_str().unwrap());
+    }
+
+    #[test]
+    fn the_containerfile_has_the_archives_entrypoint() {
+        let end = format!("ENV PATH=/usr/bin\nENTRYPOINT [\"{ENTRYPOINT}\"]\n");
+        assert!(include_str!("../../../Containerfile").ends_with(&end));
+    }
 }

@@ -4,6 +4,7 @@
 pub(crate) mod agent;
 mod contents;
 pub(crate) mod crates;
+pub(crate) mod format;
 mod host_files;
 pub(crate) mod image;
 mod install;
@@ -20,7 +21,7 @@ use std::{
 
 use anyhow::Context as _;
 
-use self::agent::Agent;
+use self::{agent::Agent, format::Format};
 use crate::{exec, files, progress, setup::fresh::Release, workspace::Workspace};
 
 /// Arguments of `package`.
@@ -41,8 +42,14 @@ pub(crate) struct Args {
     /// Only the plugin of kubectl
     #[arg(long, conflicts_with_all = ["arm64", "install"])]
     plugin: bool,
-    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin. It needs that target's C compiler. Repeatable
-    #[arg(long, value_name = "TARGET")]
+    /// Only the image
+    #[arg(long, conflicts_with_all = ["install", "plugin", "plugin_target"])]
+    image: bool,
+    /// Put this build of the agent into the image, for amd64 or arm64
+    #[arg(long, value_name = "FILE", requires = "image", conflicts_with_all = ["arm64", "profile"])]
+    agent: Option<PathBuf>,
+    /// Build the plugin for this Rust target too, such as aarch64-apple-darwin, or take its programs from FOLDER. Repeatable
+    #[arg(long, value_name = "TARGET[=FOLDER]")]
     plugin_target: Vec<String>,
 }
 
@@ -51,29 +58,49 @@ pub(crate) struct Args {
 /// # Errors
 /// If a file cannot be built or written, or the agent does not start in its own image.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
-    for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
-        announce(&file)?;
+    let formats = possible_formats(args)?;
+    let prebuilt = match &args.agent {
+        Some(binary) => Some(Agent::read(binary.clone())?),
+        None => args.arm64.then(|| Agent::arm64(workspace)).transpose()?,
+    };
+    if !args.image {
+        for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
+            announce(&file)?;
+        }
     }
-    if args.plugin {
+    if formats.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    let own = build(workspace, &args.profile, args.install.is_some())?;
-    let agent = if args.arm64 {
-        Agent::arm64(workspace)
-    } else {
-        Agent::own(own.clone())
+    let own = match &prebuilt {
+        // The image has no man pages, which only a program for this machine could write.
+        Some(agent) if args.image => agent.binary.clone(),
+        _ => build(workspace, &args.profile, args.install.is_some())?,
     };
-    let made = pack(workspace, &args.profile, &agent, &own)?;
+    let agent = prebuilt.map_or_else(|| Agent::read(own.clone()), Ok)?;
+    let made = pack(workspace, &args.profile, &agent, &own, &formats)?;
     for file in &made {
         announce(file)?;
     }
-    if let Some(release) = args.install {
+    if let (Some(release), [deb, rpm, image]) = (args.install, made.as_slice()) {
         let lab = own.with_file_name("neighsteer-lab");
         let (root, former) = (root(workspace, &agent), args.former.as_deref());
-        let made = made.each_ref().map(PathBuf::as_path);
-        install::run(workspace, release, &root, made, former, &lab)?;
+        install::run(workspace, release, &root, [deb, rpm, image], former, &lab)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The selected formats that this machine can make. Any other is a warning, or an error if an option depends on it.
+fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
+    let is_selected = |format: &Format| !args.plugin && (!args.image || *format == Format::Image);
+    let mut possible = Vec::new();
+    for format in Format::ALL.into_iter().filter(is_selected) {
+        match format.check() {
+            Ok(()) => possible.push(format),
+            Err(error) if args.image || args.install.is_some() => return Err(error),
+            Err(error) => eprintln!("warning: {error}"),
+        }
+    }
+    Ok(possible)
 }
 
 /// The folder with the unpacked Debian package of an agent.
@@ -81,23 +108,46 @@ fn root(workspace: &Workspace, agent: &Agent) -> PathBuf {
     workspace.target.join("package").join(agent.architecture)
 }
 
-/// Writes the Debian package, the RPM and the image, and returns their paths. `own` is the agent for this machine.
+/// Writes a file of each format, and returns the paths. `own` is the agent for this machine.
 pub(crate) fn pack(
     workspace: &Workspace,
     profile: &str,
     agent: &Agent,
     own: &Path,
-) -> anyhow::Result<[PathBuf; 3]> {
+    formats: &[Format],
+) -> anyhow::Result<Vec<PathBuf>> {
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
     let (folder, root) = (workspace.target.join("package"), root(workspace, agent));
-    files::remove(&root)?;
     let crates = crates::of_agent(workspace)?;
-    contents::write(workspace, agent, own, &root, &crates)?;
+    if formats != [Format::Image] {
+        files::remove(&root)?;
+        contents::write(workspace, agent, own, &root, &crates)?;
+    }
     let version = env!("CARGO_PKG_VERSION");
     let name = format!("neighsteer_{version}_{}", agent.architecture);
-    let package = folder.join(format!("{name}.deb"));
     // The best compression takes half a minute, which a trial is not worth.
     let is_small = profile == "release";
+    let write = |format: &Format| match format {
+        Format::Deb => write_deb(&root, folder.join(format!("{name}.deb")), is_small),
+        Format::Rpm => rpm::write(
+            workspace,
+            agent,
+            &root,
+            &notices::expression(&crates),
+            is_small,
+        ),
+        Format::Image => {
+            let image = folder.join(format!("{name}.oci.tar"));
+            image::write(workspace, agent, &folder.join("image"), &image, &crates)?;
+            Ok(image)
+        }
+    };
+    let made = formats.iter().map(write).collect::<anyhow::Result<_>>()?;
+    step.done();
+    Ok(made)
+}
+
+fn write_deb(root: &Path, package: PathBuf, is_small: bool) -> anyhow::Result<PathBuf> {
     let compression = if is_small {
         ["-Zxz", "-z9"]
     } else {
@@ -107,13 +157,8 @@ pub(crate) fn pack(
     dpkg.arg("--root-owner-group")
         .args(compression)
         .arg("--build");
-    exec::stdout(dpkg.arg(&root).arg(&package))?;
-    let licences = notices::expression(&crates);
-    let rpm = rpm::write(workspace, agent, &root, &licences, is_small)?;
-    let image = folder.join(format!("{name}.oci.tar"));
-    image::write(agent, &root, &folder.join("image"), &image, &crates)?;
-    step.done();
-    Ok([package, rpm, image])
+    exec::stdout(dpkg.arg(root).arg(&package))?;
+    Ok(package)
 }
 
 /// Prints the path and the size of a file.

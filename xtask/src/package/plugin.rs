@@ -65,26 +65,31 @@ impl Platform {
     }
 }
 
-/// Builds the plugin for this machine and for these Rust targets. Returns the archives, and then the manifest.
+/// Builds the plugin for this machine and for these Rust targets; `TARGET=FOLDER` is built already.
+/// Returns the archives, and then the manifest.
 pub(crate) fn write(
     workspace: &Workspace,
     profile: &str,
     targets: &[String],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let host = format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS);
-    let mut platforms = vec![(Platform::of(&host.replace("macos", "darwin"))?, None)];
+    let mut platforms = vec![(Platform::of(&host.replace("macos", "darwin"))?, None, None)];
     for target in targets {
+        let (target, prebuilt) = match target.split_once('=') {
+            Some((target, folder)) => (target, Some(PathBuf::from(folder))),
+            None => (&**target, None),
+        };
         // krew takes one archive for a platform: a static build replaces this machine's.
         let platform = Platform::of(target)?;
-        platforms.retain(|(other, _)| *other != platform);
-        platforms.push((platform, Some(&**target)));
+        platforms.retain(|(other, ..)| *other != platform);
+        platforms.push((platform, Some(target), prebuilt));
     }
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
     let (_, template) = (template.split_once('\n')).context("the krew manifest is empty")?;
     let mut manifest = template.replace("@VERSION@", VERSION);
     let (folder, mut made) = (workspace.target.join("package"), Vec::new());
-    for (platform, target) in platforms {
-        let built = build(workspace, profile, target)?;
+    for (platform, target, prebuilt) in platforms {
+        let built = prebuilt.map_or_else(|| build(workspace, profile, target), Ok)?;
         // This machine's `strip` knows only its own programs.
         let content = folder.join("plugin");
         files::remove(&content)?;
@@ -92,7 +97,7 @@ pub(crate) fn write(
             let (from, to) = (built.join(&name), content.join(&name));
             match target {
                 None => files::copy_stripped("strip", &from, &to)?,
-                Some(_) => files::copy(&from, &to)?,
+                Some(_) => files::write_program(&to, files::read_bytes(&from)?)?,
             }
         }
         if target.is_none() {

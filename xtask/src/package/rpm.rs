@@ -8,9 +8,13 @@ use std::{
 use anyhow::ensure;
 
 use super::{agent::Agent, contents};
-use crate::{exec, files, setup::trees, workspace::Workspace};
+use crate::{
+    exec, files,
+    setup::{self, trees},
+    workspace::Workspace,
+};
 
-/// Writes the package, and installs it into an empty root. Returns the package's path. `content` is the Debian package, unpacked.
+/// Writes the package, and as root installs it into an empty folder. Returns the package's path. `content` is the Debian package, unpacked.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
@@ -18,8 +22,13 @@ pub(super) fn write(
     licences: &str,
     small: bool,
 ) -> anyhow::Result<PathBuf> {
-    trees::OTHERS.ensure(workspace)?;
-    let programs = workspace.target.join("trees/others/wrappers");
+    let programs = if setup::can_fetch() {
+        trees::OTHERS.ensure(workspace)?;
+        workspace.target.join("trees/others/wrappers")
+    } else {
+        // Those in PATH.
+        PathBuf::new()
+    };
     let packages = workspace.target.join("package");
     let folder = packages.join("rpm");
     files::remove(&folder)?;
@@ -35,10 +44,7 @@ pub(super) fn write(
         .replace("@PRERM@", &removal);
     let written = folder.join("neighsteer.spec");
     files::write(&written, spec)?;
-    let architecture = match agent.architecture {
-        "arm64" => "aarch64",
-        _ => "x86_64",
-    };
+    let architecture = agent.cpu;
     let name = format!("neighsteer-{version}-1.{architecture}.rpm");
     let compression = if small { "w9.xzdio" } else { "w1.gzdio" };
     let mut build = Command::new(programs.join("rpmbuild"));
@@ -57,7 +63,10 @@ pub(super) fn write(
     }
     exec::stdout(build.arg(&written))?;
     let package = packages.join(name);
-    installs(&programs.join("rpm"), &package, &folder.join("empty"))?;
+    // `rpm --root` uses chroot.
+    if setup::packages::is_root() {
+        installs(&programs.join("rpm"), &package, &folder.join("empty"))?;
+    }
     Ok(package)
 }
 

@@ -32,6 +32,12 @@ const SUPERFLUOUS: [&str; 13] = [
     "uuid-runtime",
 ];
 
+/// Whether this machine's apt installs from Debian's archive.
+pub(crate) fn can_fetch() -> bool {
+    let release = files::read(Path::new("/etc/os-release")).unwrap_or_default();
+    release.lines().any(|line| line == "ID=debian") && Path::new(KEYS).is_file() && known().is_ok()
+}
+
 /// One suite of the archive.
 pub(super) struct Suite {
     folder: PathBuf,
@@ -217,7 +223,7 @@ fn source(archive: &str, suite: &str) -> String {
 /// What apt would fetch to update the lists of this machine, which may have none yet.
 fn known() -> anyhow::Result<String> {
     exec::stdout(Command::new("apt-get").args(["update", "--print-uris"]))
-        .context("this takes a Debian, whose apt fetches it")
+        .context("this command needs Debian 12 or 13 with apt")
 }
 
 /// The archives of main packages, or of their security updates, of lines that begin with

@@ -19,7 +19,10 @@ use clap::ValueEnum as _;
 
 use crate::workspace::Workspace;
 
-pub(crate) use self::toolchain::{Toolchain, clippy, toolchain};
+pub(crate) use self::{
+    archive::can_fetch,
+    toolchain::{Toolchain, clippy, toolchain},
+};
 
 /// Arguments of `setup`.
 #[derive(clap::Args)]

@@ -18,6 +18,11 @@ pub(crate) const COMPILER: [&str; 3] = ["rustc-web", "cargo-web", "rust-web-src"
 /// machine, another thread must not install while the lists are still being fetched.
 static HAS_UPDATED: Mutex<bool> = Mutex::new(false);
 
+/// Whether this process runs as root.
+pub(crate) fn is_root() -> bool {
+    fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0)
+}
+
 /// Installs packages with what they need, and removes none. `PACKAGE:ARCHITECTURE` is one of another
 /// architecture.
 ///
@@ -25,9 +30,8 @@ static HAS_UPDATED: Mutex<bool> = Mutex::new(false);
 /// If this process may not install packages, or the machine has no apt: names them. When apt fails.
 pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let names = packages.join(" ");
-    let is_root = fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0);
     ensure!(
-        is_root && exec::find_program("apt-get").is_some(),
+        is_root() && exec::find_program("apt-get").is_some(),
         "missing: Debian's {names}; as root on Debian 12 or 13 this command installs them"
     );
     let mut has_updated = HAS_UPDATED.lock().unwrap_or_else(PoisonError::into_inner);

@@ -82,6 +82,10 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
     let mut tiers = Tier::value_variants().to_vec();
     tiers.retain(|tier| args.tier.is_empty() || args.tier.contains(tier));
+    if !cfg!(target_arch = "x86_64") && tiers.contains(&Tier::Vm) {
+        eprintln!("warning: the tier vm does not run: it needs x86-64");
+        tiers.retain(|tier| *tier != Tier::Vm);
+    }
     if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Newest) {
         trees::NEWEST.ensure(workspace)?;
         println!(
