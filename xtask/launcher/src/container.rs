@@ -1,0 +1,151 @@
+//! Runs `cargo xtask` in the stage `tools` of the Containerfile, with podman or docker.
+
+use std::{
+    env, fs,
+    io::{self, IsTerminal as _},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// The variable that selects the engine; `none` runs everything on the machine.
+const ENGINE: &str = "CONTAINER_ENGINE";
+/// The variable, and the Containerfile's argument, for the base image.
+const BUILDER: &str = "BUILDER_IMAGE";
+const IMAGE: &str = "localhost/neighsteer-tools";
+/// The prefixes of the variables that the container inherits, in upper case.
+const INHERITED: [&str; 9] = [
+    "CARGO_BUILD_JOBS",
+    "CARGO_INCREMENTAL",
+    "HTTPS_PROXY",
+    "HTTP_PROXY",
+    "NEIGHSTEER_LAB_",
+    "NO_COLOR",
+    "NO_PROXY",
+    "PROPTEST_",
+    "RUST_BACKTRACE",
+];
+
+pub(crate) fn is_disabled() -> bool {
+    env::var(ENGINE).is_ok_and(|engine| engine == "none")
+}
+
+/// Runs a program silently. The error has what it printed.
+pub(crate) fn probe(program: &str, argument: &str) -> Result<(), String> {
+    let reason = match Command::new(program).arg(argument).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(format!("`{program} {argument}` failed: {reason}"))
+}
+
+/// The engines to try, at least one.
+pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
+    let mut engines = match env::var(ENGINE) {
+        Ok(engine) if !engine.is_empty() => vec![engine],
+        _ => vec!["podman".to_owned(), "docker".to_owned()],
+    };
+    let names = engines.join(" or ");
+    engines.retain(|engine| probe(engine, "--version").is_ok());
+    if engines.is_empty() {
+        return Err(format!(
+            "missing: {names}, which this command uses on other systems than Debian"
+        ));
+    }
+    Ok(engines)
+}
+
+fn working_engine() -> Result<String, String> {
+    let mut error =
+        "missing: a working podman or docker, which this command uses on other systems than Debian"
+            .to_owned();
+    for engine in installed_engines()? {
+        match probe(&engine, "ps") {
+            Ok(()) => return Ok(engine),
+            Err(reason) => error += &format!("\n  {reason}"),
+        }
+    }
+    Err(error)
+}
+
+/// Builds the image, and returns the command that starts xtask in it.
+pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
+    let engine = working_engine()?;
+    let (clone, target) = folders().ok_or("cannot find the clone: run `cargo xtask` in it")?;
+    let kind = if is_privileged { "privileged " } else { "" };
+    eprintln!("… this is not Debian with apt, so the command runs in a {kind}{engine} container");
+    build(&engine, &clone)?;
+
+    let mut run = Command::new(engine);
+    run.args(["run", "--rm", "--network=host", "--pids-limit=-1"]);
+    // Relabelling the clone for SELinux would change the user's files.
+    run.arg("--security-opt=label=disable");
+    // `rpm --root` and the image's check change their root folder.
+    run.arg(if is_privileged {
+        "--privileged"
+    } else {
+        "--cap-add=SYS_CHROOT"
+    });
+    if io::stdin().is_terminal() && io::stdout().is_terminal() {
+        run.args(["--interactive", "--tty"]);
+    }
+    for (from, to) in [
+        (clone.clone(), clone.clone()),
+        // What the machine has linked may need a newer C library than the container's.
+        (target.join("container"), clone.join("target")),
+        (target.join("package"), clone.join("target/package")),
+        (target.join("crates"), "/usr/local/cargo/registry".into()),
+    ] {
+        fs::create_dir_all(&from)
+            .map_err(|error| format!("cannot create {}: {error}", from.display()))?;
+        run.arg(format!("--volume={}:{}", from.display(), to.display()));
+    }
+    for (name, _) in env::vars_os() {
+        let upper = name.to_string_lossy().to_uppercase();
+        if upper == "CI" || INHERITED.iter().any(|prefix| upper.starts_with(prefix)) {
+            run.arg("--env").arg(name);
+        }
+    }
+    run.arg(format!("--env={ENGINE}=none"));
+    run.arg("--workdir").arg(clone);
+    // tini reaps the labs' daemons. `--init` needs a program that not every podman has.
+    run.args([IMAGE, "tini", "-g", "--", "cargo", "xtask"]);
+    Ok(run)
+}
+
+/// The top of the clone, and cargo's target folder.
+fn folders() -> Option<(PathBuf, PathBuf)> {
+    let above = |path: PathBuf| Some(path.parent()?.parent()?.to_owned());
+    above(env::var_os("CARGO_MANIFEST_DIR")?.into()).zip(above(env::current_exe().ok()?))
+}
+
+fn build(engine: &str, clone: &Path) -> Result<(), String> {
+    let mut build = Command::new(engine);
+    build.args(["build", "--network=host", "--target=tools", "--tag", IMAGE]);
+    if cfg!(target_arch = "aarch64") {
+        build.arg("--build-arg=BUILDER_PLATFORM=linux/arm64");
+    }
+    if let Ok(image) = env::var(BUILDER) {
+        build.arg(format!("--build-arg={BUILDER}={image}"));
+    }
+    // Standard output is for the command's result, which may be JSON.
+    match build.arg(clone).stdout(io::stderr()).status() {
+        Ok(status) if status.success() => Ok(()),
+        _ => Err(format!(
+            "`{engine} build` failed. If the base image cannot be pulled, set {BUILDER} to a copy of it"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_containerfile_has_the_stage_and_the_workspaces_rust() {
+        let file = include_str!("../../../Containerfile");
+        let rust = env!("CARGO_PKG_RUST_VERSION");
+        assert!(file.contains(&format!("ARG {BUILDER}=docker.io/library/rust:{rust}-")));
+        assert!(file.contains(" AS tools\n"));
+    }
+}

@@ -1,0 +1,85 @@
+//! What `cargo xtask` runs first: reports what the machine lacks, and starts xtask here or in a container.
+#![forbid(unsafe_code)]
+
+mod container;
+mod needs;
+
+use std::{
+    env, fs,
+    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    path::Path,
+    process::{Command, ExitCode},
+};
+
+use crate::needs::{Debian, Needs};
+
+fn main() -> ExitCode {
+    match command() {
+        Ok(mut command) => {
+            // In this process's place: the terminal's signals are for the lab, which cleans up after itself.
+            let error = command.args(env::args_os().skip(1)).exec();
+            let program = command.get_program().display();
+            eprintln!("error: cannot run {program}: {error}");
+        }
+        Err(errors) => errors.iter().for_each(|error| eprintln!("error: {error}")),
+    }
+    ExitCode::FAILURE
+}
+
+/// The command that starts xtask, or everything that is missing.
+fn command() -> Result<Command, Vec<String>> {
+    let words = Vec::from_iter(
+        env::args_os()
+            .skip(1)
+            .map(|word| word.display().to_string()),
+    );
+    let needs = Needs::of(&Vec::from_iter(words.iter().map(String::as_str)));
+    let typed = format!("cargo xtask {}", words.join(" "));
+    if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
+        return Err(vec![format!(
+            "`{typed}` needs Linux: run it in a virtual machine"
+        )]);
+    }
+    let mut errors = Vec::new();
+    if needs.root && !fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
+        errors.push(format!(
+            "missing: root, to create network namespaces and load eBPF programs. Run:\n  \
+             sudo env PATH=\"$PATH:/usr/sbin\" RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {typed}"
+        ));
+    }
+    if needs.debian != Debian::Unused && !container::is_disabled() && !is_debian() {
+        if errors.is_empty() {
+            match container::prepare(needs.root) {
+                Ok(command) => return Ok(command),
+                Err(error) if needs.debian == Debian::Preferred => eprintln!("warning: {error}"),
+                Err(error) => errors.push(error),
+            }
+        } else {
+            // An engine that refuses this user may work for root.
+            errors.extend(container::installed_engines().err());
+        }
+    }
+    if errors.is_empty() {
+        Ok(here())
+    } else {
+        Err(errors)
+    }
+}
+
+/// Whether apt can fetch Debian's packages here. Ubuntu has apt, but another archive.
+fn is_debian() -> bool {
+    let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let runs = |program| container::probe(program, "--version").is_ok();
+    release.lines().any(|line| line == "ID=debian")
+        && Path::new("/usr/share/keyrings/debian-archive-keyring.gpg").is_file()
+        && ["apt-get", "dpkg", "dpkg-deb"].into_iter().all(runs)
+}
+
+fn here() -> Command {
+    if env::current_exe().is_ok_and(|me| !me.with_file_name("xtask").exists()) {
+        eprintln!("… building xtask, which takes about a minute");
+    }
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["run", "--quiet", "--package", "xtask", "--"]);
+    cargo
+}
