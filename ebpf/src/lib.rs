@@ -4,6 +4,8 @@
 pub mod account;
 pub mod attempts;
 pub mod events;
+#[cfg(feature = "log")]
+pub mod log;
 pub mod mac_changes;
 pub mod packet;
 pub mod recognise;

@@ -3,7 +3,7 @@
 //! The ring buffer is not that of [`crate::events`], and has no budget: a flood of odd frames must not displace a
 //! failover.
 
-use core::ptr;
+use core::{mem, ptr};
 
 use aya_ebpf::{
     bindings::{BPF_ANY, BPF_RB_PROD_POS, BPF_RINGBUF_HDR_SZ},
@@ -21,9 +21,20 @@ use neighsteer_common::{
 
 use crate::{events, mac_number, packet::Context};
 
-/// The last reported MAC of each address, as a [`mac_number`], with [`ANNOUNCED`] if the frame was an announcement.
+/// The value of [`LAST_MACS`], with fields for `bpftool map dump`. The program reads and writes it as one number: a
+/// [`mac_number`] with [`ANNOUNCED`].
+#[repr(C, align(8))]
+struct LastMac {
+    mac: [u8; 6],
+    announced: u8,
+    reserved: u8,
+}
+
+const _: () = assert!(ANNOUNCED == 1 << (8 * mem::offset_of!(LastMac, announced)));
+
+/// The last reported MAC of each address.
 #[btf_map]
-static LAST_MACS: LruHashMap<AddressKey, u64, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
+static LAST_MACS: LruHashMap<AddressKey, LastMac, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
 
 // Without a size of values, as `EVENTS`.
 #[btf_map]
@@ -61,8 +72,8 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
         Act::Asks | Act::Answers => mac,
     };
     let last = LAST_MACS.get_ptr_mut(key);
-    // SAFETY: the map's values stay in memory while the program runs.
-    let last = last.map(|last| unsafe { *last });
+    // SAFETY: the map's values stay in memory while the program runs, and have the size and alignment of `u64`.
+    let last = last.map(|last| unsafe { *last.cast::<u64>() });
     if last.is_some_and(|last| last == mac || last == mac | ANNOUNCED) {
         return None;
     }
@@ -73,7 +84,9 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
         unsafe { *MAC_LOSSES.get_ptr_mut(MAC_LOSSES_ALL)? += 1 };
         return None;
     };
-    let is_stored = LAST_MACS.insert(key, mac, BPF_ANY.into()).is_ok();
+    // SAFETY: any eight bytes are a `LastMac`.
+    let value = unsafe { mem::transmute::<u64, LastMac>(mac) };
+    let is_stored = LAST_MACS.insert(key, value, BPF_ANY.into()).is_ok();
     // Another CPU may have reported another MAC for this address meanwhile, and stored it first. The map would then
     // contradict the last report. Without an entry, the next frame is reported whatever its MAC.
     if !is_stored || producer_position().wrapping_sub(position) != REPORT_BYTES {

@@ -59,12 +59,7 @@ fn tc_inspect(context: TcContext) -> i32 {
             context.set_mark(settings.tag.wrapping_add(verdict.decision as u32));
         }
         #[cfg(feature = "log")]
-        aya_log_ebpf::debug!(
-            &context,
-            "tc kind={} decision={}",
-            verdict.kind as u8,
-            verdict.decision as u8
-        );
+        neighsteer_ebpf::log::frame(&context, verdict);
         if is_dropped {
             return TC_ACT_SHOT;
         }
@@ -79,12 +74,7 @@ fn tc_inspect(context: TcContext) -> i32 {
 pub fn xdp_ingress(context: XdpContext) -> u32 {
     if let Some(judged) = judge(&context) {
         #[cfg(feature = "log")]
-        aya_log_ebpf::debug!(
-            &context,
-            "xdp kind={} decision={}",
-            judged.verdict.kind as u8,
-            judged.verdict.decision as u8
-        );
+        neighsteer_ebpf::log::frame(&context, judged.verdict);
         if judged.is_dropped {
             return xdp_action::XDP_DROP;
         }

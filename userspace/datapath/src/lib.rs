@@ -14,7 +14,7 @@
 //! | `answered` | the ports and hosts that have answered one |
 //! | `mac_changes` | frames whose sender is new or has another MAC, and which the agent has not read yet |
 //! | `mac_losses` | how many such frames found that ring buffer full |
-//! | `last_macs` | each address's last reported MAC, with bit 48 set if it was announced; empty after every re-attach |
+//! | `last_macs` | each address's last reported MAC, and whether it was announced; empty after every re-attach |
 //! | `program` | the program that is attached |
 //! | `link` | the TCX or XDP link: the program stays attached while this file exists |
 //!

@@ -83,10 +83,11 @@ const EXPERIMENTAL: Tree = Tree {
 /// What some tests run beside a lab, and what makes and checks an RPM.
 pub(crate) const OTHERS: Tree = Tree {
     name: "others",
-    what: "Prometheus, tshark, keepalived, busybox, kubectl and rpm",
+    what: "Prometheus, tshark, keepalived, busybox, jq, kubectl and rpm",
     suite: "bookworm",
     packages: &[
         "busybox",
+        "jq",
         "keepalived",
         "kubernetes-client",
         "prometheus",
@@ -95,6 +96,7 @@ pub(crate) const OTHERS: Tree = Tree {
     ],
     programs: &[
         "busybox",
+        "jq",
         "keepalived",
         "kubectl",
         "prometheus",

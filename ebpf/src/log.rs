@@ -1,0 +1,56 @@
+//! Logs each ARP or NDP frame through aya-log.
+
+use neighsteer_common::{Decision, Kind, Verdict};
+
+use crate::packet::Context;
+
+/// The names of a type's values by number, padded with blanks. The loader does not relocate a table of `&str`, and the
+/// verifier would walk a copy once for each length.
+macro_rules! names {
+    ($type:ty) => {{
+        let mut table = [[b' '; _]; _];
+        let (mut rows, mut values) = (table.as_mut_slice(), <$type>::ALL.as_slice());
+        while let ([row, later_rows @ ..], [value, later_values @ ..]) = (rows, values) {
+            let name = value.name().as_bytes();
+            row.split_at_mut(name.len()).0.copy_from_slice(name);
+            (rows, values) = (later_rows, later_values);
+        }
+        table
+    }};
+}
+
+static KINDS: [[u8; 22]; Kind::ALL.len()] = names!(Kind);
+static DECISIONS: [[u8; 9]; Decision::ALL.len()] = names!(Decision);
+
+/// Logs a frame's verdict at the agent's default level: only a build for debugging has this code.
+#[inline(always)]
+pub fn frame<C: Context>(context: &C, verdict: Verdict) {
+    write(
+        context.interface_index(),
+        verdict.kind as usize,
+        verdict.decision as usize,
+    );
+}
+
+/// Not inlined, so that the caller keeps its registers.
+#[inline(never)]
+fn write(interface_index: u32, kind: usize, decision: usize) {
+    // The verifier needs the bounds checks, which the compiler would drop.
+    let [kind, decision] = core::hint::black_box([kind, decision]);
+    if let (Some(kind), Some(decision)) = (KINDS.get(kind), DECISIONS.get(decision)) {
+        // SAFETY: each row is a whole `str` and blanks.
+        let (kind, decision) = unsafe {
+            (
+                str::from_utf8_unchecked(kind),
+                str::from_utf8_unchecked(decision),
+            )
+        };
+        aya_log_ebpf::info!(
+            (),
+            "ifindex={} kind={} decision={}",
+            interface_index,
+            kind,
+            decision
+        );
+    }
+}

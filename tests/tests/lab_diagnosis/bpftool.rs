@@ -1,0 +1,89 @@
+//! Runs the examples of docs/reference/bpftool.md, in a network and a mount namespace that end with the test's thread.
+
+use std::{fs, net::Ipv4Addr, path::Path, process::Command};
+
+use neighsteer::datapath::packet::PacketSocket;
+use neighsteer_tests::{
+    frames::{Mac, Ndp, arp_reply},
+    lab::binary,
+    tools::stdout,
+};
+use nix::sched::{CloneFlags, unshare};
+
+use crate::rig::eventually;
+
+const NODE: &str = "
+    mount --make-rprivate /
+    mount -t bpf bpf /sys/fs/bpf
+    echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
+    for name in eth0 pf0hpf; do
+        ip link add $name up type veth peer name to-$name
+        ip link set to-$name up
+    done";
+
+fn shell(script: &str) -> String {
+    let script = format!("neighsteer() {{ \"$0\" \"$@\"; }}\n{script}");
+    stdout(
+        Command::new("sh")
+            .args(["-ec", &script])
+            .arg(binary().unwrap()),
+    )
+}
+
+/// The gateway's ARP reply and NA.
+fn receive(interface: &str) {
+    let (gateway, node) = (
+        Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]),
+        Mac([2, 0x42, 0xac, 0x12, 0, 3]),
+    );
+    let [from, to] = [1, 3].map(|host| Ipv4Addr::new(172, 18, 0, host));
+    let socket = PacketSocket::open(&format!("to-{interface}")).unwrap();
+    socket.send(&arp_reply(gateway, from, node, to)).unwrap();
+    let [from, to] = ["fd00:18::1", "fd00:18::3"].map(|text| text.parse().unwrap());
+    let packet = Ndp::advertisement(from, true, gateway).packet(from, to);
+    socket
+        .send(&packet.frame(gateway, node).to_bytes())
+        .unwrap();
+}
+
+/// A hash map has no order.
+fn sorted(text: &str) -> Vec<&str> {
+    let mut lines = Vec::from_iter(text.lines());
+    lines.sort_unstable();
+    lines
+}
+
+#[test]
+fn the_manuals_examples_print_what_it_shows_and_it_names_every_pin() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/bpftool.md");
+    let page = fs::read_to_string(page).unwrap();
+    // The log needs another build.
+    let (examples, _) = page.split_once("## The program's log").unwrap();
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
+    shell(NODE);
+    let (mut script, mut compared) = ("", 0);
+    for block in examples.split("```").skip(1).step_by(2) {
+        let (language, text) = block.split_once('\n').unwrap();
+        if language == "console" {
+            script = text;
+            shell(script);
+            if let ["neighsteer", "attach", interface, ..] =
+                Vec::from_iter(script.split_whitespace())[..]
+            {
+                receive(interface);
+            }
+        } else {
+            eventually(script, || {
+                let printed = shell(script);
+                (sorted(&printed) == sorted(text))
+                    .then_some(())
+                    .ok_or(printed)
+            });
+            compared += 1;
+        }
+    }
+    assert!(compared > 0);
+    for pin in shell("ls /sys/fs/bpf/neighsteer/*/eth0").lines() {
+        assert!(page.contains(&format!("`{pin}`")), "{pin}");
+    }
+}
