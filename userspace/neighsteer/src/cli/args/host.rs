@@ -17,15 +17,8 @@ pub struct HostArgs {
     /// only. dpu-host: Open vSwitch and OVN are on the DPU
     #[arg(long, value_name = "MODE", default_value_t, env = "NEIGHSTEER_MODE")]
     pub(crate) mode: NodeMode,
-    /// With --mode dpu: the bridge port that leads to the host. BRIDGE is the default network's bridge unless
-    /// it is given. Repeatable [default: found in sysfs]
-    #[arg(
-        long,
-        value_name = "[BRIDGE=]INTERFACE",
-        value_delimiter = ',',
-        env = "NEIGHSTEER_HOST_REPRESENTOR"
-    )]
-    host_representor: Vec<HostRepresentor>,
+    #[command(flatten)]
+    representors: RepresentorArgs,
     /// With --mode dpu-host: an interface that leads to the DPU. Repeatable [default: the interface of the
     /// IPv4 default route]
     #[arg(
@@ -36,6 +29,20 @@ pub struct HostArgs {
         env = "NEIGHSTEER_HOST_INTERFACE"
     )]
     host_interface: Vec<Arc<str>>,
+}
+
+/// The flags that identify a DPU's representors, for `attach` too.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RepresentorArgs {
+    /// On a DPU: the bridge port that leads to the host. BRIDGE is the default network's bridge unless
+    /// it is given. Repeatable [default: found in sysfs]
+    #[arg(
+        long,
+        value_name = "[BRIDGE=]INTERFACE",
+        value_delimiter = ',',
+        env = "NEIGHSTEER_HOST_REPRESENTOR"
+    )]
+    pub(crate) host_representor: Vec<HostRepresentor>,
     /// The mount point of sysfs
     #[arg(
         long,
@@ -43,7 +50,7 @@ pub struct HostArgs {
         default_value = "/sys",
         env = "NEIGHSTEER_SYSFS"
     )]
-    sysfs: PathBuf,
+    pub(crate) sysfs: PathBuf,
 }
 
 impl HostArgs {
@@ -54,7 +61,7 @@ impl HostArgs {
     pub(crate) fn config(&self) -> anyhow::Result<HostConfig> {
         let mode = self.mode;
         ensure!(
-            mode == NodeMode::Dpu || self.host_representor.is_empty(),
+            mode == NodeMode::Dpu || self.representors.host_representor.is_empty(),
             "--host-representor needs --mode dpu, and the mode is {mode}"
         );
         ensure!(
@@ -63,9 +70,9 @@ impl HostArgs {
         );
         Ok(HostConfig {
             mode,
-            representors: self.host_representor.iter().cloned().collect(),
+            representors: self.representors.host_representor.iter().cloned().collect(),
             interfaces: self.host_interface.clone(),
-            sysfs: self.sysfs.clone(),
+            sysfs: self.representors.sysfs.clone(),
         })
     }
 }

@@ -1,10 +1,6 @@
 //! `neighsteer attach`, `detach` and `stats`: the eBPF program alone, without OVN.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{io, path::Path, time::Duration};
 
 use neighsteer_common::{Decision, Validate};
 use serde::Serialize;
@@ -12,20 +8,22 @@ use serde::Serialize;
 use crate::{
     agent::dpu::sysfs,
     cli::{
-        args::policy::{self, BpffsArgs, PolicyArgs},
+        args::{
+            host::RepresentorArgs,
+            policy::{self, BpffsArgs, PolicyArgs},
+        },
         output::{Finding, Output},
     },
     datapath::{
         self, AttachOptions, Attachment, Checks, Counter, Direction, Hook, State, pins, read,
     },
-    representor::HostRepresentor,
 };
 
 /// The flags of `neighsteer attach`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 For an interface in another network namespace use nsenter. `ip netns exec` gives the command a /sys of its
-own, and the pins vanish with it.
+own, and the pins vanish with it. On a DPU's representor, what the host sends counts as egress.
 
 Examples:
   neighsteer attach ens3
@@ -49,22 +47,8 @@ pub struct AttachArgs {
     /// What happens to invalid NDP, which every receiver must discard (RFC 4861, RFC 6980)
     #[arg(long, value_name = "ACTION", default_value_t, value_parser = policy::validate())]
     validate: Validate,
-    /// A DPU's port that leads to the host. What the host sends counts as egress there. Repeatable [default: found in sysfs]
-    #[arg(
-        long,
-        value_name = "[BRIDGE=]INTERFACE",
-        value_delimiter = ',',
-        env = "NEIGHSTEER_HOST_REPRESENTOR"
-    )]
-    host_representor: Vec<HostRepresentor>,
-    /// The mount point of sysfs
-    #[arg(
-        long,
-        value_name = "DIRECTORY",
-        default_value = "/sys",
-        env = "NEIGHSTEER_SYSFS"
-    )]
-    sysfs: PathBuf,
+    #[command(flatten)]
+    representors: RepresentorArgs,
     #[command(flatten)]
     bpffs: BpffsArgs,
     /// Use the clsact qdisc although the kernel has TCX
@@ -76,10 +60,13 @@ impl AttachArgs {
     /// The direction of the frames that the interface receives. Those on a representor are leaving the host.
     fn direction(&self) -> Direction {
         let is_named = self
+            .representors
             .host_representor
             .iter()
             .any(|port| *port.name == *self.interface);
-        let port = sysfs::read(&self.sysfs, &self.interface).ok().flatten();
+        let port = sysfs::read(&self.representors.sysfs, &self.interface)
+            .ok()
+            .flatten();
         let is_representor = is_named || port.is_some_and(|port| port.name.is_representor());
         // Only an uplink has a policy.
         if is_representor && self.policy.policy().is_none() {
