@@ -260,3 +260,24 @@ fn what_a_killed_process_leaves_is_taken_over() {
     send(&arp_reply(BRIDGE_MAC));
     pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
 }
+
+#[test]
+fn with_hardware_offload_the_filter_waits_for_the_qdisc_of_open_vswitch() {
+    let Some(pair) = VethPair::new() else { return };
+    let mut options = pair.options(Hook::Tc);
+    options.clsact = true;
+    let attach = |is_offloaded| datapath::attach::attach_member(&options, &[], is_offloaded);
+    let qdisc = |verb, kind| run("tc", &["qdisc", verb, "dev", UPLINK, kind]);
+    attach(false).unwrap();
+    assert!(datapath::netlink::is_in_clsact(UPLINK));
+
+    // The advice of `doctor`.
+    qdisc("del", "clsact");
+    let error = chain(&attach(true).unwrap_err());
+    assert!(error.contains("hw-offload is on"), "{error}");
+    qdisc("add", "ingress");
+    attach(true).unwrap();
+    assert!(!datapath::netlink::is_in_clsact(UPLINK));
+    send(&arp_reply(BRIDGE_MAC));
+    pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
+}

@@ -232,7 +232,7 @@ fn the_members_of_a_bond_report_as_one_and_a_former_member_apart() {
             interface: member.clone(),
             ..pair.options(Hook::Tc)
         };
-        attach_member(&options, &bond).unwrap();
+        attach_member(&options, &bond, false).unwrap();
     }
     let maps = |interface| MacChangeMaps::of(interface, &pair.bpffs()).unwrap();
     assert_eq!(maps(UPLINK), maps(SECOND.1));

@@ -279,3 +279,55 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     let flows = rig.lab.flows(EGRESS_BRIDGE).unwrap();
     assert!(!flows.iter().any(|flow| flow.contains(COOKIE)), "{flows:?}");
 }
+
+/// The lab's Open vSwitch has no DPDK: p0 is only a row, and a bond on the last bridge carries the frames.
+#[test]
+fn a_dpdk_port_behind_patched_bridges_is_steered_without_a_warning() {
+    let rig = Rig::start(2, &[1]);
+    rig.lab
+        .bond_uplink(BondOn::PhysicalBridge(None), FlowSet::Legacy)
+        .unwrap();
+    rig.lab.vsctl(["del-port", "patch-phy-to-ex"]).unwrap();
+    let mut text = "-- add-port br-phy p0 -- set interface p0 type=dpdk".to_owned();
+    for bridge in ["br-sfc", "br-hbn"] {
+        text += &format!(" -- add-br {bridge} -- set bridge {bridge} datapath_type=netdev");
+    }
+    for (bridge, port, peer) in [
+        ("br-sfc", "patch-phy-to-ex", UPLINK_PATCH),
+        ("br-sfc", "sfc-hbn", "hbn-sfc"),
+        ("br-hbn", "hbn-sfc", "sfc-hbn"),
+        ("br-hbn", "hbn-phy", "phy-hbn"),
+        ("br-phy", "phy-hbn", "hbn-phy"),
+    ] {
+        text += &format!(
+            " -- add-port {bridge} {port} -- set interface {port} type=patch options:peer={peer}"
+        );
+    }
+    rig.lab
+        .vsctl(["--no-wait"].into_iter().chain(text.split_whitespace()))
+        .unwrap();
+    let _agent = rig.steering_agent();
+    wait_for_steering(&rig, BRIDGE, 0);
+    reaches(&rig, 1, GATEWAY_IPV4);
+    rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
+    prints(
+        &rig,
+        &["status"],
+        0,
+        "note: frames of br-ex are not counted: ports of type dpdk",
+    );
+    prints(&rig, &["audit"], 0, "verdict: br-ex is steered");
+    prints(
+        &rig,
+        &["why", "tenant-1", &GATEWAY_IPV4.to_string()],
+        0,
+        "nothing is wrong",
+    );
+    let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());
+    let doctor = String::from_utf8_lossy(&doctor.stdout);
+    assert!(doctor.contains("dpdk"), "{doctor}");
+    let is_alarm = |line: &str| {
+        line.starts_with("error") || line.starts_with("warning") && line.contains(BRIDGE)
+    };
+    assert!(!doctor.lines().any(is_alarm), "{doctor}");
+}

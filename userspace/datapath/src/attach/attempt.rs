@@ -24,6 +24,8 @@ use crate::{
 pub(super) struct Attempt<'a> {
     pub(super) options: &'a AttachOptions,
     pub(super) interface_index: u32,
+    /// Whether Open vSwitch offloads the interface through tc, and so creates its qdisc.
+    pub(super) is_offloaded: bool,
     pub(super) warnings: Vec<Warning>,
     pub(super) pins: &'a Pins,
     /// The pins of other ABI versions. They are removed once the program is attached.

@@ -62,11 +62,17 @@ pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
 /// `bond` names all members, and is empty for an interface on its own. Later members use the first member's maps:
 /// attach them after the first, and again whenever the first is re-attached.
 ///
+/// `is_offloaded` says that Open vSwitch offloads the interface through tc. No qdisc is created then.
+///
 /// # Errors
 /// As [`attach`].
 #[doc(hidden)]
-pub fn attach_member(options: &AttachOptions, bond: &[String]) -> Result<Attached, DatapathError> {
-    load_and_attach(options, load::OBJECT, bond)
+pub fn attach_member(
+    options: &AttachOptions,
+    bond: &[String],
+    is_offloaded: bool,
+) -> Result<Attached, DatapathError> {
+    load_and_attach(options, load::OBJECT, bond, is_offloaded)
 }
 
 /// Like [`attach`], with the program of the ELF file `object` in place of the embedded one.
@@ -74,13 +80,14 @@ pub fn attach_member(options: &AttachOptions, bond: &[String]) -> Result<Attache
 /// # Errors
 /// As [`attach`].
 pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached, DatapathError> {
-    load_and_attach(options, object, &[])
+    load_and_attach(options, object, &[], false)
 }
 
 fn load_and_attach(
     options: &AttachOptions,
     object: &[u8],
     bond: &[String],
+    is_offloaded: bool,
 ) -> Result<Attached, DatapathError> {
     let interface = &options.interface;
     let no_interface = |_| DatapathError::NoInterface {
@@ -123,6 +130,7 @@ fn load_and_attach(
     let mut attempt = Attempt {
         options,
         interface_index,
+        is_offloaded,
         warnings: Vec::new(),
         pins: &pins,
         others,

@@ -139,7 +139,15 @@ impl Attempt<'_> {
             let link = filter::on(interface, way).map_err(|error| self.refused(error))?;
             program.attach_to_link(link)
         } else {
-            if let Err(error) = qdisc_add_clsact(interface)
+            if self.is_offloaded {
+                // A starting ovs-vswitchd probes tc's features by adding and deleting an ingress qdisc. It cannot
+                // delete a clsact qdisc, and would take conntrack offload as unsupported.
+                let qdisc =
+                    filter::qdisc(self.interface_index).map_err(cannot("list the qdiscs"))?;
+                qdisc
+                    .ok_or("hw-offload is on, and ovs-vswitchd has not added its ingress qdisc yet")
+                    .map_err(cannot(format!("attach to {interface}")))?;
+            } else if let Err(error) = qdisc_add_clsact(interface)
                 && errno_of(&error) != Some(Errno::EEXIST)
             {
                 return Err(self.refused(error));

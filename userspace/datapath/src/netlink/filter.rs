@@ -9,7 +9,7 @@ use aya::programs::{
     tc::{SchedClassifierLink, TcHandle},
 };
 use neighsteer_common::abi;
-use nix::sys::socket::SockProtocol;
+use nix::{net::if_::if_nametoindex, sys::socket::SockProtocol};
 
 use super::{
     message::{Request, attribute, read_text, read_u32},
@@ -21,6 +21,10 @@ pub(crate) const PRIORITY: u16 = 110;
 /// Our filter's tc handle: "ns" in ASCII.
 pub(crate) const HANDLE: TcHandle = TcHandle::new(0, 0x6e73);
 
+/// `RTM_GETQDISC`.
+const GET_QDISC: u16 = 38;
+/// `TC_H_INGRESS`, the parent of an ingress or clsact qdisc.
+const INGRESS: u32 = 0xffff_fff1;
 /// `RTM_GETTFILTER`.
 const GET_FILTER: u16 = 46;
 /// Length of `struct tcmsg`.
@@ -63,6 +67,30 @@ pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<
         read_u32(attribute(options, BPF_ID)?).filter(|_| is_ours)
     };
     Ok(bodies.iter().find_map(program))
+}
+
+/// The kind of the qdisc for an interface's received frames: `ingress`, `clsact` or none.
+pub(crate) fn qdisc(interface_index: u32) -> io::Result<Option<String>> {
+    let request = Request::new(GET_QDISC)
+        .dump()
+        .header(&[&[0; TRAFFIC_HEADER]]);
+    let kind = |body: &Vec<u8>| {
+        let place = (read_u32(body.get(4..)?)?, read_u32(body.get(12..)?)?);
+        let kind = attribute(body.get(TRAFFIC_HEADER..)?, KIND)?;
+        (place == (interface_index, INGRESS)).then(|| read_text(kind))
+    };
+    Ok(query(SockProtocol::NetlinkRoute, &request)?
+        .iter()
+        .find_map(kind))
+}
+
+/// Whether an interface is known to have our filter in a clsact qdisc.
+#[must_use]
+pub fn is_in_clsact(interface: &str) -> bool {
+    if_nametoindex(interface).is_ok_and(|index| {
+        matches!(program_id(index, TcAttachType::Ingress), Ok(Some(_)))
+            && matches!(qdisc(index), Ok(Some(kind)) if kind == "clsact")
+    })
 }
 
 /// An aya link to our filter on an interface, for replacing or removing the filter.

@@ -16,6 +16,8 @@ mod watch;
 
 pub(crate) use ethtool::rx_vlan_offload;
 #[doc(hidden)]
+pub use filter::is_in_clsact;
+#[doc(hidden)]
 pub use link::carrier;
 pub(crate) use link::xdp;
 pub use link::{Link, LinkTable};

@@ -13,8 +13,13 @@ use crate::{
 /// dropping works, or is not configured.
 #[must_use]
 pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&'static str> {
+    if config.validate == Validate::Drop && group.is_dpdk() {
+        return Some(
+            "no eBPF program can drop frames on a port of type dpdk; use --validate count",
+        );
+    }
     let in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
-    let is_netdev = !matches!(&*group.datapath_type, "" | "system");
+    let is_netdev = !group.has_kernel_datapath();
     (in_tc && is_netdev).then_some(
         "its datapath (netdev) takes frames before tc, so invalid frames are counted as dropped but still \
          reach the bridge; use --datapath xdp",

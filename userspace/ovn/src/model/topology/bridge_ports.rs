@@ -137,7 +137,7 @@ impl<'a> BridgeView<'a> {
 
     /// The uplink's name: the port that `external_ids:bridge-uplink` names, else the only port of type
     /// system that does not face the host, else the port that has the bridge's name without `br`
-    /// before it.
+    /// before it, else [`Self::dpdk_uplink`].
     pub(super) fn uplink(&self, faces_host: impl Fn(&str) -> bool) -> Result<&'a str, SkipReason> {
         let no_uplink = |reason| Err(SkipReason::NoUplink(reason));
         let name = if let Some(named) = self.bridge.external_ids.get("bridge-uplink") {
@@ -162,6 +162,7 @@ impl<'a> BridgeView<'a> {
             match system.as_slice() {
                 [only] => *only,
                 _ if self.ports.contains_key(named_after) => named_after,
+                [] if let Some(name) = self.dpdk_uplink(&host) => name,
                 [] if host.is_empty() => {
                     let reason = "it has no uplink: name one in external_ids:bridge-uplink, or add one \
                                   port of type system";
@@ -184,6 +185,41 @@ impl<'a> BridgeView<'a> {
             }
         };
         Ok(name)
+    }
+
+    /// On a bridge with DPDK ports, the only DPDK or patch port that leads neither to the host nor to OVN. NVIDIA's DPF
+    /// sets no `bridge-uplink`.
+    fn dpdk_uplink(&self, host: &[&str]) -> Option<&'a str> {
+        self.dpdk_ports().next()?;
+        let dpdk = self.dpdk_ports().filter(|name| !host.contains(name));
+        let mut ports = dpdk.chain(self.foreign_patches().map(|(name, _)| name));
+        ports.next().filter(|_| ports.next().is_none())
+    }
+
+    /// The ports that have an interface of type `dpdk`.
+    pub(super) fn dpdk_ports(&self) -> impl Iterator<Item = &'a str> {
+        let ports = self.ports.iter();
+        let ports =
+            ports.filter(|(_, members)| members.iter().any(|member| &*member.kind == "dpdk"));
+        ports.map(|(name, _)| *name)
+    }
+
+    /// The patch ports that belong to no localnet port of OVN.
+    pub(super) fn foreign_patches(&self) -> impl Iterator<Item = (&'a str, &'a Interface)> {
+        self.ports.iter().filter_map(|(name, interfaces)| {
+            let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
+            let is_ovns = self
+                .rows
+                .get(name)?
+                .external_ids
+                .contains_key(LOCALNET_PORT_KEY);
+            (!is_ovns).then_some((*name, *patch))
+        })
+    }
+
+    /// Whether any port could have an eBPF program.
+    pub(super) fn has_system_port(&self) -> bool {
+        self.outside_ports().iter().any(|name| self.is_system(name))
     }
 
     /// Whether the port has interfaces, and the `type` of each is `system` or empty.

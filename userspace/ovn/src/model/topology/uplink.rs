@@ -3,7 +3,10 @@
 //! Flows match the port of the group's bridge. The eBPF program runs on the network interfaces behind it, where a frame
 //! may have another VLAN tag.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use neighsteer_common::Policy;
 
@@ -14,7 +17,7 @@ use super::{
 };
 use crate::{
     base::text::names,
-    model::rows::{Interface, Port, Rows},
+    model::rows::{Bridge, Interface, Port, Rows},
 };
 
 /// A group's uplink, and its path unless it is one network interface.
@@ -26,14 +29,21 @@ pub(super) fn of_port(
     view: &BridgeView<'_>,
     name: &str,
 ) -> Result<Uplink, SkipReason> {
-    match view.port(name) {
-        Some((port, members @ [_, _, ..])) => of_bond(port, members),
+    let (uplink, mut path) = match view.port(name) {
+        Some((port, members @ [_, _, ..])) => of_bond(port, members)?,
         Some((_, [patch])) if &*patch.kind == "patch" => {
             let path = behind_patch(rows, view, patch)?;
-            Ok((view.numbered(name)?, Some(path)))
+            (view.numbered(name)?, Some(path))
         }
-        _ => Ok((view.numbered(name)?, None)),
+        _ => (view.numbered(name)?, None),
+    };
+    if let Some((port, members)) = view.port(name)
+        && view.dpdk_ports().any(|dpdk| dpdk == name)
+    {
+        let path = path.get_or_insert_with(|| UplinkPath::through(port, members));
+        path.not_counted = Some(UplinkPath::DPDK.to_owned());
     }
+    Ok((uplink, path))
 }
 
 /// Describes a bond as an uplink. Each member has an OpenFlow number of its own. The active member
@@ -58,42 +68,72 @@ fn of_bond(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
     Ok((active, Some(path)))
 }
 
-fn behind_patch(
-    rows: &Rows,
+/// A patch port's peer on another bridge.
+fn peer_of<'a>(
+    rows: &'a Rows,
     view: &BridgeView<'_>,
     patch: &Interface,
-) -> Result<UplinkPath, SkipReason> {
+) -> Option<(&'a Bridge, &'a Port)> {
     let is_peer = |interface: &Interface| Some(&interface.name) == patch.peer.as_ref();
     let has_peer = |port: &&Port| {
         let interfaces = port.interfaces.iter();
         (interfaces.filter_map(|uuid| rows.interfaces.get(uuid))).any(is_peer)
     };
     let mut others = (rows.bridges.values()).filter(|bridge| bridge.name != view.bridge.name);
-    let found = others.find_map(|bridge| {
+    others.find_map(|bridge| {
         let mut ports = bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid));
         Some((bridge, ports.find(has_peer)?))
-    });
-    let Some((bridge, peer)) = found else {
+    })
+}
+
+/// Whether `first` or a bridge behind its patch ports has a DPDK port. The search does not return to `own`.
+fn leads_to_dpdk<'a>(rows: &'a Rows, own: &'a Bridge, first: &'a Bridge) -> bool {
+    let (mut seen, mut waiting) = (BTreeSet::from([&own.name, &first.name]), vec![first]);
+    while let Some(bridge) = waiting.pop() {
+        let view = BridgeView::new(rows, bridge);
+        if view.dpdk_ports().next().is_some() {
+            return true;
+        }
+        let peers = view
+            .foreign_patches()
+            .filter_map(|(_, patch)| peer_of(rows, &view, patch));
+        waiting.extend(
+            peers
+                .map(|(bridge, _)| bridge)
+                .filter(|&bridge| seen.insert(&bridge.name)),
+        );
+    }
+    false
+}
+
+fn behind_patch(
+    rows: &Rows,
+    view: &BridgeView<'_>,
+    patch: &Interface,
+) -> Result<UplinkPath, SkipReason> {
+    let Some((bridge, peer)) = peer_of(rows, view, patch) else {
         let name = &patch.name;
         return Err(SkipReason::NoUplink(format!(
             "its uplink {name} is a patch port whose options:peer is on no other bridge"
         )));
     };
-    let view = BridgeView::new(rows, bridge);
+    let (own, view, name) = (view.bridge, BridgeView::new(rows, bridge), &bridge.name);
+    let not_counted = |reason| UplinkPath {
+        not_counted: Some(reason),
+        ..UplinkPath::default()
+    };
     let path = match view.physical_port() {
         Some((port, interfaces)) => UplinkPath {
             inner: peer.vlans.clone(),
             outer: port.vlans.clone(),
             ..UplinkPath::through(port, interfaces)
         },
-        None => UplinkPath {
-            not_counted: Some(format!(
-                "the uplink of bridge {} is not known: name a port of type system in its \
-                 external_ids:bridge-uplink",
-                bridge.name
-            )),
-            ..UplinkPath::default()
-        },
+        None if leads_to_dpdk(rows, own, bridge) => not_counted(UplinkPath::DPDK.to_owned()),
+        None if view.has_system_port() => not_counted(format!(
+            "the uplink of bridge {name} is not known: name a port of type system in its \
+             external_ids:bridge-uplink"
+        )),
+        None => not_counted(format!("bridge {name} has no port of type system")),
     };
     Ok(UplinkPath {
         bridge: Some(Arc::clone(&bridge.name)),
@@ -167,6 +207,28 @@ impl BridgeGroup {
         self.uplink_interfaces().filter(move |_| is_counted)
     }
 
+    /// Whether the uplink is a DPDK port, or leads to one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_dpdk(&self) -> bool {
+        (self.uplink_path.as_ref())
+            .is_some_and(|path| path.not_counted.as_deref() == Some(UplinkPath::DPDK))
+    }
+
+    /// The host's representor, unless DPDK hides its frames from an eBPF program.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counted_representor(&self) -> Option<&Arc<str>> {
+        self.host.representor().filter(|_| !self.is_dpdk())
+    }
+
+    /// Whether the bridge uses the kernel's datapath.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_kernel_datapath(&self) -> bool {
+        matches!(&*self.datapath_type, "" | "system")
+    }
+
     /// The VLAN tag of the routers' frames on the uplink's interfaces. `None` if they are untagged, or if the bridge
     /// behind a patch port drops them or has an unsupported VLAN mode.
     #[must_use]
@@ -213,7 +275,10 @@ impl BridgeGroup {
             }
         }));
         let Some(bridge) = &path.bridge else {
-            return format!("bond {name} of {interfaces}");
+            return match path.bond {
+                Some(_) => format!("bond {name} of {interfaces}"),
+                None => interfaces,
+            };
         };
         let behind = match &path.bond {
             Some(bond) => format!(", bond {bond} of {interfaces}"),

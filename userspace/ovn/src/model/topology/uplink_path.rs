@@ -56,6 +56,10 @@ impl UplinkInterface {
 }
 
 impl UplinkPath {
+    /// The value of `not_counted` for DPDK. It is no fault, and has no cure.
+    #[doc(hidden)]
+    pub const DPDK: &str = "ports of type dpdk bypass the kernel and its eBPF programs";
+
     /// The path through a port's interfaces.
     pub(super) fn through(port: &Port, interfaces: &[&Interface]) -> Self {
         let members = interfaces.iter().take(MAX_MEMBERS);

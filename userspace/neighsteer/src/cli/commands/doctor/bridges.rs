@@ -9,6 +9,7 @@ use crate::{
     audit,
     cli::client::node_checks::live_subject,
     cli::commands::plural::count,
+    datapath::netlink,
     incidents::BlindSpot,
     openflow::{InstalledFlow, Switch},
     plan::{COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
@@ -68,12 +69,20 @@ pub(super) async fn check(
     let switch = Switch::new(&connection.ovs_run_directory);
     for group in &topology.groups {
         describe(report, group, connection.host.mode);
+        if topology.hardware_offload && group.has_kernel_datapath() {
+            check_qdiscs(report, group);
+        }
         if let Some(blind_spot) = BlindSpot::of(topology, group) {
             report.ok(format!("incidents on {}", group.bridge), blind_spot);
         }
         if let Some(reason) = config.and_then(|config| why_tc_cannot_drop(group, config)) {
             let check = format!("dropping on {}", group.bridge);
-            report.error(check, reason, "use --datapath xdp, or --validate count");
+            let advice = if group.is_dpdk() {
+                "use --validate count"
+            } else {
+                "use --datapath xdp, or --validate count"
+            };
+            report.error(check, reason, advice);
         }
         let check = format!("steering on {}", group.bridge);
         let advice = "check ovs-vswitchd and the bridge's management socket";
@@ -126,7 +135,10 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     if let Some(path) = &group.uplink_path {
         describe_path(report, group, path);
     }
-    for interface in group.counted_interfaces().chain(group.host.representor()) {
+    for interface in group
+        .counted_interfaces()
+        .chain(group.counted_representor())
+    {
         if nix::net::if_::if_nametoindex(&**interface).is_err() {
             report.warn(
                 check,
@@ -138,6 +150,22 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
     if !group.ipv4 && mode == NodeMode::Dpu {
         let found = "its gateway has no IPv4 address: nothing is steered on it in mode dpu";
         report.error(check, found, "give the node an IPv4 address on its network");
+    }
+}
+
+/// Warns about a clsact qdisc from before `hw-offload`. It may hold offloaded flows by now, so the agent leaves it.
+fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
+    let interfaces = group
+        .counted_interfaces()
+        .chain(group.counted_representor());
+    for interface in interfaces.chain(&group.other_ports) {
+        if netlink::is_in_clsact(interface) {
+            report.warn(
+                format!("offload on {interface}"),
+                "the eBPF program is in a clsact qdisc, which ovs-vswitchd cannot replace: its probes may have turned off conntrack offload",
+                format!("reboot the node, or run `tc qdisc del dev {interface} clsact` and restart ovs-vswitchd"),
+            );
+        }
     }
 }
 
@@ -155,6 +183,9 @@ fn describe_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
     }
     if let Some(reason) = &path.not_counted {
         let found = format!("its frames are not counted: {reason}");
+        if group.is_dpdk() {
+            return report.ok(check, found);
+        }
         let advice =
             "steering works without that; incidents and `neighbors` know less about this bridge";
         report.warn(check, found, advice);

@@ -29,6 +29,7 @@ use crate::{
     incidents::AddedCause,
     mirror, redirect,
     scans::RATE,
+    topology::UplinkPath,
 };
 
 /// The flags of `neighsteer status`.
@@ -102,7 +103,11 @@ fn print(
             "bridge {bridge} ({mac}): source {source}, {followers}, {ports}, host on port {host}"
         )?;
         output.lines(&format!("uplink of {bridge}: "), &group.uplink_path)?;
-        let not_counted = format!("warning: frames of {bridge} are not counted: ");
+        let level = match group.not_counted.as_deref() {
+            Some(UplinkPath::DPDK) => "note",
+            _ => "warning",
+        };
+        let not_counted = format!("{level}: frames of {bridge} are not counted: ");
         output.lines(&not_counted, &group.not_counted)?;
     }
     output.lines("", status.datapath.iter().filter_map(datapath_line))?;

@@ -1,6 +1,10 @@
 use crate::{
-    fixtures::{Network, Node, number, text},
-    model::{rows::Table, topology::BridgeGroup},
+    fixtures::{Network, Node, map, number, text},
+    model::{
+        representor::{PortName, SwitchPort},
+        rows::Table,
+        topology::{BridgeGroup, Dpu, Incumbents, UplinkPath, build_on_dpu},
+    },
     ovsdb::Datum,
 };
 
@@ -114,4 +118,74 @@ fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_upli
         group.describe_uplink(),
         "bond bond0 of eth0, eth1 (no carrier)"
     );
+}
+
+#[test]
+fn a_dpdk_uplink_is_found_and_gets_no_program() {
+    for (members, described) in [
+        (&MEMBERS[..1], "eth0"),
+        (&MEMBERS[..], "bond bond0 of eth0, eth1"),
+    ] {
+        let mut node = Node::default();
+        node.map("physnet", "breth0");
+        node.bare_bridge("breth0", &[]);
+        node.bond("breth0", members);
+        node.network(&Network::default_network());
+        for member in members {
+            node.set(Table::Interface, member, &[("type", text("dpdk"))]);
+        }
+        let group = group(&node);
+        assert_eq!(not_counted(&group), UplinkPath::DPDK);
+        assert_eq!(group.describe_uplink(), described);
+    }
+}
+
+#[test]
+fn the_bridges_of_dpf_need_no_bridge_uplink_and_get_no_program() {
+    let mut node = Node::default();
+    node.map("physnet", "breth0");
+    for bridge in ["breth0", "br-sfc", "br-hbn", "br-phy"] {
+        node.bare_bridge(bridge, &[]);
+    }
+    // Service chains leave br-sfc and return to it.
+    let patches = [
+        ["breth0", "br-sfc"],
+        ["br-sfc", "br-hbn"],
+        ["br-hbn", "br-sfc"],
+        ["br-hbn", "br-phy"],
+    ];
+    for ([one, other], id) in patches.into_iter().zip(30..) {
+        for (here, there) in [(one, other), (other, one)] {
+            let (port, peer) = (format!("p{id}{here}"), format!("p{id}{there}"));
+            node.port(here, &port, "patch", number(id), &[]);
+            node.set(
+                Table::Interface,
+                &port,
+                &[("options", map(&[("peer", &peer)]))],
+            );
+        }
+    }
+    node.port("breth0", "pf0hpf", "dpdk", number(40), &[]);
+    node.network(&Network::default_network());
+    let mut dpu = Dpu::default();
+    let port = SwitchPort {
+        switch: None,
+        name: PortName::parse("c1pf0").unwrap(),
+    };
+    dpu.representors.learn(&"pf0hpf".into(), Ok(Some(port)));
+    let group = |node: &Node| {
+        build_on_dpu(&node.rows(), &Incumbents::new(), &dpu)
+            .groups
+            .remove(0)
+    };
+    assert_eq!(
+        not_counted(&group(&node)),
+        "bridge br-sfc has no port of type system"
+    );
+
+    node.port("br-phy", "p0", "dpdk", number(1), &[]);
+    let group = group(&node);
+    assert_eq!(group.describe_uplink(), "p30breth0 to bridge br-sfc");
+    assert_eq!(not_counted(&group), UplinkPath::DPDK);
+    assert_eq!(group.counted_representor(), None);
 }

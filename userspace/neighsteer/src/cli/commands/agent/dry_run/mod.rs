@@ -158,7 +158,9 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
     for group in &model.topology().groups {
         if config.hook.is_some() {
-            let interfaces = group.counted_interfaces().chain(group.host.representor());
+            let interfaces = group
+                .counted_interfaces()
+                .chain(group.counted_representor());
             report
                 .attach
                 .extend(texts(interfaces.chain(&group.other_ports)));

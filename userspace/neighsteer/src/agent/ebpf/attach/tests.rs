@@ -1,0 +1,174 @@
+use neighsteer_common::NodeAddresses;
+
+use super::*;
+
+const POLICY: Policy = Policy {
+    bridge_mac: [2, 0, 0, 0, 0, 1],
+    gateway_vlan: None,
+    node_addresses: NodeAddresses::NONE,
+};
+
+fn attachments(interface: &str) -> Attachments {
+    let mut attachments = Attachments {
+        hook: Some(Hook::Tc),
+        tag: None,
+        validate: Validate::default(),
+        bpffs: PathBuf::new(),
+        wanted: BTreeMap::new(),
+        bonds: Vec::new(),
+        attempted_bond: Vec::new(),
+        has_hardware_offload: false,
+        has_tc_offload: false,
+        attempts: BTreeMap::new(),
+        waiting: BTreeSet::new(),
+        renames: Vec::new(),
+        lost: BTreeSet::new(),
+        is_survey_due: false,
+        tasks: JoinSet::new(),
+        #[cfg(feature = "log")]
+        logs: BTreeMap::new(),
+    };
+    attachments.want_only([(interface.into(), Behind::Network(POLICY))].into_iter());
+    attachments
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_cannot_be_attached_is_tried_again_ever_more_seldom() {
+    let mut attachments = attachments("nowhere0");
+    let options = attachments.wanted["nowhere0"].clone();
+    let refused = || {
+        let interface = "nowhere0".to_owned();
+        Outcome::Attempted(options.clone(), Err(DatapathError::XdpBusy { interface }))
+    };
+    for wait in [5, 10, 20, 40, 80, 160, 300, 300] {
+        attachments.note(refused());
+        tokio::time::advance(Duration::from_secs(wait - 1)).await;
+        attachments.check();
+        assert!(attachments.tasks.is_empty(), "after {wait} s less one");
+        tokio::time::advance(Duration::from_secs(1)).await;
+        attachments.check();
+        assert!(attachments.finished().await.is_some(), "{wait}");
+    }
+    assert!(attachments.status(&[])[0].error.is_some());
+    // What is wanted otherwise now is tried at once.
+    attachments.note(refused());
+    attachments.want_only([("nowhere0".into(), Behind::Host)].into_iter());
+    attachments.check();
+    assert!(attachments.finished().await.is_some());
+}
+
+#[tokio::test]
+async fn a_check_during_an_attempt_causes_no_second_attempt() {
+    let mut attachments = attachments("nowhere0");
+    let options = attachments.wanted["nowhere0"].clone();
+    attachments.check();
+    attachments.check();
+    attachments.finished().await.unwrap();
+    let refused = Err(DatapathError::XdpBusy {
+        interface: "nowhere0".to_owned(),
+    });
+    attachments.note(Outcome::Attempted(options, refused));
+    assert!(attachments.tasks.is_empty());
+}
+
+/// Notes a program that reports through these maps, in the bond that the interface is in now.
+fn note_attached(attachments: &mut Attachments, interface: &str, ring: u32, last_macs: u32) {
+    let attached = Attached {
+        interface: interface.to_owned(),
+        interface_index: 1,
+        mode: crate::datapath::Mode::Tcx,
+        program_id: last_macs,
+        replaced: false,
+        counters_kept: false,
+        warnings: Vec::new(),
+    };
+    let attempt = Attempt {
+        options: attachments.wanted[interface].clone(),
+        bond: attachments.bond_of(interface).to_vec(),
+        result: Ok(attached),
+        maps: Some(MacChangeMaps { ring, last_macs }),
+        failures: 0,
+        again: Instant::now(),
+    };
+    attachments.attempts.insert(interface.to_owned(), attempt);
+}
+
+#[test]
+fn an_uplink_reports_only_while_its_program_sees_all_frames_and_their_tags() {
+    let mut attachments = attachments("eth0");
+    let reporting = |attachments: &Attachments| attachments.reporting_of(["eth0"].into_iter());
+    assert_eq!(reporting(&attachments), None);
+    note_attached(&mut attachments, "eth0", 1, 2);
+    let first = reporting(&attachments).unwrap();
+    note_attached(&mut attachments, "eth0", 1, 3);
+    assert_eq!(reporting(&attachments).unwrap(), first, "the same ring");
+    note_attached(&mut attachments, "eth0", 4, 5);
+    assert_ne!(reporting(&attachments).unwrap(), first);
+
+    attachments.has_hardware_offload = true;
+    assert_eq!(reporting(&attachments), None);
+    attachments.has_hardware_offload = false;
+    let attempt = attachments.attempts.get_mut("eth0").unwrap();
+    let interface = "eth0".to_owned();
+    let warning = crate::datapath::Warning::RxVlanOffload { interface };
+    attempt.result.as_mut().unwrap().warnings.push(warning);
+    assert_eq!(reporting(&attachments), None);
+}
+
+#[test]
+fn only_an_uplink_is_said_to_drop_invalid_frames() {
+    let mut attachments = attachments("eth0");
+    attachments.validate = Validate::Drop;
+    for (behind, expected) in [
+        (Behind::Network(POLICY), "drop"),
+        (Behind::Hosts, "count"),
+        (Behind::Host, "count"),
+    ] {
+        attachments.want_only([("eth0".into(), behind)].into_iter());
+        note_attached(&mut attachments, "eth0", 1, 2);
+        assert_eq!(attachments.status(&[])[0].validate, expected);
+    }
+}
+
+#[test]
+fn a_bond_reports_once_all_members_have_the_maps_of_the_first() {
+    let members = ["eth0", "eth1"];
+    let mut attachments = attachments("eth0");
+    note_attached(&mut attachments, "eth0", 1, 2);
+    attachments.want_only(
+        members
+            .map(|member| (member.into(), Behind::Network(POLICY)))
+            .into_iter(),
+    );
+    attachments.bonds = vec![members.map(str::to_owned).into()];
+    let state = |attachments: &Attachments| {
+        let due = members.map(|member| attachments.due(member).is_some());
+        (due, attachments.reporting_of(members.into_iter()).is_some())
+    };
+    assert_eq!(state(&attachments), ([true, true], false));
+    for last_macs in [3, 4] {
+        note_attached(&mut attachments, "eth0", 1, last_macs);
+        assert_eq!(state(&attachments), ([false, true], false));
+        note_attached(&mut attachments, "eth1", 1, last_macs);
+        assert_eq!(state(&attachments), ([false, false], true));
+    }
+}
+
+#[test]
+fn a_failure_is_forgotten_when_the_interface_is_an_uplink_no_more() {
+    let mut attachments = attachments("eth0");
+    let options = attachments.wanted["eth0"].clone();
+    let failed = || {
+        let interface = "eth0".to_owned();
+        Outcome::Attempted(
+            options.clone(),
+            Err(DatapathError::NoInterface { interface }),
+        )
+    };
+    attachments.note(failed());
+    assert_eq!(attachments.status(&[]).len(), 1);
+    attachments.want(&Topology::default());
+    assert_eq!(attachments.status(&[]).len(), 0);
+    attachments.note(failed());
+    assert_eq!(attachments.status(&[]).len(), 0, "it was under way");
+}
