@@ -114,6 +114,7 @@ fn flags_choose_the_agents_and_the_nodes() {
             "-l a=b",
             "in ovn-kubernetes, openshift-ovn-kubernetes, default, neighsteer: install the chart",
         ),
+        ("-l a=b", "docs/install.md#do-i-have-this-problem"),
         ("--node node-001,gone", "no agent's pod is on gone"),
         (
             "--node-selector a=b",

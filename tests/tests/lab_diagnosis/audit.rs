@@ -183,6 +183,7 @@ fn the_bypass_that_ovn_kubernetes_own_steering_keeps_is_a_fault_only_beyond_the_
         ["fan-out"; 2]
     );
     assert_eq!(code, Some(0), "{audits}");
+    assert_eq!(audits[0]["verdict"]["limit"], "below");
 
     // Repeated outputs cost as much as those to hundreds of networks.
     let output = format!(
@@ -198,6 +199,7 @@ fn the_bypass_that_ovn_kubernetes_own_steering_keeps_is_a_fault_only_beyond_the_
         let findings = findings(&rig);
         assert_eq!(kinds(&findings), ["fan-out", "fan-out", "lookup-limit"]);
         assert_eq!(findings[2]["frame"], frame);
+        assert_eq!(rig.json(&["audit"])[0]["verdict"]["limit"], "over");
         ofctl(&rig, "add-flow", bypass.trim());
     }
 }

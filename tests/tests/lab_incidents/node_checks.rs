@@ -473,6 +473,12 @@ fn a_crowded_localnet_is_named_on_each_vlan() {
             "{text}"
         );
         prints(&rig, &["audit"], 1, &words);
+        prints(
+            &rig,
+            &["audit"],
+            1,
+            "4096 resubmits; steering does not cure",
+        );
     }
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='lookup-limit'");
 }

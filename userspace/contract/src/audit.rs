@@ -23,6 +23,34 @@ pub struct Audit<T = Text, F = Finding> {
     pub resolver_lease: Option<bool>,
     /// A sentence for each finding; `None` from an agent of release 0.1.0 or before.
     pub descriptions: Option<First<T>>,
+    /// `None` from an agent of release 0.2.0 or before.
+    pub verdict: Option<Verdict<T>>,
+}
+
+/// Where a bridge stands relative to the resubmit limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Limit {
+    Over,
+    Near,
+    Below,
+    /// The bridge is steered, and no traced frame reaches more than one router.
+    Steered,
+    /// The traces do not show what a router costs.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Whether a bridge exceeds the resubmit limit, or when it will.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Verdict<T = Text> {
+    pub limit: Limit,
+    /// The resubmits of the most expensive frame, at most the limit; `None` if no frame was traced.
+    pub resubmits: Option<usize>,
+    /// About how many more networks fit; `None` if a network adds no resubmits, or if that is unknown.
+    pub room: Option<usize>,
+    /// The verdict as a sentence.
+    pub description: T,
 }
 
 /// The field that all findings have. The other fields depend on the kind.

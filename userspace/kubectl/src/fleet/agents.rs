@@ -142,7 +142,8 @@ pub(crate) async fn find(
     match forbidden {
         Some(error) => Err(error.into()),
         None => bail!(
-            "no pod has the labels {} in {}: install the chart, or name the agents' namespace with --agent-namespace",
+            "no pod has the labels {} in {}: install the chart, or name the agents' namespace with --agent-namespace; \
+             to check a cluster without agents, see https://github.com/neighsteer/neighsteer/blob/main/docs/install.md#do-i-have-this-problem",
             selection.selector,
             namespaces.join(", ")
         ),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use neighsteer_contract::{
-    audit::{Audit, RESUBMIT_LIMIT},
+    audit::{Audit, Limit, RESUBMIT_LIMIT},
     doctor::{Check, Verdict},
     dry_run::DryRun,
     status::Status,
@@ -41,19 +41,6 @@ struct Writes {
     rows: usize,
 }
 
-/// Where a bridge stands relative to the resubmit limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-enum Limit {
-    Over,
-    Near,
-    Below,
-    /// The bridge is steered, and no traced frame reaches more than one router.
-    Steered,
-    /// No frame was traced to a router.
-    Unknown,
-}
-
 #[derive(Debug, Serialize)]
 struct Bridge {
     bridge: Text,
@@ -67,6 +54,18 @@ struct Bridge {
 
 impl Bridge {
     fn new(audit: &Audit, networks: Option<usize>) -> Self {
+        let mut bridge = Self::estimated(audit, networks);
+        if let Some(verdict) = &audit.verdict {
+            let resubmits = verdict.resubmits.and_then(|used| used.try_into().ok());
+            bridge.resubmits = bridge.resubmits.max(resubmits);
+            bridge.limit = verdict.limit;
+            bridge.room = verdict.room.and_then(|room| room.try_into().ok());
+        }
+        bridge
+    }
+
+    /// For agents up to 0.2.0, whose audit has no verdict.
+    fn estimated(audit: &Audit, networks: Option<usize>) -> Self {
         let frames = audit.lookups.iter();
         let resubmits = frames.clone().map(|frame| frame.lookups).max();
         // Each further router costs what one costs on average now. That includes the fixed part, so the room is not

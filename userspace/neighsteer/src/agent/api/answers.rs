@@ -121,6 +121,7 @@ pub(crate) fn bridge_audit<F: Display>(
     bridge: &BridgeAudit,
     findings: Vec<F>,
     resolver_lease: Option<bool>,
+    verdict: audit::Verdict<String>,
 ) -> audit::Audit<String, F> {
     let lookups = bridge.lookups.iter().map(|frame| audit::Lookups {
         frame: word(frame.frame),
@@ -134,6 +135,7 @@ pub(crate) fn bridge_audit<F: Display>(
         steered: bridge.steered,
         lookups: lookups.collect(),
         resolver_lease,
+        verdict: Some(verdict),
         descriptions: Some(First::whole(findings.iter().map(F::to_string))),
         findings: First::whole(findings),
     }

@@ -14,6 +14,7 @@ mod resubmits;
 #[cfg(test)]
 mod tests;
 mod traces;
+mod verdict;
 
 pub use self::{
     daemons::{Daemon, DaemonState},
@@ -24,4 +25,5 @@ pub use self::{
     probes::{Probe, Subject},
     resubmits::Resubmits,
     traces::Traces,
+    verdict::verdict,
 };

@@ -22,7 +22,7 @@ pub struct Resubmits {
     pub used: usize,
     /// The resubmits that are left; 0 if Open vSwitch stops the frame.
     pub left: usize,
-    /// About how many more gateway routers fit; `None` if the frame is not copied to several.
+    /// About how many more gateway routers fit; `None` if no frame is copied to several.
     pub networks_left: Option<usize>,
     /// The localnet networks on the frame's VLAN, if they take most of the resubmits.
     pub localnets: Vec<String>,

@@ -35,6 +35,8 @@ struct Traced {
     missed: BTreeSet<OfPort>,
     /// The number of followers that get the frame, and their lookups together.
     followers: (usize, usize),
+    /// The lookups of one copy to the source.
+    source_lookups: usize,
     localnet_lookups: usize,
     /// The localnet networks on the frame's VLAN in which the frame is cut off, or does not arrive.
     missed_localnets: Vec<String>,
@@ -47,6 +49,11 @@ struct Traced {
 impl Traced {
     const fn is_localnet_flood(&self) -> bool {
         self.localnet_lookups * 2 > self.lookups
+    }
+
+    /// How many more routers fit, if `routers` of them take `lookups`.
+    const fn room(&self, (routers, lookups): (usize, usize)) -> Option<usize> {
+        (RESUBMIT_LIMIT.saturating_sub(self.lookups) * routers).checked_div(lookups)
     }
 
     fn advice(&self) -> String {
@@ -112,6 +119,8 @@ impl Traces {
             None => probe.vlan == group.gateway_vlan && !reached.contains(&router.patch_port),
         }));
         let followers = unrequested(translation, deliveries).filter(|delivery| !delivery.is_source);
+        let followers = Vec::from_iter(followers);
+        let source = deliveries.iter().find(|delivery| delivery.is_source);
         let localnets = deliveries
             .iter()
             .filter(|delivery| subject.localnets.contains_key(&delivery.port));
@@ -127,9 +136,12 @@ impl Traces {
                 .iter()
                 .any(|router| outputs.contains(&*router.patch_port)),
             missed: missed.iter().map(|router| router.ofport).collect(),
-            followers: followers.fold((0, 0), |(count, sum), delivery| {
-                (count + 1, sum + delivery.lookups)
-            }),
+            // A flow may output to a router and also flood to it.
+            followers: (
+                BTreeSet::from_iter(followers.iter().map(|delivery| &delivery.port)).len(),
+                followers.iter().map(|delivery| delivery.lookups).sum(),
+            ),
+            source_lookups: source.map_or(0, |delivery| delivery.lookups),
             localnet_lookups: localnets.map(|delivery| delivery.lookups).sum(),
             missed_localnets: (subject.localnets.iter())
                 .filter(|(port, (_, vlan))| *vlan == probe.vlan && !reached.contains(port))
@@ -214,14 +226,18 @@ impl Traces {
             .of_uplink()
             .rev()
             .max_by_key(|(_, traced)| used(traced))?;
-        let (used, (followers, their_lookups)) = (used(traced), traced.followers);
+        let used = used(traced);
+        // A cheaper frame may grow faster.
+        let rooms = self
+            .of_uplink()
+            .filter_map(|(_, traced)| traced.room(traced.followers));
         let left = RESUBMIT_LIMIT - used;
         Some(Resubmits {
             frame: probe.kind.to_string(),
             vlan: probe.vlan,
             used,
             left,
-            networks_left: (left * followers).checked_div(their_lookups),
+            networks_left: rooms.min(),
             localnets: if traced.is_localnet_flood() {
                 localnets_on(subject, probe.vlan)
             } else {
@@ -229,6 +245,13 @@ impl Traces {
             },
             advice: is_near(used).then(|| traced.advice()),
         })
+    }
+
+    /// How many followers fit on a bridge that has none, if each costs as much as the source.
+    pub(super) fn room_by_source(&self) -> Option<usize> {
+        self.of_uplink()
+            .filter_map(|(_, traced)| traced.room((1, traced.source_lookups)))
+            .min()
     }
 
     /// Adds the faults that the traces and `flags` show. A lost frame that an earlier fault explains adds none.

@@ -5,8 +5,8 @@ mod tests;
 
 use std::{io, sync::Arc, time::Duration};
 
-use neighsteer_contract::audit::Audit;
-use neighsteer_ovn::node_checks::Fault;
+use neighsteer_contract::audit::{Audit, Verdict};
+use neighsteer_ovn::node_checks::{Fault, verdict};
 use tokio::time::sleep;
 
 use crate::{
@@ -35,9 +35,14 @@ use crate::{
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 
+const OF_FIRST_RELEASE: &str = "the agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out is no fault of the node, and an upgrade ends it";
+const ONLY_OBSERVED: &str =
+    "the agent only observes, and no frame exceeds the limit: the fan-out is no fault yet";
+
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
+Needs no agent. Ends with a verdict for each bridge: over the resubmit limit, near it, or room for so many networks.
 Exit code 1 if there is a finding. While the agent only observes, the fan-out is listed, and counts only if a frame exceeds the limit.
 
 Examples:
@@ -59,6 +64,7 @@ pub struct AuditArgs {
 #[derive(Debug)]
 struct Report {
     audit: BridgeAudit,
+    verdict: Verdict<String>,
     /// Whether an agent holds the resolver's lease; `None` if the bridge has no flows for the resolver. A missing lease
     /// is no finding: the bridge is still what the design wants.
     resolver_lease: Option<bool>,
@@ -86,6 +92,7 @@ enum AnyFinding<'a> {
 impl From<BridgeAudit> for Report {
     fn from(audit: BridgeAudit) -> Self {
         Self {
+            verdict: verdict(&audit, None, &[]),
             audit,
             resolver_lease: None,
             no_flood: None,
@@ -106,7 +113,12 @@ impl Report {
     }
 
     fn json(&self) -> Audit<String, AnyFinding<'_>> {
-        bridge_audit(&self.audit, self.findings(), self.resolver_lease)
+        bridge_audit(
+            &self.audit,
+            self.findings(),
+            self.resolver_lease,
+            self.verdict.clone(),
+        )
     }
 
     fn lacks_lease(&self) -> bool {
@@ -163,17 +175,15 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
         };
     output.report(&Vec::from_iter(audits.iter().map(Report::json)), |output| {
         print(&audits, output)?;
-        if is_of_first_release {
- writeln!(output, "\nthe agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out is no fault of the node, and an upgrade ends it")?;
-}
-if !is_expected {
-            return Ok(());
-        }
         writeln!(output)?;
-        writeln!(
-            output,
-            "the agent only observes, and no frame exceeds the limit: the fan-out is no fault yet"
-        )
+        if is_of_first_release {
+            writeln!(output, "{OF_FIRST_RELEASE}")?;
+        }
+        if is_expected {
+            writeln!(output, "{ONLY_OBSERVED}")?;
+        }
+        let verdicts = audits.iter().map(|report| &report.verdict.description);
+        output.lines("verdict: ", verdicts)
     })?;
     Ok(Finding::if_any(
         has_faults(&audits) && !is_expected && !is_of_first_release,
@@ -199,9 +209,11 @@ fn is_as_without_steering(report: &Report) -> bool {
 fn lacks_only_inner_steering(report: &Report) -> bool {
     /// The priority of OVN-Kubernetes' flow for the shared MAC. The steering flows take all frames from outside before it.
     const SHARED_MAC: u16 = 10;
-    report.audit.steered && report.findings().iter().all(|finding| {
-  matches!(finding, AnyFinding::Released(audit::Finding::FanOut(fan_out)) if fan_out.flow.priority == SHARED_MAC)
- })
+    let is_inner = |finding: &AnyFinding<'_>| match finding {
+        AnyFinding::Released(audit::Finding::FanOut(found)) => found.flow.priority == SHARED_MAC,
+        _ => false,
+    };
+    report.audit.steered && report.findings().iter().all(is_inner)
 }
 
 fn has_faults(audits: &[Report]) -> bool {
@@ -239,7 +251,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         // steering flows.
         let plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &plan, &observed, lookups);
-        let mut has_only_bypasses = false;
+        let (mut has_only_bypasses, mut costs) = (false, Vec::new());
         if is_steered_by_others(&observed.flows) {
             // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
             let members = GroupMembers::of(group, Arc::default());
@@ -253,7 +265,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             let mirrored = audit::mirrored(group, &rows, &statics, now);
             audit.findings.extend(mirrored);
             let requests = audit::bypass_probes(group, &audit.findings);
-            let costs = match measure_frames(group, &observed.names, requests, &mut control).await {
+            costs = match measure_frames(group, &observed.names, requests, &mut control).await {
                 Err(error) if error.is::<NotTraced>() => Vec::new(),
                 costs => costs?,
             };
@@ -268,7 +280,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         }
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
         let subject = subject_of(source, group, model.rows()).await;
-        let (_, mut node_faults) =
+        let (traces, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
         // The rules for a steered bridge say more exactly why it loses frames.
         if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
@@ -279,6 +291,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             audit.steered && audit::needs_floods(&observed) && audit.lookups.iter().any(is_flooded);
         let resolver_lease = audit::resolver_lease(&observed);
         audits.push(Report {
+            verdict: verdict(&audit, Some((&subject, &traces)), &costs),
             audit,
             resolver_lease,
             no_flood,
