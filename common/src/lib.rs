@@ -25,6 +25,7 @@ mod node_addresses;
 #[cfg(feature = "std")]
 pub mod plain_file;
 mod policy;
+#[cfg(not(without_released))]
 mod released;
 pub mod verdict;
 pub mod wire;

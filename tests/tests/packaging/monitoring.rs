@@ -27,7 +27,8 @@ fn alerts_come_and_go_as_their_tests_say() {
 
 #[test]
 fn rules_and_dashboard_ask_only_for_metrics_that_exist() {
-    let known: Vec<String> = metrics::all()
+    let known: Vec<String> = metrics::METRICS
+        .iter()
         .map(|metric| {
             if metric.is_counter {
                 format!("{}_total", metric.name)

@@ -23,24 +23,21 @@ pub struct Incidents<T = Text, I = Incident> {
 
 /// One fault of the external network or of the node, from its start to its end.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(
-    default,
-    bound(deserialize = "T: Deserialize<'de> + Default, Networks: Deserialize<'de> + Default")
-)]
-pub struct Incident<T = Text, Networks = First<Text>> {
+#[serde(default)]
+pub struct Incident {
     /// The kind of fault, such as `address-disputed`.
-    pub cause: T,
+    pub cause: Text,
     /// The bridge that has the fault; `None` for a fault of the whole node.
-    pub bridge: Option<T>,
+    pub bridge: Option<Text>,
     /// The address, router or table that has the fault. With cause and bridge, the subject identifies an incident.
-    pub subject: T,
+    pub subject: Text,
     /// What is wrong, as a sentence.
-    pub what: T,
+    pub what: Text,
     /// What the fault does to pods.
-    pub effect: T,
+    pub effect: Text,
     /// What to do.
-    pub advice: T,
-    pub figures: Option<Figures<T, Networks>>,
+    pub advice: Text,
+    pub figures: Option<Figures>,
     /// When the fault was first found, ms since the epoch.
     pub since_ms: i64,
     /// When the incident's text last changed, ms since the epoch; `None` if it never did.
@@ -49,20 +46,17 @@ pub struct Incident<T = Text, Networks = First<Text>> {
     pub last_ms: i64,
     pub is_over: bool,
     /// The URL of the page that explains the cause; empty if the agent is too old to name one.
-    pub runbook: T,
+    pub runbook: Text,
 }
 
 /// The numbers and names of an incident, for programs. Those that do not apply to its cause are left out.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(
-    default,
-    bound(deserialize = "T: Deserialize<'de> + Default, Networks: Deserialize<'de> + Default")
-)]
-pub struct Figures<T = Text, Networks = First<Text>> {
+#[serde(default)]
+pub struct Figures {
     /// How many of `unit` were counted.
     pub count: u64,
     /// What is counted, such as `requests` or `entries`.
-    pub unit: T,
+    pub unit: Text,
     /// The period that `count` covers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
@@ -75,7 +69,7 @@ pub struct Figures<T = Text, Networks = First<Text>> {
     pub macs: Vec<Mac>,
     /// The Kubernetes names of the networks that are known to be involved in the incident.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub networks: Option<Networks>,
+    pub networks: Option<First<Text>>,
     /// Whether the incident's subject is a next hop of the gateway routers.
     pub is_next_hop: bool,
     /// The first 1,000 addresses of an incident that is about many.

@@ -1,6 +1,4 @@
 //! `neighsteer status` and `/status`: the part that is read outside the node.
-//!
-//! The agent adds the other fields of its `AgentStatus`, a released type that cannot move here.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -10,47 +8,43 @@ use crate::{Count, First, List, Text, incidents::Incident};
 
 /// The part of `neighsteer status` and `/status` that is read outside the node.
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(bound(
-    deserialize = "T: Deserialize<'de> + Default + Ord, G: Deserialize<'de>, \
-                             I: Deserialize<'de>, Skipped: Deserialize<'de> + Default"
-))]
-pub struct Status<T = Text, G = Group, I = Incident, Skipped = Count> {
-    pub version: T,
+pub struct Status {
+    pub version: Text,
     /// The version of ovn-northd, such as `26.03.1`; `None` if it is not known.
-    pub ovn_version: Option<T>,
+    pub ovn_version: Option<Text>,
     /// The kind of node: `full`, `dpu` or `dpu-host`.
-    pub mode: T,
+    pub mode: Text,
     /// Whether `disable-udn-arp-ndp-flood` is on, so that the agent steers unless it is paused.
     pub steering_gate: bool,
     pub paused: bool,
     /// Whether every bridge has converged to its plan.
     pub settled: bool,
-    pub groups: List<G>,
+    pub groups: List<Group>,
     pub steering: List<Steering>,
     /// The open incidents.
     #[serde(default)]
-    pub incidents: List<I>,
+    pub incidents: List<Incident>,
     /// The node's problems; `None` from an agent of release 0.1.0 or before.
-    pub problems: Option<First<Problem<T>>>,
+    pub problems: Option<First<Problem>>,
     /// The mirrors, by bridge.
     #[serde(default)]
-    pub mirror: BTreeMap<T, Mirror<T>>,
+    pub mirror: BTreeMap<Text, Mirror>,
     /// The routers, ports and bridges that the agent ignores, such as a router of another chassis or a bridge without
     /// an uplink.
     #[serde(default)]
-    pub skipped: Skipped,
+    pub skipped: Count,
 }
 
 /// The gateway routers that share a bridge.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Group<T = Text, Routers = Count> {
-    pub bridge: T,
+pub struct Group {
+    pub bridge: Text,
     /// The gateway routers that get copies of the source's bindings.
-    pub followers: Routers,
+    pub followers: Count,
     /// Why the uplink's topology keeps eBPF programs from counting the bridge's frames. `None` does not mean that a
     /// program is attached.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub not_counted: Option<T>,
+    pub not_counted: Option<Text>,
 }
 
 impl Group {
@@ -73,10 +67,9 @@ pub struct Steering {
 
 /// The mirror of one bridge.
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
-pub struct Mirror<T = Text> {
+pub struct Mirror {
     /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if the agent is too old to report that.
-    pub mode: Option<MirrorMode<T>>,
+    pub mode: Option<MirrorMode>,
 }
 
 /// Which followers of a bridge get a new neighbour's row, and why.
@@ -99,7 +92,7 @@ pub struct MirrorMode<T = Text> {
 }
 
 /// Something that is wrong on a node.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Problem<T = Text> {
     /// What is wrong.
     pub found: T,

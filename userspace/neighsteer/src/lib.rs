@@ -5,17 +5,20 @@ pub mod agent;
 pub mod cli;
 mod one_line;
 mod plural;
+#[cfg(not(without_released))]
 mod released;
 
 pub use neighsteer_common::{ids, plain_file};
 pub use neighsteer_datapath as datapath;
 pub use neighsteer_openflow as openflow;
+use neighsteer_ovn::diagnosis;
 pub use neighsteer_ovn::{
-    audit, frames, gateway, incidents, mirror, nodes, plan, redirect, relay, representor, rows,
-    scans, stand_down, statics, time, topology, why, writer,
+    audit, frames, gateway, mirror, nodes, plan, redirect, representor, rows, scans, stand_down,
+    statics, time, topology, writer,
 };
 pub use neighsteer_ovsdb as ovsdb;
 pub use neighsteer_sources as sources;
+#[cfg(not(without_released))]
 pub use released::root::*;
 
 #[cfg(test)]

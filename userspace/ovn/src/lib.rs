@@ -14,18 +14,29 @@
 #![forbid(unsafe_code)]
 
 mod base;
-mod diagnosis;
+#[doc(hidden)]
+pub mod diagnosis;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 mod mirroring;
 mod model;
+#[cfg(not(without_released))]
 mod released;
 mod resolving;
 mod steering;
 
+pub use self::{
+    base::{lenient, time},
+    diagnosis::audit,
+    mirroring::{mirror, statics, writer},
+    model::{frames, gateway, nodes, representor, rows, topology},
+    resolving::scans,
+    steering::{plan, redirect, stand_down},
+};
 #[doc(hidden)]
 pub use self::{diagnosis::node_checks, model::constants, resolving::resolver};
 use neighsteer_common::ids;
 use neighsteer_openflow as openflow;
 use neighsteer_ovsdb as ovsdb;
+#[cfg(not(without_released))]
 pub use released::root::*;

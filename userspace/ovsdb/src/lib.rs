@@ -11,7 +11,6 @@ mod lock;
 mod lock_state;
 mod options;
 mod pending;
-mod released;
 mod remote;
 mod replica;
 mod served;

@@ -9,6 +9,7 @@ mod error;
 mod feed;
 mod files;
 mod kubernetes;
+#[cfg(not(without_released))]
 mod released;
 
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use kubernetes::access::Access;
 pub use kubernetes::{NodeEvent, Reporter, Timeouts};
 use neighsteer_common::plain_file;
 use neighsteer_ovn::nodes;
+#[cfg(not(without_released))]
 pub use released::*;
 
 /// The source of Node and `UplinkState` objects.

@@ -26,4 +26,5 @@ pub(crate) use driver::run_with;
 pub use errors::chain;
 pub use mode::{HostConfig, ModeError, NodeMode};
 
+#[cfg(not(without_released))]
 pub use crate::released::agent::*;

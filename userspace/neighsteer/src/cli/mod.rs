@@ -17,10 +17,12 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use self::{
     args::parse::Parsed,
     output::{
-        Finding, Format, Output,
+        Finding, Format,
+        print::Output,
         terminal::{Terminal, say},
     },
 };
+#[cfg(not(without_released))]
 pub use crate::released::cli::*;
 
 /// How long the process waits for blocking threads after a command has ended. A file or a credential plugin that hangs
@@ -190,7 +192,6 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
             None => return failed(&error),
         },
     };
-    output::node::configure(&parsed);
     if let Some(settings) =
         args::running_agent::given(&parsed.command, &parsed.matches, &parsed.file)
     {
@@ -202,10 +203,8 @@ pub fn main_of(commit: Option<&str>) -> ExitCode {
         for warning in &parsed.warnings {
             output::log::warn(cli.output, warning);
         }
-        let mut output = Output {
-            format: cli.output,
-            writer: &mut stdout,
-        };
+        let mut output = Output::new(cli.output, &mut stdout);
+        output.node = Some(output::node::NodeName::of(&parsed));
         let finding = run(&cli, &parsed, commit, &mut output)?;
         output.writer.flush()?;
         Ok(finding)
@@ -237,7 +236,7 @@ fn run(
         Command::Resume(args) => block_on(commands::pause::run(args, false, output)),
         Command::Attach(args) => commands::datapath::attach(args, output),
         Command::Detach(args) => commands::datapath::detach(args, output),
-        Command::Stats(args) => commands::datapath::stats(args, output),
+        Command::Stats(args) => commands::datapath::run_stats(args, output),
         Command::Classify(args) => commands::classify::run(args, output),
         Command::Flows(args) => block_on(commands::flows::run(args, output)),
         Command::Bindings(args) => block_on(commands::bindings::run(args, output)),

@@ -2,9 +2,10 @@
 //! uses.
 
 mod packet_ins;
+pub mod status;
 
 pub(crate) mod root {
-    pub use neighsteer_ovn::book;
+    pub use neighsteer_ovn::{book, incidents, relay, why};
 }
 
 pub(crate) mod agent {
@@ -189,6 +190,36 @@ pub(crate) mod cli {
     }
 }
 
+pub(crate) mod output {
+    use crate::cli::{
+        commands::datapath::{StatsArgs, run_stats},
+        output::{Finding, Format, print},
+    };
+
+    /// Standard output, and the requested format.
+    pub struct Output<'a> {
+        /// Text or JSON.
+        pub format: Format,
+        /// The destination.
+        pub writer: &'a mut dyn std::io::Write,
+    }
+
+    /// Prints the counters: a table, or a JSON array with an object for each interface.
+    ///
+    /// # Errors
+    /// If nothing is attached to the named interface, or counters cannot be read or printed.
+    pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+        run_stats(args, &mut print::Output::new(output.format, output.writer))
+    }
+}
+
+pub(crate) mod metrics {
+    use crate::agent::api::metrics::{METRICS, Metric};
+
+    /// The metrics of the first releases.
+    pub const ALL: [Metric; 26] = *METRICS.first_chunk().unwrap();
+}
+
 pub(crate) mod monitor {
     pub use crate::agent::monitor::PollResult as Brought;
     use crate::{
@@ -197,6 +228,12 @@ pub(crate) mod monitor {
         rows::Rows,
         topology::Topology,
     };
+
+    /// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
+    #[must_use]
+    pub fn event_of(incident: &Incident, node: &str) -> crate::sources::NodeEvent {
+        crate::agent::monitor::node_event(&incident.clone().into(), node)
+    }
 
     impl Neighbours {
         /// Waits until a read of eBPF maps, FDBs and meters, or fan-out traces ends, or reads are due. Cancel-safe.
@@ -248,7 +285,8 @@ pub(crate) mod monitor {
         /// rate limit.
         #[deprecated = "the agent drives the monitor itself"]
         pub fn take(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
-            self.apply_counters(reading, known)
+            let changes = self.apply_counters(reading, known);
+            changes.into_iter().map(Into::into).collect()
         }
     }
 }

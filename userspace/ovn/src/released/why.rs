@@ -1,19 +1,101 @@
-//! The `why` API of the first release, implemented on top of [`Evidence`]. It has no unknown outcome.
+//! Why a network cannot reach an address. [`follow`] is the API of the first release, and has no unknown outcome.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
+pub use crate::diagnosis::why::*;
 use crate::{
-    diagnosis::why::{
-        Agent, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering,
-    },
+    diagnosis::why as live,
     ids::Mac,
     model::{
         gateway::{Form, Gateway, Received},
         topology::BridgeGroup,
     },
 };
+
+/// The rows, traces and probe replies that `why` has collected for one neighbor.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "documented at the live type")]
+pub struct Evidence<'a> {
+    pub group: &'a BridgeGroup,
+    pub gateway: &'a Gateway,
+    pub router: Arc<str>,
+    pub neighbor: IpAddr,
+    pub agent: Agent,
+    pub wire: OnWire,
+    pub static_binding: Option<StaticBinding>,
+    pub before: [Option<Mac>; 2],
+    pub after: [Option<Mac>; 2],
+    pub redirected: BTreeMap<Mac, Mac>,
+    pub port: Option<Arc<str>>,
+    pub egress: Egress,
+    pub reply: ReplyPath,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Details {
+    pub port_before: Option<Arc<str>>,
+    pub is_behind_uplink: bool,
+    pub reply_flow: Option<String>,
+    pub lacks_lease: bool,
+    pub is_standing_down: bool,
+}
+
+impl Evidence<'_> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checks_with(&self, details: &Details) -> Vec<Check> {
+        let details = details.clone();
+        let evidence = live::Evidence {
+            port_before: details.port_before,
+            is_behind_uplink: details.is_behind_uplink,
+            reply_flow: details.reply_flow,
+            lacks_lease: details.lacks_lease,
+            is_standing_down: details.is_standing_down,
+            ..self.live()
+        };
+        evidence.checks()
+    }
+
+    /// Checks the probe's replies, the binding, the FDB, the flows and the reply path, up to the first failure.
+    #[must_use]
+    pub fn checks(&self) -> Vec<Check> {
+        self.live().checks()
+    }
+
+    /// Whether `after` still lacks a MAC that the probe's reply should give the router or the source.
+    #[must_use]
+    pub fn awaits_learning(&self) -> bool {
+        self.live().awaits_learning()
+    }
+
+    fn live(&self) -> live::Evidence<'_> {
+        let copy = self.clone();
+        live::Evidence {
+            group: copy.group,
+            gateway: copy.gateway,
+            router: copy.router,
+            neighbor: copy.neighbor,
+            agent: copy.agent,
+            wire: copy.wire,
+            static_binding: copy.static_binding,
+            before: copy.before,
+            after: copy.after,
+            redirected: copy.redirected,
+            port: copy.port,
+            egress: copy.egress,
+            reply: copy.reply,
+            port_before: None,
+            is_behind_uplink: false,
+            is_standing_down: false,
+            reply_flow: None,
+            lacks_lease: false,
+            no_flood: None,
+        }
+    }
+}
 
 /// The data about one neighbour that [`follow`] checks.
 #[derive(Clone, Debug)]

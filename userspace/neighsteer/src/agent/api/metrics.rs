@@ -12,8 +12,10 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::status::AgentStatus;
+use super::agent_status::AgentStatus;
 use crate::agent::bindings::resolvers;
+#[cfg(not(without_released))]
+pub use crate::released::metrics::*;
 
 /// The declaration of one metric.
 #[derive(Clone, Copy, Debug)]
@@ -209,23 +211,9 @@ const CPU: Metric = counter(
     "The agent's user and system CPU time in seconds",
 );
 
-/// Every metric, in the order of the output.
+/// Every metric, in the order of the output. Add new ones at the end: the released `ALL` is the start of this list.
 #[doc(hidden)]
-pub fn all() -> impl Iterator<Item = Metric> {
-    let added = [
-        RESOLVER_LEASE,
-        BROADCAST_PACKET_INS,
-        RESOLVER_REQUESTS,
-        RESOLVER_DROPS,
-        RESUBMITS,
-        RESUBMITS_LEFT,
-    ];
-    ALL.into_iter().chain(added)
-}
-
-/// The metrics of the first releases. The array's length is part of the released API, so it cannot
-/// grow.
-pub const ALL: [Metric; 26] = [
+pub const METRICS: &[Metric] = &[
     BUILD_INFO,
     STEERING,
     CONVERGED,
@@ -252,6 +240,12 @@ pub const ALL: [Metric; 26] = [
     REDIRECTS_SKIPPED,
     MEMORY,
     CPU,
+    RESOLVER_LEASE,
+    BROADCAST_PACKET_INS,
+    RESOLVER_REQUESTS,
+    RESOLVER_DROPS,
+    RESUBMITS,
+    RESUBMITS_LEFT,
 ];
 
 /// The label values and the value of one series.
@@ -265,7 +259,7 @@ impl Samples {
     /// Collects the metrics that follow from the agent's status, and the process's CPU time and memory.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
-    pub fn of_agent(status: &AgentStatus) -> Self {
+    pub(crate) fn of(status: &AgentStatus) -> Self {
         let mut samples = Self::default();
         samples.add(BUILD_INFO, [status.version, status.mode.word()], 1.0);
         for datapath in &status.datapath {
@@ -304,6 +298,9 @@ impl Samples {
             samples.add(REDIRECTS_STARTED, bridge, redirects.started as f64);
             samples.add(REDIRECTS_SKIPPED, bridge, redirects.skipped as f64);
         }
+        for (bridge, resolver) in status.resolver.iter().flatten() {
+            samples.add_resolver(bridge, resolver);
+        }
         if let Some((cpu_seconds, memory)) = process() {
             samples.add(CPU, [], cpu_seconds);
             samples.add(MEMORY, [], memory);
@@ -313,7 +310,7 @@ impl Samples {
 
     /// Adds the metrics of one bridge's resolver.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
-    pub(crate) fn add_resolver(&mut self, bridge: &str, resolver: &resolvers::Status) {
+    fn add_resolver(&mut self, bridge: &str, resolver: &resolvers::Status) {
         let counters = resolver.counters;
         self.add(RESOLVER_LEASE, [bridge], resolver.lease.into());
         self.add(
@@ -370,7 +367,7 @@ impl Samples {
 
 impl Collector for Samples {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        for metric in all() {
+        for metric in METRICS {
             let Some(samples) = self.0.get(metric.name) else {
                 continue;
             };
@@ -434,7 +431,8 @@ neighsteer_incidents{cause=\"scan\"} 0.0
 
     #[test]
     fn names_are_unique() {
-        let names: std::collections::BTreeSet<_> = all().map(|metric| metric.name).collect();
-        assert_eq!(names.len(), all().count());
+        let names: std::collections::BTreeSet<_> =
+            METRICS.iter().map(|metric| metric.name).collect();
+        assert_eq!(names.len(), METRICS.len());
     }
 }

@@ -2,7 +2,8 @@
 
 use crate::{
     agent::{
-        api::status::AgentStatus, bindings::node_ips::NodeBindingsStatus, steering::BridgeSteering,
+        api::agent_status::AgentStatus, bindings::node_ips::NodeBindingsStatus,
+        steering::BridgeSteering,
     },
     mirror::{self, Recipients},
     ovsdb::LockState,
@@ -15,6 +16,14 @@ pub(crate) const ADD_OWN_NODE: &str =
     "add this node's Node object to the source of --nodes, or set --node-name to its name";
 
 type Problem = neighsteer_contract::status::Problem<String>;
+
+impl AgentStatus {
+    /// Fills in `problems`.
+    pub(crate) fn with_problems(mut self) -> Self {
+        self.problems = problems(&self);
+        self
+    }
+}
 
 /// All problems that a status shows, including one for each open incident; none on a healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {

@@ -1,6 +1,6 @@
 //! The readiness rule: when `/readyz` fails, and a rollout waits for this node.
 
-use super::status::AgentStatus;
+use super::agent_status::AgentStatus;
 
 impl AgentStatus {
     /// Why `/readyz` fails; `None` if the node is ready.

@@ -1,27 +1,26 @@
 //! Fields that the first release had in its status. Scripts may still read them, so they are sent as null or 0.
 
+use std::collections::BTreeMap;
+
+use serde::{Serialize, Serializer, ser::Error as _};
 use serde_json::{Value, json};
 
-use crate::mirror::Histogram;
+use crate::mirror::{Histogram, Status};
 
-/// Adds the first release's obsolete fields to the status JSON, as null or 0, for scripts that still read them.
-pub(super) fn add_to_status(status: &mut Value) {
-    for (list, fields) in [
-        ("groups", json!({ "steering_mark": null, "no_mark": null })),
-        ("datapath", json!({ "steering_mark": null })),
-    ] {
-        let items = status.get_mut(list).and_then(Value::as_array_mut);
-        for item in items.into_iter().flatten() {
-            add_missing(item, &fields);
-        }
-    }
-    if let Some(Value::Object(mirrors)) = status.get_mut("mirror") {
-        mirrors.values_mut().for_each(add_to_mirror);
-    }
+pub(super) fn groups<S: Serializer>(all: &[impl Serialize], to: S) -> Result<S::Ok, S::Error> {
+    let fields = json!({ "steering_mark": null, "no_mark": null });
+    to.collect_seq(all.iter().map(|group| With(group, &fields)))
 }
 
-/// Adds the first release's obsolete counters to one mirror's status JSON, as 0. Existing values stay.
-pub(crate) fn add_to_mirror(mirror: &mut Value) {
+pub(super) fn datapath<S: Serializer>(all: &[impl Serialize], to: S) -> Result<S::Ok, S::Error> {
+    let fields = json!({ "steering_mark": null });
+    to.collect_seq(all.iter().map(|datapath| With(datapath, &fields)))
+}
+
+pub(super) fn mirror<S: Serializer>(
+    all: &BTreeMap<String, Status>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
     let writes = json!({
         "new_binding": 0, "mac_change": 0, "refresh": 0, "fill": 0, "put_back": 0, "backfill": 0,
         "correction": 0, "drift": 0,
@@ -40,7 +39,18 @@ pub(crate) fn add_to_mirror(mirror: &mut Value) {
             "transaction_rows": Histogram::default(),
         },
     });
-    add_missing(mirror, &fields);
+    to.collect_map(all.iter().map(|(bridge, one)| (bridge, With(one, &fields))))
+}
+
+/// A value, and the fields to add if it lacks them.
+struct With<'a, T>(&'a T, &'a Value);
+
+impl<T: Serialize> Serialize for With<'_, T> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut json = serde_json::to_value(self.0).map_err(S::Error::custom)?;
+        add_missing(&mut json, self.1);
+        json.serialize(to)
+    }
 }
 
 fn add_missing(json: &mut Value, fields: &Value) {

@@ -29,7 +29,7 @@ use crate::{
             watchdog::Activity,
         },
     },
-    incidents::Incident,
+    diagnosis::incidents::Incident,
 };
 
 /// The size limit of a client's request.

@@ -10,11 +10,10 @@ use super::representors::LinkChanges;
 use crate::{
     agent::{
         api::{
-            answers::status_json,
+            agent_status::AgentStatus,
             http::{self, why::PassiveWhy},
             metrics::Samples,
             socket::{Command, Control},
-            status::AgentStatus,
         },
         config::AgentConfig,
         ebpf::attach::{Attachments, Behind},
@@ -160,8 +159,8 @@ fn answer(
     let expected = interfaces(&config.connection.host).unwrap_or_default();
     let status = || AgentStatus::of_dpu_host(config, attachments.status(&expected));
     Ok(match command {
-        Command::Status => status_json(&status())?,
-        Command::Metrics => Samples::of_agent(&status()).text()?.into(),
+        Command::Status => serde_json::to_value(status().with_problems())?,
+        Command::Metrics => Samples::of(&status()).text()?.into(),
         Command::Nodes => serde_json::json!({}),
         Command::NodeName => serde_json::json!({ "node": status().node }),
         Command::Pause

@@ -5,14 +5,13 @@ use std::{collections::BTreeMap, time::Instant};
 use super::Driver;
 use crate::agent::{
     api::{
-        answers::{neighbor, status_json},
+        agent_status::{AgentStatus, Parts, node_name},
+        answers::neighbor,
         metrics::Samples,
         named::named,
         socket::{Command, IncidentsAnswer, PauseAnswer},
-        status::{AgentStatus, Parts, node_name},
     },
-    monitor::{Known, node_checks},
-    steering::lasting,
+    monitor::Known,
 };
 use crate::statics::northd_version;
 
@@ -26,24 +25,7 @@ impl Driver {
     fn run_command(&mut self, command: Command) -> anyhow::Result<serde_json::Value> {
         Ok(match command {
             Command::NodeName => serde_json::json!({}),
-            Command::Status => {
-                let mut status = status_json(&self.status())?;
-                // `AgentStatus` is released, and can get no field.
-                if let Some(fields) = status.as_object_mut() {
-                    let resolvers = serde_json::to_value(self.resolvers.status())?;
-                    fields.insert("resolver".to_owned(), resolvers);
-                    let resubmits = serde_json::to_value(&self.neighbours.node_checks.resubmits)?;
-                    fields.insert(node_checks::STATUS_FIELD.to_owned(), resubmits);
-                    let is_on = self.config.switch().has_lasting_flows();
-                    let verdicts =
-                        (self.losses).verdicts(&self.steering.borrow(), is_on, Instant::now());
-                    fields.insert(
-                        lasting::STATUS_FIELD.to_owned(),
-                        serde_json::to_value(verdicts)?,
-                    );
-                }
-                status
-            }
+            Command::Status => serde_json::to_value(self.status().with_problems())?,
             Command::Pause => serde_json::to_value(self.pause(true))?,
             Command::Resume => serde_json::to_value(self.pause(false))?,
             Command::Nodes => {
@@ -84,11 +66,8 @@ impl Driver {
             Command::Events(number) => serde_json::to_value(self.neighbours.events(number))?,
             Command::Rates => serde_json::to_value(&self.neighbours.rates)?,
             Command::Metrics => {
-                let mut samples = Samples::of_agent(&self.status());
+                let mut samples = Samples::of(&self.status());
                 self.neighbours.sample(&mut samples);
-                for (bridge, resolver) in self.resolvers.status() {
-                    samples.add_resolver(&bridge, &resolver);
-                }
                 samples.text()?.into()
             }
         })
@@ -116,21 +95,29 @@ impl Driver {
     }
 
     fn status(&self) -> AgentStatus {
-        AgentStatus::of(Parts {
+        let steering = self.steering.borrow();
+        let is_lasting = self.config.switch().has_lasting_flows();
+        let status = AgentStatus::of(Parts {
             config: &self.config,
             model: &self.model,
             northd_version: northd_version(self.model.rows()).map(|version| &**version),
             paused: self.state.paused(),
             databases: &self.statuses,
             desired: &self.desired.borrow(),
-            steering: &self.steering.borrow(),
+            steering: &steering,
             datapath: self.attachments.status(&[]),
             mirrors: self.mirrors.as_ref(),
             nodes: self.nodes.as_ref(),
             redirector: &self.redirector,
             scans: &self.scans,
             incidents: &self.neighbours.incidents,
-        })
+        });
+        AgentStatus {
+            resolver: Some(self.resolvers.status()),
+            resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
+            lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
+            ..status
+        }
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::{
 };
 
 use super::{
-    api::{socket::Control, status::DatabaseStatus},
+    api::{agent_status::DatabaseStatus, socket::Control},
     bindings::{
         flow_counters::FlowCounters, mirrors::Mirrors, node_ips::NodeBindings,
         redirector::Redirector, resolvers::Resolvers, scan_limits::Scans,

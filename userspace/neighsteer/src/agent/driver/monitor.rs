@@ -3,10 +3,10 @@
 use super::Driver;
 use crate::{
     agent::{
-        monitor::{Known, event_of},
+        monitor::{Known, node_event},
         process::watchdog::Activity,
     },
-    incidents::AgentMode,
+    diagnosis::incidents::AgentMode,
     stand_down::Steerer,
 };
 
@@ -51,7 +51,7 @@ impl Driver {
             && let Some(node) = nodes.own_name(topology)
         {
             for incident in &update.incidents {
-                reporter.report(event_of(incident, &node));
+                reporter.report(node_event(incident, &node));
             }
         }
         if update.has_new_counters {

@@ -12,9 +12,9 @@ use super::{
 use crate::{
     agent::{
         api::{
+            agent_status::DatabaseStatus,
             http::{self, why::PassiveWhy},
             socket::Control,
-            status::DatabaseStatus,
         },
         bindings::{
             flow_counters::FlowCounters, mirrors::Mirrors, node_ips::NodeBindings,

@@ -2,6 +2,7 @@
 
 use neighsteer_common::Validate;
 
+#[cfg(not(without_released))]
 pub use crate::released::drop_support::*;
 use crate::{
     agent::{config::AgentConfig, model::Model},

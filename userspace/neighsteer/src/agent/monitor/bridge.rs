@@ -12,12 +12,12 @@ use super::{
 };
 use crate::{
     datapath::Direction,
-    gateway::{Gateway, NextHops},
-    ids::Mac,
-    incidents::{
+    diagnosis::incidents::{
         AgentMode, Attempts, BindingGrowth, Bindings, BlindSpot, Carrier, Destinations, Forwarding,
         NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
     },
+    gateway::{Gateway, NextHops},
+    ids::Mac,
     nodes::Inventory,
     rows::Rows,
     time::{Millis, Now},

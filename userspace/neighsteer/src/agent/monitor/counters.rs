@@ -10,10 +10,10 @@ use std::{
 use super::kernel;
 use crate::{
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
-    ids::Mac,
-    incidents::{
+    diagnosis::incidents::{
         Attempts, Destination, KernelTableUse, LinkState, RequestCounts, SenderCounts, VlanAddress,
     },
+    ids::Mac,
     time::Millis,
 };
 

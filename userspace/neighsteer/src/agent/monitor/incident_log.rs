@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    incidents::{AnyCause, Incident},
+    diagnosis::incidents::{Cause, Incident},
     one_line::on_one_line,
     sources::NodeEvent,
     time::Millis,
@@ -16,7 +16,7 @@ const MAX_PER_MINUTE: usize = 5;
 #[derive(Debug, Default)]
 pub(super) struct IncidentLog {
     /// When incidents were logged in the last minute, by cause.
-    logged: BTreeMap<AnyCause, VecDeque<Millis>>,
+    logged: BTreeMap<Cause, VecDeque<Millis>>,
 }
 
 impl IncidentLog {
@@ -49,8 +49,7 @@ fn sentence(incident: &Incident) -> String {
 }
 
 /// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
-#[must_use]
-pub fn event_of(incident: &Incident, node: &str) -> NodeEvent {
+pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
     let (issue, is_warning) = (&incident.issue, !incident.is_over);
     let cause = incident.cause().to_string();
     // As Kubernetes writes reasons: AddressDisputed.

@@ -6,7 +6,7 @@ use nix::{net::if_::if_indextoname, sys::socket::AddressFamily};
 
 use crate::{
     datapath::netlink::neighbour_tables,
-    incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
+    diagnosis::incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
 };
 
 /// Each family's name, and its names in `/proc/net/stat` and `/proc/sys/net`.

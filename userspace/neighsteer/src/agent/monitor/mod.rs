@@ -18,7 +18,6 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use neighsteer_ovn::node_checks::not_mirrored;
 
-pub(crate) use self::switch::{SwitchStats, fdb_size};
 use self::{
     bridge::{Bridge, Rates},
     counters::at,
@@ -30,7 +29,11 @@ use self::{
     southbound::Southbound,
     switch::Dropped,
 };
-pub use self::{counters::Reading, incident_log::event_of, poller::PollResult};
+pub use self::{counters::Reading, poller::PollResult};
+pub(crate) use self::{
+    incident_log::node_event,
+    switch::{SwitchStats, fdb_size},
+};
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
@@ -41,11 +44,11 @@ use super::{
 use crate::{
     audit::PortNames,
     datapath::{Hook, read},
-    ids::Mac,
-    incidents::{
+    diagnosis::incidents::{
         AgentMode, Bindings, BlindSpot, Diagnosis, Evidence, Finding, Incident, Incidents,
         Inspection, Listed, MeterHistory, Record, RowCounts, Unrepaired, VlanAddress,
     },
+    ids::Mac,
     ovsdb::{Event, Remote, TlsFiles},
     plan::ServiceScope,
     redirect::{self, Routing},
@@ -54,6 +57,7 @@ use crate::{
     topology::{BridgeGroup, Topology},
 };
 
+#[cfg(not(without_released))]
 pub use crate::released::monitor::*;
 
 /// The time without a successful FDB read after which ovs-vswitchd or the agent counts as stalled, in ms. The FDBs are
@@ -356,7 +360,7 @@ impl Neighbours {
             // A MAC that the wire has never confirmed is no old one: a fabric may answer for all nodes.
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
-            let mut found = inspection.findings();
+            let mut found = inspection.diagnose();
             // A blind spot would hide the repair.
             if let Some(state) = self
                 .bridges

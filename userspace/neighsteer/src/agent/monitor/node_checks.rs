@@ -27,9 +27,6 @@ use crate::{
     topology::Topology,
 };
 
-/// The field of the agent's status that has the [`Resubmits`] of each bridge.
-pub(crate) const STATUS_FIELD: &str = "resubmits";
-
 /// The pause between two checks, in ms. With the monitor's tick of 2 s, a check runs every 6 s.
 const PAUSE_MS: u64 = 5_000;
 /// The pause after a check of the flows is 20 times its duration, up to this many ms: ovs-vswitchd does nothing else

@@ -3,14 +3,14 @@
 use super::{Neighbours, bridge::Bridge};
 use crate::{
     agent::api::metrics::{self, Samples},
-    incidents::{AnyCause, Cause},
+    diagnosis::incidents::Cause,
 };
 
 impl Neighbours {
     /// Adds the metrics of the incidents and of the last reading's frame counts.
     #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point")]
     pub fn sample(&self, samples: &mut Samples) {
-        for cause in AnyCause::all() {
+        for cause in Cause::all() {
             let name = cause.to_string();
             let open = || {
                 self.incidents
@@ -24,14 +24,13 @@ impl Neighbours {
                 Cause::NoAnswer,
                 Cause::AnswerLost,
             ]
-            .map(AnyCause::from)
             .contains(&cause)
             {
                 let figures = open().filter_map(|incident| incident.figures.as_ref());
                 let hops = figures.filter(|figures| figures.is_next_hop).count();
                 samples.add(metrics::NEXT_HOP_INCIDENTS, [&name], hops as f64);
             }
-            let opened = self.incidents.opened_of(cause);
+            let opened = self.incidents.opened(cause);
             samples.add(metrics::INCIDENTS_OPENED, [&name], opened as f64);
         }
         for (bridge, resubmits) in &self.node_checks.resubmits {

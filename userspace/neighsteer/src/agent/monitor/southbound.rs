@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     agent::{db::conditions::CoveredPorts, process::watchdog},
-    incidents::BindingTable,
+    diagnosis::incidents::BindingTable,
     mirror::{BindingRow, COLUMNS, TABLE},
     ovsdb::{
         Client, Event, Monitor, MonitorCondition, MonitorRequest, Options, Remote, TableRequest,

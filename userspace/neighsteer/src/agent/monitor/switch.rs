@@ -10,7 +10,7 @@ use crate::{
         errors::chain,
     },
     audit::PortNames,
-    incidents::{FdbKey, FdbSnapshot, MeterDrops},
+    diagnosis::incidents::{FdbKey, FdbSnapshot, MeterDrops},
     openflow::{
         Switch,
         unixctl::{FdbEntry, UnixCtl},

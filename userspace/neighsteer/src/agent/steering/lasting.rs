@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::shared::Statuses;
 
-/// The field of the agent's status that has a [`Lasting`] for each steered bridge.
-pub(crate) const STATUS_FIELD: &str = "lasting_flows";
-
 /// For how long a lost flow counts: four of ovnkube-node's periodic syncs.
 const WINDOW: Duration = Duration::from_secs(60);
 

@@ -22,6 +22,7 @@ use tokio::{
 
 pub use record::BridgeSteering;
 
+#[cfg(not(without_released))]
 pub use crate::released::steering::*;
 
 use self::task::BridgeTask;

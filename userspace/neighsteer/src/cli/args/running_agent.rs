@@ -11,8 +11,8 @@ use clap::{ArgMatches, Command, parser::ValueSource};
 use super::{config_file::ConfigFile, gates};
 use crate::agent::{
     api::{
+        agent_status::AgentStatus,
         socket::{self, ControlError},
-        status::AgentStatus,
     },
     messages::{Message, Settings},
 };

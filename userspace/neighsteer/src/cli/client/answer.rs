@@ -16,12 +16,6 @@ pub(crate) struct Answer<T> {
 }
 
 impl<T> Answer<T> {
-    /// A field of the JSON that `T` lacks; the default if the agent has not sent it in that form.
-    pub(crate) fn get<F: DeserializeOwned + Default>(&self, field: &str) -> F {
-        let value = self.json.get(field);
-        (value.and_then(|value| F::deserialize(value).ok())).unwrap_or_default()
-    }
-
     /// Sets a field of the JSON. The parsed `T` does not change.
     pub(crate) fn set(&mut self, field: &str, value: Value) {
         if let Some(object) = self.json.as_object_mut() {
@@ -62,7 +56,7 @@ impl<T> Serialize for Answer<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::api::status::AgentStatus;
+    use crate::agent::api::agent_status::AgentStatus;
 
     #[test]
     fn json_output_has_all_that_a_newer_agent_sent() {

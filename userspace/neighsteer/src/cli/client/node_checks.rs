@@ -16,7 +16,7 @@ use crate::{
         },
     },
     audit::FollowerNoFlood,
-    incidents::AddedCause,
+    diagnosis::incidents::Cause,
     openflow::{InstalledFlow, Switch},
     rows::Rows,
     topology::BridgeGroup,
@@ -46,14 +46,12 @@ pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
     if state != DaemonState::Unknown {
         return Daemon::Controller.fault(state);
     }
-    let mut open = open_faults(source, AddedCause::DaemonDown)
-        .await
-        .into_iter();
+    let mut open = open_faults(source, Cause::DaemonDown).await.into_iter();
     open.find(|fault| fault.subject == Daemon::Controller.name())
 }
 
 /// The agent's open incidents with this cause.
-pub(crate) async fn open_faults(source: &Source, cause: AddedCause) -> Vec<Fault> {
+pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
     let answer = source.agent::<IncidentsAnswer>(Command::Incidents).await;
     let open = answer
         .unwrap_or_default()
@@ -104,6 +102,6 @@ pub(crate) async fn bridge_faults(
     }
     let mut faults = port_faults(subject, flows);
     traces.add_faults(subject, flags, &mut faults);
-    faults.retain(|fault| !fault.is(AddedCause::NoFlood));
+    faults.retain(|fault| !fault.is(Cause::NoFlood));
     Ok((traces, faults))
 }

@@ -26,7 +26,7 @@ use crate::{
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         bundle::{Bundle, parts},
-        output::{node, terminal::say},
+        output::{print::Output, terminal::say},
     },
     gateway::Northbound,
     mirror::{BindingRow, GroupMembers},
@@ -48,15 +48,21 @@ pub(crate) struct FromArgs {
 }
 
 impl FromArgs {
-    /// Opens the bundle, if one is named, and makes its node this process's node name. Prints the node and time to
+    /// Opens the bundle, if one is named, and makes `output` name its node. Prints the node and time to
     /// standard error, with `limit`: a sentence on what a recording cannot show.
-    pub(crate) fn open(&self, limit: &str) -> anyhow::Result<Option<Bundle>> {
+    pub(crate) fn open(
+        &self,
+        limit: &str,
+        output: &mut Output<'_>,
+    ) -> anyhow::Result<Option<Bundle>> {
         let Some(path) = &self.file else {
             return Ok(None);
         };
         let bundle = Bundle::open(path)?;
         let (name, time) = (&bundle.manifest.node, bundle.time());
-        node::set(name.clone());
+        if let Some(node) = &mut output.node {
+            node.given = Some(name.clone());
+        }
         let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
         say(&format!(
             "note: this is node {name} as it was at {time}; {limit}"
@@ -94,8 +100,9 @@ impl Source {
         from: &FromArgs,
         (connection, state): (&ConnectionArgs, &StateArgs),
         limit: &str,
+        output: &mut Output<'_>,
     ) -> anyhow::Result<Self> {
-        let Some(bundle) = from.open(limit)? else {
+        let Some(bundle) = from.open(limit, output)? else {
             return Ok(Self::Live {
                 connection: Box::new(connection.parse(live::TIMEOUT)?),
                 state_dir: state.state_dir.clone(),

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::{
     cli::{
         args::{agent::AgentSettings, config_file::ConfigFile, gates, parse::Parsed},
-        output::Output,
+        output::print::Output,
     },
     statics::Strategy,
 };

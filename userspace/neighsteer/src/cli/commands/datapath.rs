@@ -5,6 +5,8 @@ use std::{io, path::Path, time::Duration};
 use neighsteer_common::{Decision, Validate};
 use serde::Serialize;
 
+#[cfg(not(without_released))]
+pub use crate::released::output::stats;
 use crate::{
     agent::dpu::sysfs,
     cli::{
@@ -12,7 +14,7 @@ use crate::{
             host::RepresentorArgs,
             policy::{self, BpffsArgs, PolicyArgs},
         },
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     datapath::{
         self, AttachOptions, Attachment, Checks, Counter, Direction, Hook, State, pins, read,
@@ -166,7 +168,7 @@ struct Stats {
 /// # Errors
 /// If nothing is attached to the named interface, if the output cannot be written, or if an interface's counters cannot
 /// be read. The other interfaces are still printed then.
-pub fn stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
+pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;
     let mut attachments = datapath::attachments(bpffs)?;
     for (interface, pins) in of_other_versions(bpffs)? {

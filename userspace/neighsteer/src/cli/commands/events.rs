@@ -16,7 +16,7 @@ use crate::{
         args::connection::StateArgs,
         capture::write::Pcapng,
         client::answer::Answer,
-        output::{Finding, Output, terminal::say},
+        output::{Finding, print::Output, terminal::say},
         signals,
     },
 };

@@ -11,9 +11,9 @@ use crate::{
     cli::{
         args::connection::StateArgs,
         client::{answer::Answer, source::FromArgs},
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
-    incidents::Incident,
+    diagnosis::incidents::Incident,
 };
 
 /// The flags of `neighsteer incidents`.
@@ -39,7 +39,7 @@ pub(crate) struct IncidentsArgs {
 /// Prints the incidents; [`Finding::Found`] while one is open.
 pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit = "ages count to then, and a bundle cannot tell whether an incident is still open";
-    let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(limit)? {
+    let (mut report, now_ms): (Answer<IncidentsAnswer>, _) = match args.from.open(limit, output)? {
         Some(bundle) => (bundle.answer(Command::Incidents)?, bundle.manifest.at_ms),
         None => (
             request_as(&args.state.state_dir, Command::Incidents).await?,

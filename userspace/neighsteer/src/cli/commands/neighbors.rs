@@ -18,7 +18,7 @@ use crate::{
     cli::{
         args::connection::StateArgs,
         client::answer::Answer,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     ids::Mac,
 };

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 use super::{plural::count, status::activity};
 use crate::{
     agent::api::{
+        agent_status::AgentStatus,
         socket::{Command, PauseAnswer, request_as},
-        status::AgentStatus,
     },
     cli::{
         args::connection::StateArgs,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     rows::Database,
 };

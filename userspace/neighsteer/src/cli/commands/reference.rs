@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use clap::{Arg, ValueEnum as _};
 use neighsteer_common::{Check, Decision, Kind};
 
-use crate::{agent::api::metrics, incidents::AnyCause};
+use crate::{agent::api::metrics, diagnosis::incidents::Cause};
 
 /// The line of a page after which all text is generated.
 const MARK: &str = "<!-- `cargo run -p neighsteer -- reference docs/reference` generates the rest of this page. -->\n";
@@ -152,7 +152,7 @@ fn settings_tables(cli: &clap::Command) -> Result<String, fmt::Error> {
 fn metrics_table() -> Result<String, fmt::Error> {
     let mut text =
         "\n## All metrics\n\n| Metric | Labels | Meaning |\n| --- | --- | --- |\n".to_owned();
-    for metric in metrics::all() {
+    for metric in metrics::METRICS {
         let suffix = if metric.is_counter { "_total" } else { "" };
         let (name, labels, help) = (metric.name, code(&metric.labels.join("`, `")), metric.help);
         writeln!(text, "| `{name}{suffix}` | {labels} | {help} |")?;
@@ -162,11 +162,8 @@ fn metrics_table() -> Result<String, fmt::Error> {
 
 fn causes_table() -> Result<String, fmt::Error> {
     let mut text = "\n## All causes\n\n| Cause | Meaning |\n| --- | --- |\n".to_owned();
-    for cause in AnyCause::all() {
-        let value = match cause {
-            AnyCause::Added(added) => added.to_possible_value(),
-            AnyCause::Released(released) => released.to_possible_value(),
-        };
+    for cause in Cause::all() {
+        let value = cause.to_possible_value();
         let help = value.and_then(|value| value.get_help().cloned());
         let help = help.unwrap_or_default();
         writeln!(

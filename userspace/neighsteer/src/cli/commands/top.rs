@@ -22,17 +22,17 @@ use super::neighbors::{last_seen, or_dash, role_name};
 use crate::{
     agent::{
         api::{
+            agent_status::AgentStatus,
             answers::Neighbor,
             socket::{Command, request_as},
-            status::AgentStatus,
         },
         clock::Clock,
     },
     cli::{
         args::connection::StateArgs,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
-    incidents::Incident,
+    diagnosis::incidents::Incident,
     one_line::on_one_line,
 };
 

@@ -1,6 +1,6 @@
 //! `neighsteer version`, and the text of `--version`.
 
-use crate::cli::output::{Finding, Output};
+use crate::cli::output::{Finding, print::Output};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

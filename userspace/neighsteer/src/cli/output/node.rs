@@ -1,9 +1,6 @@
 //! Names the node in JSON output.
-//!
-//! The name is a property of the process, not a field of [`Output`](super::Output): other crates build that
-//! structure from its two released fields.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::OnceLock, thread};
+use std::{cell::OnceCell, collections::BTreeMap, path::PathBuf, thread};
 
 use clap::ArgMatches;
 use serde::{Deserialize, de::IgnoredAny};
@@ -11,56 +8,57 @@ use serde_json::value::RawValue;
 
 use crate::{
     agent::api::{
+        agent_status::host_name,
         socket::{Command, request_as},
-        status::host_name,
     },
     cli::args::parse::Parsed,
 };
 
-static NAME: OnceLock<String> = OnceLock::new();
-/// The values of `--node-name` and `--state-dir`. Unset if this crate is used as a library.
-static SETTINGS: OnceLock<(Option<String>, Option<PathBuf>)> = OnceLock::new();
+/// The node's name for JSON output.
+pub(crate) struct NodeName {
+    /// A bundle's node, or the value of `--node-name`.
+    pub(crate) given: Option<String>,
+    state_dir: Option<PathBuf>,
+    queried: OnceCell<String>,
+}
 
-/// Stores `--node-name` and `--state-dir`, from which [`name`] finds the node's name. For a command without these
-/// flags, their variables and the configuration file count.
-pub(in crate::cli) fn configure(parsed: &Parsed) {
-    fn value<T: Clone + Send + Sync + 'static>(of: [&ArgMatches; 2], id: &str) -> Option<T> {
-        of.iter()
-            .find_map(|matches| matches.try_get_one(id).ok()?.cloned())
+impl NodeName {
+    /// Reads `--node-name` and `--state-dir`. For a command without these flags, their variables and the configuration
+    /// file count.
+    pub(in crate::cli) fn of(parsed: &Parsed) -> Self {
+        fn value<T: Clone + Send + Sync + 'static>(of: [&ArgMatches; 2], id: &str) -> Option<T> {
+            of.iter()
+                .find_map(|matches| matches.try_get_one(id).ok()?.cloned())
+        }
+        let mut given = &parsed.matches;
+        while let Some((_, below)) = given.subcommand() {
+            given = below;
+        }
+        let agent = parsed.command.find_subcommand("agent");
+        let flags = agent.into_iter().flat_map(clap::Command::get_arguments);
+        let flags =
+            flags.filter(|flag| ["node_name", "state_dir"].contains(&flag.get_id().as_str()));
+        let defaults = clap::Command::new("")
+            .args(flags)
+            .try_get_matches_from([""]);
+        let all = [given, &defaults.unwrap_or_default()];
+        Self {
+            given: value(all, "node_name"),
+            state_dir: value(all, "state_dir"),
+            queried: OnceCell::new(),
+        }
     }
-    let mut given = &parsed.matches;
-    while let Some((_, below)) = given.subcommand() {
-        given = below;
+
+    /// The given name, else the running agent's node (a blocking query), else the host name.
+    pub(super) fn get(&self) -> &str {
+        let query = || self.state_dir.clone().and_then(of_agent);
+        match &self.given {
+            Some(name) => name,
+            None => self
+                .queried
+                .get_or_init(|| query().unwrap_or_else(host_name)),
+        }
     }
-    let agent = parsed.command.find_subcommand("agent");
-    let flags = agent.into_iter().flat_map(clap::Command::get_arguments);
-    let flags = flags.filter(|flag| ["node_name", "state_dir"].contains(&flag.get_id().as_str()));
-    let defaults = clap::Command::new("")
-        .args(flags)
-        .try_get_matches_from([""]);
-    let all = [given, &defaults.unwrap_or_default()];
-    SETTINGS.get_or_init(|| (value(all, "node_name"), value(all, "state_dir")));
-}
-
-/// Sets the node's name for JSON output, as when a bundle is read. Has no effect once a name is in use.
-pub(in crate::cli) fn set(name: String) {
-    NAME.get_or_init(|| name);
-}
-
-/// The node's name for JSON output: a bundle's node, else `--node-name`, else the running agent's node (a blocking
-/// query), else the host name. `None` if this crate is used as a library.
-pub(in crate::cli) fn name() -> Option<&'static str> {
-    let (name, state_dir) = SETTINGS.get()?;
-    let name = NAME.get_or_init(|| {
-        let name = name.clone().or_else(|| of_agent(state_dir.clone()?));
-        name.unwrap_or_else(host_name)
-    });
-    Some(name)
-}
-
-/// The node name from `--node-name`, its variable or the configuration file; `None` if none of them sets it.
-pub(in crate::cli) fn configured() -> Option<String> {
-    SETTINGS.get()?.0.clone()
 }
 
 fn of_agent(state_dir: PathBuf) -> Option<String> {

@@ -20,6 +20,8 @@ use std::{net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
+pub use crate::model::frames::{Message, Neighbour};
+#[cfg(not(without_released))]
 pub use crate::released::audit::*;
 pub use delivery::{Delivery, Disagreement, TracedFrame, deliveries, disagreements, unrequested};
 pub use fields::Fields;

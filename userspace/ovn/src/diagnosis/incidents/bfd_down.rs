@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{AddedCause, Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
 use crate::{
     base::text::names,
     model::routes::{NextHop, Outage},
@@ -62,13 +62,12 @@ impl Inspection<'_> {
             ),
             effect: REROUTED.to_owned(),
             advice: "check the BFD daemon of each next hop, and that UDP port 3784 passes; `ovn-nbctl list BFD` shows the sessions".to_owned(),
-            ..self.about(Cause::Unknown, hops.first()?)
+            ..self.about(Cause::BfdDown, hops.first()?)
         };
-        let finding = diagnosis.with(Figures {
+        Some(diagnosis.with(Figures {
             seconds: Some(self.now.at.since(outage.since) / 1_000),
             networks: self.network_names(&outage.ports),
             ..Figures::of(outage.count, "routes")
-        });
-        Some(finding.caused_by(AddedCause::BfdDown))
+        }))
     }
 }

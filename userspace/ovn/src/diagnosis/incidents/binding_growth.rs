@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{AddedCause, Diagnosis, Figures, Finding, finding::counted};
+use super::{Cause, Diagnosis, Figures, Finding, finding::counted};
 use crate::{
     base::text::names,
     model::{
@@ -143,6 +143,7 @@ impl WrongOption {
         };
         let at_least = if counts.is_partial { "at least " } else { "" };
         let diagnosis = Diagnosis {
+            cause: Cause::BindingTableGrows,
             bridge: Some(Arc::clone(&group.bridge)),
             subject: option.to_owned(),
             what: format!(
@@ -157,7 +158,6 @@ impl WrongOption {
             advice: format!(
                 "run `ovn-nbctl set Logical_Router ROUTER options:{option}={value}` for each, as OVN-Kubernetes sets it, and find out what has changed it"
             ),
-            ..Diagnosis::default()
         };
         let networks = routers
             .iter()
@@ -167,9 +167,7 @@ impl WrongOption {
             networks: networks.collect(),
             ..Figures::of(rows, "rows")
         };
-        diagnosis
-            .with(figures)
-            .caused_by(AddedCause::BindingTableGrows)
+        diagnosis.with(figures)
     }
 }
 

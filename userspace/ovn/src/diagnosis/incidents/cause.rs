@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The troubleshooting page, which the alert rules link to as well.
 const RUNBOOK: &str = "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md";
 
-/// The cause of an incident.
+/// The cause of an incident. Incidents are listed in this order.
 #[derive(
     Clone,
     Copy,
@@ -25,6 +25,24 @@ const RUNBOOK: &str = "https://github.com/neighsteer/neighsteer/blob/main/docs/t
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
+    /// The uplink has no carrier.
+    NoCarrier,
+    /// OVN has taken out a route, because the BFD sessions to all its next hops are down.
+    BfdDown,
+    /// Gateway routers collect MAC bindings that no pod needs.
+    BindingTableGrows,
+    /// ovn-controller, ovs-vswitchd or a database that they need is not running or hangs.
+    DaemonDown,
+    /// The uplink or a gateway router's patch port is gone from the bridge.
+    PortMissing,
+    /// The flows of ovnkube-node are missing, or name old port numbers.
+    StaleFlows,
+    /// The flows drop a gateway router's ARP requests or NS, or the replies to them.
+    FramesDropped,
+    /// No-flood flags keep NAs or announcements from gateway routers on a bridge that is not steered.
+    NoFlood,
+    /// Another program steers the bridge, and does not mirror.
+    NotMirrored,
     /// Another host claims an IP address or the MAC of this node.
     NodeAddressTaken,
     /// Several hosts claim one address.
@@ -55,7 +73,7 @@ pub enum Cause {
     KernelTableFull,
     /// Packets go to a neighbour's known MAC, and nothing comes back.
     SilentHost,
-    /// A cause that was added after this list was released. An incident's JSON has its name.
+    /// A cause that only a newer agent knows.
     #[default]
     #[serde(other)]
     #[value(skip)]
@@ -63,6 +81,11 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// All causes that this version reports.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
+    }
+
     /// The URL of the cause's section in the troubleshooting page.
     #[must_use]
     pub fn runbook(self) -> String {
@@ -71,103 +94,6 @@ impl Cause {
 }
 
 impl fmt::Display for Cause {
-    /// Writes the name that JSON has for the cause.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
-
-/// A cause that was added after [`Cause`] was released, since a new variant there would break a user's `match`. In
-/// [`Diagnosis::cause`](super::Diagnosis::cause) it is [`Cause::Unknown`].
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum AddedCause {
-    /// The uplink has no carrier.
-    NoCarrier,
-    /// OVN has taken out a route, because the BFD sessions to all its next hops are down.
-    BfdDown,
-    /// Gateway routers collect MAC bindings that no pod needs.
-    BindingTableGrows,
-    /// ovn-controller, ovs-vswitchd or a database that they need is not running or hangs.
-    DaemonDown,
-    /// The uplink or a gateway router's patch port is gone from the bridge.
-    PortMissing,
-    /// The flows of ovnkube-node are missing, or name old port numbers.
-    StaleFlows,
-    /// The flows drop a gateway router's ARP requests or NS, or the replies to them.
-    FramesDropped,
-    /// No-flood flags keep NAs or announcements from gateway routers on a bridge that is not steered.
-    NoFlood,
-    /// Another program steers the bridge, and does not mirror.
-    NotMirrored,
-}
-
-/// Any cause that this version reports: a [`Cause`] or an [`AddedCause`].
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum AnyCause {
-    /// A cause that was added later. This variant comes first, because [`Cause`] deserializes from every name.
-    Added(AddedCause),
-    /// A released cause, or [`Cause::Unknown`] for a name that only a newer agent knows.
-    Released(Cause),
-}
-
-impl AnyCause {
-    /// All causes that this version reports.
-    pub fn all() -> impl Iterator<Item = Self> {
-        let released = Cause::value_variants().iter().copied().map(Self::Released);
-        released.chain(
-            AddedCause::value_variants()
-                .iter()
-                .copied()
-                .map(Self::Added),
-        )
-    }
-
-    /// The URL of the cause's section in the troubleshooting page.
-    #[must_use]
-    pub fn runbook(self) -> String {
-        format!("{RUNBOOK}#{self}")
-    }
-
-    pub(super) const fn of(released: Cause, added: Option<AddedCause>) -> Self {
-        match (released, added) {
-            (Cause::Unknown, Some(added)) => Self::Added(added),
-            _ => Self::Released(released),
-        }
-    }
-
-    /// Splits the cause for `Diagnosis::cause` and `Figures::cause`. An added cause gives `Cause::Unknown` and `Some`.
-    pub(super) const fn split(self) -> (Cause, Option<AddedCause>) {
-        match self {
-            Self::Added(added) => (Cause::Unknown, Some(added)),
-            Self::Released(released) => (released, None),
-        }
-    }
-}
-
-impl Default for AnyCause {
-    fn default() -> Self {
-        Self::Released(Cause::Unknown)
-    }
-}
-
-impl From<Cause> for AnyCause {
-    fn from(cause: Cause) -> Self {
-        Self::Released(cause)
-    }
-}
-
-impl From<AddedCause> for AnyCause {
-    fn from(cause: AddedCause) -> Self {
-        Self::Added(cause)
-    }
-}
-
-impl fmt::Display for AnyCause {
     /// Writes the name that JSON has for the cause.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
@@ -188,15 +114,20 @@ mod tests {
             at: Millis(0),
             wall_ms: 0,
         };
-        let finding = |cause| Finding::from(Diagnosis::default()).caused_by(cause);
+        let finding = |cause| {
+            Finding::from(Diagnosis {
+                cause,
+                ..Diagnosis::default()
+            })
+        };
         let mut incidents = Incidents::default();
-        let begun = incidents.update(AnyCause::all().map(finding), now);
-        assert_eq!(begun.len(), AnyCause::all().count());
-        for (incident, cause) in begun.iter().zip(AnyCause::all()) {
+        let begun = incidents.update(Cause::all().map(finding), now);
+        assert_eq!(begun.len(), Cause::all().count());
+        for (incident, cause) in begun.iter().zip(Cause::all()) {
             let json = serde_json::to_value(incident).unwrap();
             assert_eq!(json["cause"], cause.to_string());
             assert!(incident.runbook.ends_with(&format!("#{cause}")));
-            assert_eq!(incidents.opened_of(cause), 1);
+            assert_eq!(incidents.opened(cause), 1);
             assert_eq!(Incident::deserialize(json).unwrap(), *incident);
         }
     }

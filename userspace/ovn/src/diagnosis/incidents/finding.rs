@@ -4,7 +4,7 @@ use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{AddedCause, AnyCause, Cause};
+use super::Cause;
 use crate::ids::Mac;
 
 /// Maximum length of the lists of addresses and MACs in [`Figures`].
@@ -14,7 +14,7 @@ pub(super) const MAX_LISTED: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnosis {
-    /// The cause of the fault; `Unknown` for an `AddedCause`, which `Finding::cause` and `Incident::cause` return.
+    /// The cause of the fault.
     pub cause: Cause,
     /// The affected bridge; `None` if the fault concerns the whole node.
     pub bridge: Option<Arc<str>>,
@@ -58,9 +58,6 @@ pub struct Figures {
     /// Whether the incident rests on earlier frames alone, so that a new probe is better evidence.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_past: bool,
-    /// The cause of a [`Finding`], if [`Cause`] lacks it. The other structs of a finding can take no further field.
-    #[serde(skip)]
-    pub(crate) cause: Option<AddedCause>,
 }
 
 impl Figures {
@@ -91,20 +88,10 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The finding's cause, including the causes that [`Cause`] lacks.
-    #[doc(hidden)]
+    /// The finding's cause.
     #[must_use]
-    pub fn cause(&self) -> AnyCause {
-        let added = self.figures.as_ref().and_then(|figures| figures.cause);
-        AnyCause::of(self.diagnosis.cause, added)
-    }
-
-    /// Sets the finding's cause. Adds empty figures if there are none, because they store an `AddedCause`.
-    pub(crate) fn caused_by(mut self, cause: impl Into<AnyCause>) -> Self {
-        let (released, added) = cause.into().split();
-        self.diagnosis.cause = released;
-        self.figures.get_or_insert_default().cause = added;
-        self
+    pub const fn cause(&self) -> Cause {
+        self.diagnosis.cause
     }
 }
 

@@ -107,7 +107,8 @@ pub struct Inspection<'a> {
 impl Inspection<'_> {
     /// Everything that is wrong on the bridge at this moment.
     #[must_use]
-    pub fn findings(&self) -> Vec<Finding> {
+    #[doc(hidden)]
+    pub fn diagnose(&self) -> Vec<Finding> {
         let mut found = Vec::from_iter(self.flood());
         found.extend(self.fan_out());
         self.forwarding(&mut found);

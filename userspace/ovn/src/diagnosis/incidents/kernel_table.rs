@@ -18,19 +18,6 @@ pub struct KernelTable {
     pub most: u64,
 }
 
-impl KernelTable {
-    /// A `kernel-table-full` finding, if the table is nearly full.
-    #[must_use]
-    pub fn finding(&self) -> Option<Finding> {
-        let table = KernelTableUse {
-            table: self.clone(),
-            host: None,
-            overflows: 0,
-        };
-        table.finding()
-    }
-}
-
 /// A kernel neighbour table, which all network namespaces share, with a breakdown of its entries.
 #[derive(Clone, Debug)]
 pub struct KernelTableUse {

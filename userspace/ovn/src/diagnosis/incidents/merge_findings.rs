@@ -62,5 +62,5 @@ fn merged(findings: &[Finding]) -> Vec<Finding> {
         is_past: figures.all(|figures| figures.is_past),
         ..Figures::of(count, "subjects")
     });
-    vec![merged.caused_by(first.cause())]
+    vec![merged]
 }

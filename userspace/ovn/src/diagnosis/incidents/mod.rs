@@ -35,7 +35,6 @@ pub(super) use self::rate_limit::limits_family_of;
 #[doc(hidden)]
 pub use self::{
     binding_growth::{BindingGrowth, RowCounts},
-    cause::{AddedCause, AnyCause},
     kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
     neighbor_record::Record,
     no_carrier::{Carrier, LinkState},
@@ -57,4 +56,3 @@ pub use super::evidence::{
 };
 #[doc(hidden)]
 pub use super::evidence::{BlindSpot, Destination, Destinations, ProbeReplies};
-pub use crate::released::incidents::*;

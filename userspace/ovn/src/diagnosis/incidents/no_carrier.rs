@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, bfd_down::BFD_START_MS};
+use super::{Cause, Diagnosis, Figures, Finding, bfd_down::BFD_START_MS};
 use crate::{
     base::{text::names, time::Millis},
     model::constants::BUFFER_TIMEOUT_MS,
@@ -21,12 +21,12 @@ const FLAP_MS: u64 = 10_000;
 /// delay (IEEE 802.1D: 15 s), except on an edge port.
 const BLOCKING_MS: u64 = 35_000;
 /// The incidents that a lost carrier causes, and that `no-carrier` replaces.
-const EFFECTS: [AnyCause; 5] = [
-    AnyCause::Released(Cause::NoAnswer),
-    AnyCause::Released(Cause::SilentHost),
-    AnyCause::Released(Cause::Scan),
-    AnyCause::Released(Cause::RateLimit),
-    AnyCause::Added(AddedCause::BfdDown),
+const EFFECTS: [Cause; 5] = [
+    Cause::NoAnswer,
+    Cause::SilentHost,
+    Cause::Scan,
+    Cause::RateLimit,
+    Cause::BfdDown,
 ];
 
 /// The carrier state of one interface of the uplink, at one reading.
@@ -157,7 +157,7 @@ impl Carrier {
             // BFD needs a handshake to come up again.
             Some(State::Working(since)) if now.since(since) <= BFD_START_MS => {
                 findings.retain(|finding| {
-                    finding.cause() != AddedCause::BfdDown.into()
+                    finding.cause() != Cause::BfdDown
                         || finding.diagnosis.bridge.as_ref() != Some(&group.bridge)
                 });
                 return;
@@ -171,13 +171,13 @@ impl Carrier {
             String::new()
         };
         let diagnosis = Diagnosis {
+            cause: Cause::NoCarrier,
             bridge: Some(Arc::clone(&group.bridge)),
             subject: uplink.to_string(),
             what: format!("the uplink {uplink}{behind} {what}"),
             effect: "all networks on this bridge, and the host, lose their packets to and from other machines".to_owned(),
             advice,
-            ..Diagnosis::default()
         };
-        findings.push(diagnosis.with(figures).caused_by(AddedCause::NoCarrier));
+        findings.push(diagnosis.with(figures));
     }
 }

@@ -89,7 +89,11 @@ impl MeterHistory {
 
     /// A finding for each meter with harmful drops since the last call. `busiest` is the table of the bridge with the
     /// most frames.
-    pub fn findings(&mut self, mode: AgentMode, busiest: Option<&NeighborTable>) -> Vec<Finding> {
+    pub(crate) fn take_findings(
+        &mut self,
+        mode: AgentMode,
+        busiest: Option<&NeighborTable>,
+    ) -> Vec<Finding> {
         let new = self.meters.iter_mut().filter_map(|(meter, drops)| {
             let is_found = std::mem::take(&mut drops.is_new) && drops.are_harmful(meter, busiest);
             is_found.then(|| drops.finding(meter, mode, busiest, None, &[]))
@@ -97,7 +101,7 @@ impl MeterHistory {
         new.collect()
     }
 
-    /// Like [`findings`](Self::findings), with the effect that the rows of `bridges` show, and the cause that the `others`
+    /// Like `take_findings`, with the effect that the rows of `bridges` show, and the cause that the `others`
     /// findings show. A short burst after which no router lacks a MAC is no finding.
     #[doc(hidden)]
     pub fn assess(&mut self, bridges: &[Inspection<'_>], others: &[Finding]) -> Vec<Finding> {
@@ -105,7 +109,7 @@ impl MeterHistory {
             .iter()
             .max_by_key(|bridge| bridge.evidence.book.rate().frames)
         else {
-            return self.findings(AgentMode::default(), None);
+            return self.take_findings(AgentMode::default(), None);
         };
         let table = Some(busiest.evidence.book);
         let found = self.meters.iter_mut().filter_map(|(meter, drops)| {

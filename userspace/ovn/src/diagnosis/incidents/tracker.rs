@@ -5,10 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_contract::incidents as contract;
 use serde::{Deserialize, Serialize};
 
-use super::{AddedCause, AnyCause, Cause, Diagnosis, Figures, Finding, silent_host};
+use super::{Cause, Diagnosis, Figures, Finding, silent_host};
 use crate::base::time::{Millis, Now};
 
 /// Maximum number of open incidents.
@@ -20,9 +19,10 @@ const QUIET_MS: u64 = 10_000;
 
 /// A fault from the first time that it was found to its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Json", into = "Json")]
+#[serde(default)]
 pub struct Incident {
     /// The latest description of the fault.
+    #[serde(flatten)]
     pub issue: Diagnosis,
     /// The fault's numbers and names, for programs.
     pub figures: Option<Figures>,
@@ -36,89 +36,20 @@ pub struct Incident {
     pub is_over: bool,
     /// The URL of the page that explains the cause.
     pub runbook: String,
-    added: Option<AddedCause>,
-    seen: Millis,
+    #[serde(skip)]
+    pub(crate) seen: Millis,
 }
 
 impl Incident {
-    /// The incident's cause, including the causes that [`Cause`] lacks.
-    #[doc(hidden)]
+    /// The incident's cause.
     #[must_use]
-    pub const fn cause(&self) -> AnyCause {
-        AnyCause::of(self.issue.cause, self.added)
-    }
-}
-
-/// An [`Incident`] as it is serialized: flat, and with one `cause` field for both `Cause` and `AddedCause`.
-type Json = contract::Incident<String, Vec<String>>;
-
-impl From<Incident> for Json {
-    fn from(incident: Incident) -> Self {
-        Self {
-            cause: incident.cause().to_string(),
-            bridge: incident.issue.bridge.as_deref().map(str::to_owned),
-            subject: incident.issue.subject,
-            what: incident.issue.what,
-            effect: incident.issue.effect,
-            advice: incident.issue.advice,
-            figures: incident.figures.map(|figures| contract::Figures {
-                count: figures.count,
-                unit: figures.unit,
-                seconds: figures.seconds,
-                limit: figures.limit,
-                macs: figures.macs,
-                networks: Some(figures.networks).filter(|networks| !networks.is_empty()),
-                is_next_hop: figures.is_next_hop,
-                addresses: figures.addresses,
-                is_past: figures.is_past,
-            }),
-            since_ms: incident.since_ms,
-            changed_ms: incident.changed_ms,
-            last_ms: incident.last_ms,
-            is_over: incident.is_over,
-            runbook: incident.runbook,
-        }
-    }
-}
-
-impl From<Json> for Incident {
-    fn from(json: Json) -> Self {
-        let cause = AnyCause::deserialize(serde_json::Value::String(json.cause));
-        let (cause, added) = cause.unwrap_or_default().split();
-        Self {
-            issue: Diagnosis {
-                cause,
-                bridge: json.bridge.map(Arc::from),
-                subject: json.subject,
-                what: json.what,
-                effect: json.effect,
-                advice: json.advice,
-            },
-            figures: json.figures.map(|figures| Figures {
-                count: figures.count,
-                unit: figures.unit,
-                seconds: figures.seconds,
-                limit: figures.limit,
-                macs: figures.macs,
-                networks: figures.networks.unwrap_or_default(),
-                is_next_hop: figures.is_next_hop,
-                addresses: figures.addresses,
-                is_past: figures.is_past,
-                cause: None,
-            }),
-            since_ms: json.since_ms,
-            changed_ms: json.changed_ms,
-            last_ms: json.last_ms,
-            is_over: json.is_over,
-            runbook: json.runbook,
-            added,
-            seen: Millis::default(),
-        }
+    pub const fn cause(&self) -> Cause {
+        self.issue.cause
     }
 }
 
 /// Cause, bridge and subject.
-type Key = (AnyCause, Option<Arc<str>>, String);
+type Key = (Cause, Option<Arc<str>>, String);
 
 /// The incidents that are open, and the last ones that are over.
 #[derive(Clone, Debug, Default)]
@@ -126,7 +57,7 @@ pub struct Incidents {
     open: BTreeMap<Key, Incident>,
     over: VecDeque<Incident>,
     /// The number of incidents since the agent's start, by cause.
-    opened: BTreeMap<AnyCause, u64>,
+    opened: BTreeMap<Cause, u64>,
     /// The number of findings that exceeded [`MAX_OPEN`] at the last update.
     left_out: u64,
 }
@@ -143,8 +74,7 @@ impl Incidents {
         self.left_out = 0;
         for finding in findings {
             let cause = finding.cause();
-            let (issue, mut figures) = (finding.diagnosis, finding.figures);
-            let added = figures.as_mut().and_then(|figures| figures.cause.take());
+            let (issue, figures) = (finding.diagnosis, finding.figures);
             let key = (cause, issue.bridge.clone(), issue.subject.clone());
             if let Some(incident) = self.open.get_mut(&key) {
                 if incident.issue != issue {
@@ -162,7 +92,6 @@ impl Incidents {
                     changed_ms: None,
                     last_ms: now.wall_ms,
                     is_over: false,
-                    added,
                     seen: now.at,
                 };
                 changes.push(incident.clone());
@@ -206,13 +135,6 @@ impl Incidents {
     /// The number of incidents with this cause since the agent's start.
     #[must_use]
     pub fn opened(&self, cause: Cause) -> u64 {
-        self.opened_of(cause.into())
-    }
-
-    /// Like [`opened`](Self::opened), also for the causes that [`Cause`] lacks.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn opened_of(&self, cause: AnyCause) -> u64 {
         self.opened.get(&cause).copied().unwrap_or_default()
     }
 

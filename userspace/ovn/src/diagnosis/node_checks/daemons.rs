@@ -1,7 +1,7 @@
 //! `daemon-down`: a daemon that each first packet needs does not work.
 
 use super::Fault;
-use crate::diagnosis::incidents::AddedCause;
+use crate::diagnosis::incidents::Cause;
 
 /// A daemon that handles a pod's first packet to a neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,7 +104,7 @@ impl Daemon {
             }
         };
         Some(Fault {
-            cause: AddedCause::DaemonDown.into(),
+            cause: Cause::DaemonDown,
             subject: name.to_owned(),
             what: format!("{server}{name} {what}"),
             effect: effect.to_owned(),

@@ -8,7 +8,7 @@ use crate::{
     base::text::names,
     diagnosis::{
         audit::FollowerNoFlood,
-        incidents::{AddedCause, AnyCause, Diagnosis, Figures, Finding, Incident},
+        incidents::{Cause, Diagnosis, Figures, Finding, Incident},
     },
     model::{
         gateway::network_name,
@@ -22,7 +22,7 @@ use crate::{
 #[error("{what}; {effect}; to do: {advice}")]
 pub struct Fault {
     /// The cause of the incident that the fault becomes.
-    pub cause: AnyCause,
+    pub cause: Cause,
     /// The affected bridge; `None` for all bridges.
     #[serde(skip)]
     pub bridge: Option<Arc<str>>,
@@ -42,9 +42,9 @@ pub struct Fault {
 }
 
 impl Fault {
-    pub(super) fn on(bridge: &Arc<str>, cause: impl Into<AnyCause>, subject: impl Display) -> Self {
+    pub(super) fn on(bridge: &Arc<str>, cause: Cause, subject: impl Display) -> Self {
         Self {
-            cause: cause.into(),
+            cause,
             bridge: Some(Arc::clone(bridge)),
             subject: subject.to_string(),
             ..Self::default()
@@ -61,14 +61,14 @@ impl Fault {
             effect: format!("this affects {}", listed(&networks)),
             advice: flags.advice(),
             networks,
-            ..Self::on(&group.bridge, AddedCause::NoFlood, "followers")
+            ..Self::on(&group.bridge, Cause::NoFlood, "followers")
         }
     }
 
     /// Whether the fault has this cause.
     #[must_use]
-    pub fn is(&self, cause: impl Into<AnyCause>) -> bool {
-        self.cause == cause.into()
+    pub fn is(&self, cause: Cause) -> bool {
+        self.cause == cause
     }
 
     /// Whether the fault concerns this router's network.
@@ -88,14 +88,14 @@ impl From<Fault> for Finding {
             (0, networks) => (networks, "networks"),
             (neighbours, _) => (neighbours, "neighbours"),
         };
-        let finding = Self {
+        Self {
             diagnosis: Diagnosis {
+                cause: fault.cause,
                 bridge: fault.bridge,
                 subject: fault.subject,
                 what: fault.what,
                 effect: fault.effect,
                 advice: fault.advice,
-                ..Diagnosis::default()
             },
             figures: Some(Figures {
                 count: count as u64,
@@ -103,8 +103,7 @@ impl From<Fault> for Finding {
                 networks: fault.networks,
                 ..Figures::default()
             }),
-        };
-        finding.caused_by(fault.cause)
+        }
     }
 }
 

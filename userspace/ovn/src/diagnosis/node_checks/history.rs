@@ -8,7 +8,7 @@ use std::{
 use super::{Daemon, Fault};
 use crate::{
     base::time::{Millis, Now},
-    diagnosis::incidents::{AddedCause, AnyCause, Cause, Finding, Incidents},
+    diagnosis::incidents::{Cause, Finding, Incidents},
 };
 
 /// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
@@ -79,13 +79,13 @@ impl Entry {
             return self.is_confirmed && other.cause == Cause::AnswerLost;
         }
         NOT_LEARNING.contains(&other.cause)
-            || finding.cause() == AddedCause::BfdDown.into()
+            || finding.cause() == Cause::BfdDown
             || (fault.bridge.is_some() || fault.subject == Daemon::Switch.name())
                 && NOT_FORWARDING.contains(&other.cause)
     }
 }
 
-type Key = (Check, AnyCause, Option<Arc<str>>, String);
+type Key = (Check, Cause, Option<Arc<str>>, String);
 
 /// The current faults of the node, and those that were just repaired.
 #[derive(Clone, Debug, Default)]

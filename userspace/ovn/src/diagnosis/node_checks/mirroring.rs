@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use super::{Fault, fault::networks_of};
 use crate::{
     base::text::names,
-    diagnosis::{evidence::Bindings, incidents::AddedCause},
+    diagnosis::{evidence::Bindings, incidents::Cause},
     mirroring::mirror::GroupMembers,
     model::{routes::Routing, topology::BridgeGroup},
 };
@@ -49,6 +49,6 @@ pub fn not_mirrored(
         advice: "check that ovnkube-node runs on this node, and read its log".to_owned(),
         networks: networks_of(&group.followers),
         neighbours: addresses.iter().map(ToString::to_string).collect(),
-        ..Fault::on(&group.bridge, AddedCause::NotMirrored, "followers")
+        ..Fault::on(&group.bridge, Cause::NotMirrored, "followers")
     })
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::text::names,
-    diagnosis::incidents::AddedCause,
+    diagnosis::incidents::Cause,
     ids::OfPort,
     model::{
         gateway::network_name,
@@ -105,7 +105,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
                 .to_owned(),
             advice: RESTART.to_owned(),
             networks,
-            ..Fault::on(bridge, AddedCause::StaleFlows, "patch ports")
+            ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
         });
     } else if of_source.is_empty() && group.is_default_bridge() && !group.followers.is_empty() {
         faults.push(Fault {
@@ -115,7 +115,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
             effect: "pods cannot reach the external network through their gateway routers"
                 .to_owned(),
             advice: RESTART.to_owned(),
-            ..Fault::on(bridge, AddedCause::StaleFlows, "patch ports")
+            ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
         });
     }
     faults
@@ -145,7 +145,7 @@ fn blocked_ports(subject: &Subject) -> Option<Fault> {
         effect: "the bridge drops all packets in one direction of that port".to_owned(),
         advice: format!("run `ovs-ofctl mod-port {bridge} {port} {action}`"),
         networks,
-        ..Fault::on(bridge, AddedCause::FramesDropped, "port flags")
+        ..Fault::on(bridge, Cause::FramesDropped, "port flags")
     })
 }
 
@@ -181,7 +181,7 @@ fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {
         ),
         effect: "packets that these flows send to the external network are lost".to_owned(),
         advice: RESTART.to_owned(),
-        ..Fault::on(bridge, AddedCause::StaleFlows, uplink)
+        ..Fault::on(bridge, Cause::StaleFlows, uplink)
     })
 }
 
@@ -277,7 +277,7 @@ impl KnownPorts {
                     what: format!("the uplink {name} is not a working port of {bridge}"),
                     effect: "all networks on this bridge are cut off from the external network".to_owned(),
                     advice: format!("see `ovs-vsctl show`, put {name} back into the bridge, and restart ovnkube-node"),
-                    ..Fault::on(bridge, AddedCause::PortMissing, name)
+                    ..Fault::on(bridge, Cause::PortMissing, name)
                 }),
             }
         }
@@ -286,7 +286,7 @@ impl KnownPorts {
             effect: "their gateway routers are cut off from the external network".to_owned(),
             advice: "ovn-controller creates these ports from `ovn-bridge-mappings`: see `neighsteer topology`, and its log".to_owned(),
             networks,
-            ..Fault::on(bridge, AddedCause::PortMissing, "patch ports")
+            ..Fault::on(bridge, Cause::PortMissing, "patch ports")
         }));
         faults
     }

@@ -3,7 +3,7 @@ use crate::{
     base::time::{Millis, Now},
     diagnosis::{
         audit::{Delivery, Translation},
-        incidents::{AddedCause, Cause, Diagnosis, Finding, Incidents},
+        incidents::{Cause, Diagnosis, Finding, Incidents},
     },
     fixtures::{BRIDGE_MAC, Node, Recorded},
     openflow::parse_dump,
@@ -85,7 +85,7 @@ fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
     for second in (0..120).step_by(6) {
         let fault = Fault {
             networks: vec![second.to_string(), (second + 6).to_string()],
-            ..Fault::on(&"br-ex".into(), AddedCause::StaleFlows, "patch ports")
+            ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
         };
         assert_eq!(
             causes(&mut history, &open, second, Some(fault)),
@@ -101,7 +101,7 @@ fn a_backlog_of_networks_is_an_incident_once_it_stalls_or_after_five_minutes() {
         (0..400).step_by(6).find(|&second| {
             let fault = Fault {
                 networks: waiting(second).iter().map(u64::to_string).collect(),
-                ..Fault::on(&"br-ex".into(), AddedCause::StaleFlows, "patch ports")
+                ..Fault::on(&"br-ex".into(), Cause::StaleFlows, "patch ports")
             };
             causes(&mut history, &open, second, Some(fault)).contains("stale-flows")
         })

@@ -15,7 +15,7 @@ use crate::{
         audit::{
             Delivery, FollowerNoFlood, RESUBMIT_LIMIT, Step, TrafficKind, Translation, unrequested,
         },
-        incidents::{AddedCause, Cause},
+        incidents::Cause,
     },
     ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
@@ -321,7 +321,7 @@ fn dropped(
             None => "no flow matches them: restart ovnkube-node".to_owned(),
         },
         networks,
-        ..Fault::on(bridge, AddedCause::FramesDropped, frames)
+        ..Fault::on(bridge, Cause::FramesDropped, frames)
     })
 }
 

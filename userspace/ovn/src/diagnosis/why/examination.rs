@@ -1,9 +1,9 @@
 //! The checks of one neighbor after the wire: its binding, the flows, and the path of its replies.
 
-use std::{ops::Deref, sync::Arc};
+use std::sync::Arc;
 
 use super::{
-    Agent, Check, Details, Egress, Evidence, OnWire, Outcome, Part, StaticBinding, Steering, joined,
+    Agent, Check, Egress, Evidence, OnWire, Outcome, Part, StaticBinding, Steering, joined,
 };
 use crate::{
     diagnosis::audit::{FollowerNoFlood, TrafficKind},
@@ -15,34 +15,6 @@ impl Evidence<'_> {
     /// note on the rows and the FDB entry that the probe has changed.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
-        self.checks_with(&Details::default())
-    }
-
-    /// Like [`checks`](Self::checks), with the additional evidence in `details`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn checks_with(&self, details: &Details) -> Vec<Check> {
-        let evidence = self;
-        Examination { evidence, details }.checks()
-    }
-}
-
-/// All evidence about one neighbor.
-pub(super) struct Examination<'a> {
-    evidence: &'a Evidence<'a>,
-    pub(super) details: &'a Details,
-}
-
-impl<'a> Deref for Examination<'a> {
-    type Target = Evidence<'a>;
-
-    fn deref(&self) -> &Evidence<'a> {
-        self.evidence
-    }
-}
-
-impl Examination<'_> {
-    fn checks(&self) -> Vec<Check> {
         let mut checks = Vec::new();
         for check in [
             self.wire.check(self.group, self.gateway, self.neighbor),
@@ -58,7 +30,7 @@ impl Examination<'_> {
             }
         }
         // The flags also explain a stale row, at which the checks stop.
-        if let Some(flags) = &self.details.no_flood
+        if let Some(flags) = &self.no_flood
             && checks.iter().all(|check| check.found != flags.trouble())
         {
             checks.push(Part::Answer.note(flags.to_string()));
@@ -121,7 +93,7 @@ impl Examination<'_> {
             (Some(row), _) if !row.is_ours => {
                 "correct or delete the row: neighsteer did not write it".to_owned()
             }
-            (Some(_), Agent::Steering) if self.details.is_standing_down => {
+            (Some(_), Agent::Steering) if self.is_standing_down => {
                 "the agent leaves this bridge to another program and corrects no row: delete its rows with \
                  `neighsteer cleanup`"
                     .to_owned()
@@ -148,7 +120,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                     "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
                 }
             ),
-            (None, Agent::Steering) if !self.details.is_standing_down => format!(
+            (None, Agent::Steering) if !self.is_standing_down => format!(
                 "see `neighsteer status` for why the agent does not correct it, or {delete}"
             ),
             (None, Agent::Paused) => format!("run `neighsteer resume`, or {delete}"),
@@ -213,7 +185,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                 && self.neighbor.is_ipv6()
                 && flags.traffic.contains(&TrafficKind::UnicastNa)
         };
-        if let Some(flags) = self.details.no_flood.as_ref().filter(blocks_reply) {
+        if let Some(flags) = self.no_flood.as_ref().filter(blocks_reply) {
             return Part::Answer.wrong(flags.trouble(), flags.advice());
         }
         let found = match reply.steering {
@@ -236,9 +208,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                 format!("its replies reach {source}, and {router} has a binding")
             }
             Steering::Incomplete
-                if is_steered
-                    && self.agent == Agent::Steering
-                    && !self.details.is_standing_down =>
+                if is_steered && self.agent == Agent::Steering && !self.is_standing_down =>
             {
                 let found = format!(
                     "its replies reach {source}, and the agent has not yet added the flows of {router}"
@@ -263,7 +233,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                     self.steer_advice("the bridge has too many routers for a fan-out")
                 } else if is_steered {
                     self.steer_advice("the flow for replies leaves this router out")
-                } else if let Some(flow) = &self.details.reply_flow {
+                } else if let Some(flow) = &self.reply_flow {
                     format!("find out who wrote the flow that takes them: {flow}")
                 } else {
                     "find the flow that takes them with `neighsteer trace`".to_owned()
@@ -296,7 +266,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                 "the agent only observes: start it with --steer, so that it steers this bridge"
             }
             Agent::Paused => "the agent is paused: run `neighsteer resume`",
-            Agent::Steering if self.details.is_standing_down => {
+            Agent::Steering if self.is_standing_down => {
                 "another program steers this bridge, and the agent leaves it alone: check that program"
             }
             Agent::Steering => {
@@ -316,7 +286,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                 "the agent does not steer, and these flows are left over"
             }
         };
-        self.details.lacks_lease.then(|| {
+        self.lacks_lease.then(|| {
             Part::Answer.note(format!(
                 "no agent holds the resolver's lease on {}, so the request of {} goes out unmerged, and of routers \
                  that resolve an address together some may have to repeat it; {cause}",

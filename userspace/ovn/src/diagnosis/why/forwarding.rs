@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Check, Part, examination::Examination};
+use super::{Check, Evidence, Part};
 use crate::ids::Mac;
 
-impl Examination<'_> {
+impl Evidence<'_> {
     pub(super) fn forwarding(&self) -> Check {
         let (ip, bridge) = (self.neighbor, &self.group.bridge);
         if let Some((trouble, advice)) = self.group.mac_trouble() {
@@ -35,14 +35,8 @@ impl Examination<'_> {
 
     /// The port of the FDB entry before the probe, and the port of the probe's reply, if the two differ.
     fn moved(&self) -> Option<(&Arc<str>, &Arc<str>)> {
-        let uplink = self
-            .details
-            .is_behind_uplink
-            .then(|| self.group.uplink_name());
-        let (before, now) = (
-            self.details.port_before.as_ref()?,
-            uplink.or(self.port.as_ref())?,
-        );
+        let uplink = self.is_behind_uplink.then(|| self.group.uplink_name());
+        let (before, now) = (self.port_before.as_ref()?, uplink.or(self.port.as_ref())?);
         (before != now).then_some((before, now))
     }
 
@@ -79,11 +73,7 @@ impl Examination<'_> {
         let (bridge, reply) = (&self.group.bridge, self.reply);
         let is_delivered = reply.router || reply.source;
         let is_never_learnt = !reply.is_switched && !mac.is_multicast();
-        let flow = self
-            .details
-            .reply_flow
-            .as_ref()
-            .map(|flow| format!(" ({flow})"));
+        let flow = self.reply_flow.as_ref().map(|flow| format!(" ({flow})"));
         let flow = flow.unwrap_or_default();
         let cause = format!(
             "the flow that takes its replies lacks NORMAL{flow}, so the bridge does not learn it"

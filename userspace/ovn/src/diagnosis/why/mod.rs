@@ -3,7 +3,6 @@
 //! Pure: OVN's rows, Open vSwitch's traces and the replies to a probe go in; checks come out, up to the first that fails.
 
 mod check;
-mod details;
 mod examination;
 mod forwarding;
 mod neighbor;
@@ -21,8 +20,6 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
-    details::Details,
     next_hops::explain_dead_next_hop,
     open_incidents::{CheckedPath, Hop},
 };
-pub use crate::released::why::*;

@@ -8,6 +8,7 @@ use std::{
 
 use super::{Check, Part, joined};
 use crate::{
+    diagnosis::audit::FollowerNoFlood,
     ids::Mac,
     model::{
         gateway::{Form, Gateway, Learning, Received, Rejection},
@@ -44,6 +45,19 @@ pub struct Evidence<'a> {
     pub egress: Egress,
     /// The trace of the neighbor's ARP reply or NA.
     pub reply: ReplyPath,
+    /// The port of the FDB entry for the neighbor's MAC before the probe; `None` without an entry or without a probe.
+    pub port_before: Option<Arc<str>>,
+    /// Whether the neighbor's reply to the probe came in by the uplink.
+    pub is_behind_uplink: bool,
+    /// The first flow that outputs the neighbor's traced reply, or else the last flow that matches the reply. In `ovs-
+    /// ofctl` syntax, with a long action list cut short.
+    pub reply_flow: Option<String>,
+    /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
+    pub lacks_lease: bool,
+    /// Whether the agent leaves the bridge to another program.
+    pub is_standing_down: bool,
+    /// The no-flood flags that keep neighbour traffic from followers, if the router's port has one.
+    pub no_flood: Option<FollowerNoFlood>,
 }
 
 /// Whether this node's agent is unreachable, observes, is paused or steers. The advice of `why` depends on it.

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, net::IpAddr};
 
 use super::{Check, Part, Route};
 use crate::{
-    diagnosis::incidents::{AddedCause, AnyCause, Cause, Figures, Incident, limits_family_of},
+    diagnosis::incidents::{Cause, Figures, Incident, limits_family_of},
     ids::Mac,
     model::{
         gateway::{Gateway, Role, network_name},
@@ -85,58 +85,53 @@ impl CheckedPath<'_> {
         // Whether the incident affects the path, and whether it is a note even without being about a hop.
         let (affects, concerns) = match cause {
             // The incident outlasts the loss, and a reply shows that the carrier is back.
-            AnyCause::Added(AddedCause::NoCarrier) => (leaves && !has_reply, true),
-            AnyCause::Added(_) => (false, false),
-            AnyCause::Released(cause) => match cause {
-                Cause::NodeAddressTaken => {
-                    let is_used =
-                        issue.subject.parse::<Mac>().is_ok() || self.source().is_some_and(is_about);
-                    (leaves && is_used && !(figures.is_past && has_reply), true)
-                }
-                Cause::AddressDisputed => (
-                    hop.is_some_and(|hop| !(figures.is_past && hop.has_replied)),
+            Cause::NoCarrier => (leaves && !has_reply, true),
+            Cause::NodeAddressTaken => {
+                let is_used =
+                    issue.subject.parse::<Mac>().is_ok() || self.source().is_some_and(is_about);
+                (leaves && is_used && !(figures.is_past && has_reply), true)
+            }
+            Cause::AddressDisputed => (
+                hop.is_some_and(|hop| !(figures.is_past && hop.has_replied)),
+                false,
+            ),
+            Cause::NoAnswer => (hop.is_some_and(|hop| !hop.has_replied), false),
+            Cause::Scan => (
+                hop.is_some_and(|hop| !hop.has_replied),
+                *issue.subject == *self.router.external_port,
+            ),
+            Cause::AnswerLost => {
+                let is_lost = unresolved.any(|hop| is_about(hop.address));
+                (
+                    is_lost && (has_network || figures.networks.is_empty()),
                     false,
-                ),
-                Cause::NoAnswer => (hop.is_some_and(|hop| !hop.has_replied), false),
-                Cause::Scan => (
-                    hop.is_some_and(|hop| !hop.has_replied),
-                    *issue.subject == *self.router.external_port,
-                ),
-                Cause::AnswerLost => {
-                    let is_lost = unresolved.any(|hop| is_about(hop.address));
-                    (
-                        is_lost && (has_network || figures.networks.is_empty()),
-                        false,
-                    )
-                }
-                // A reply does not prove that packets arrive, unless it has another MAC.
-                Cause::SilentHost => {
-                    let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
-                    let hop = hop.filter(|hop| !(figures.is_past && hop.has_replied));
-                    (hop.is_some_and(|hop| hop.mac.is_none_or(is_silent)), false)
-                }
-                Cause::MacMoves => (hop.is_some(), false),
-                Cause::Flood => (unresolved.next().is_some(), true),
-                Cause::RateLimit => (
-                    unresolved.any(|hop| limits_family_of(&issue.subject, hop.address)),
-                    limits_family_of(&issue.subject, self.address),
-                ),
-                // A localnet flood loses broadcasts, and no reply.
-                Cause::LookupLimit => (
-                    has_network
-                        && issue.subject == "uplink"
-                        && unresolved.any(|hop| !hop.has_replied),
-                    has_network,
-                ),
-                Cause::KernelTableFull => {
-                    let is_of_family = (issue.subject == "IPv4") == self.address.is_ipv4();
-                    (is_by_host && is_of_family, is_of_family)
-                }
-                // The checks of the binding and of the FDB judge these, from newer evidence.
-                Cause::ForwardingTableFull => (false, true),
-                Cause::OldMac => (false, issue.subject == "this node"),
-                Cause::NotLearnt | Cause::MirrorFull | Cause::Unknown => (false, false),
-            },
+                )
+            }
+            // A reply does not prove that packets arrive, unless it has another MAC.
+            Cause::SilentHost => {
+                let is_silent = |mac| figures.macs.is_empty() || figures.macs.contains(&mac);
+                let hop = hop.filter(|hop| !(figures.is_past && hop.has_replied));
+                (hop.is_some_and(|hop| hop.mac.is_none_or(is_silent)), false)
+            }
+            Cause::MacMoves => (hop.is_some(), false),
+            Cause::Flood => (unresolved.next().is_some(), true),
+            Cause::RateLimit => (
+                unresolved.any(|hop| limits_family_of(&issue.subject, hop.address)),
+                limits_family_of(&issue.subject, self.address),
+            ),
+            // A localnet flood loses broadcasts, and no reply.
+            Cause::LookupLimit => (
+                has_network && issue.subject == "uplink" && unresolved.any(|hop| !hop.has_replied),
+                has_network,
+            ),
+            Cause::KernelTableFull => {
+                let is_of_family = (issue.subject == "IPv4") == self.address.is_ipv4();
+                (is_by_host && is_of_family, is_of_family)
+            }
+            // The checks of the binding and of the FDB judge these, from newer evidence.
+            Cause::ForwardingTableFull => (false, true),
+            Cause::OldMac => (false, issue.subject == "this node"),
+            _ => (false, false),
         };
         let what = &issue.what;
         match hop {

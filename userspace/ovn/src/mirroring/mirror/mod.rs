@@ -64,4 +64,5 @@ pub(crate) use router_rows::RouterRows;
 pub use row_usage::BindingFlows;
 pub use server_clock::{ClockState, ServerClock};
 
+#[cfg(not(without_released))]
 pub use crate::released::mirror::*;

@@ -62,4 +62,6 @@ pub use wanted::{BridgeBindings, OwnNode, WantedBindings, own_node, rows_wanted,
 pub use warning::Warning;
 pub use write_counters::{Counters, Writes};
 
+pub use crate::model::masquerade::Masquerade;
+#[cfg(not(without_released))]
 pub use crate::released::statics::*;

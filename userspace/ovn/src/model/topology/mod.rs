@@ -26,6 +26,8 @@ mod uplink_path;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+pub use crate::model::prefix::{ParsePrefixError, Prefix};
+#[cfg(not(without_released))]
 pub use crate::released::topology::*;
 pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};

@@ -22,7 +22,7 @@ mod tests;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-pub use crate::released::plan::*;
+pub use crate::model::topology::host_endpoint::host_port;
 pub use bridge_plan::BridgePlan;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
 #[doc(hidden)]

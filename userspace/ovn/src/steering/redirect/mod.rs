@@ -22,4 +22,7 @@ pub use self::{
     redirect_status::{End, Event, Redirect, Status},
     rewrite_flows::{COOKIE, RENEW_MS, TABLE, flows},
 };
-pub use crate::released::redirect::*;
+pub use crate::model::{
+    gateway::{announcement::Announcement, known_macs::Bindings},
+    routes::Routing,
+};

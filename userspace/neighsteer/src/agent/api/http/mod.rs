@@ -40,8 +40,8 @@ use self::{
 };
 use super::named::named;
 use super::{
+    agent_status::AgentStatus,
     socket::{Caller, Command, Control},
-    status::AgentStatus,
 };
 use crate::{
     agent::{config::AgentConfig, errors::chain},

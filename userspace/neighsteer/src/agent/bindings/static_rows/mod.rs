@@ -10,6 +10,7 @@ use std::{
     time::Instant,
 };
 
+#[cfg(not(without_released))]
 pub use crate::released::static_rows::*;
 
 use self::survey::Survey;

@@ -27,9 +27,9 @@ use crate::{
     agent::{
         AgentConfig, NodeMode,
         api::{
+            agent_status::AgentStatus,
             http::probes,
             socket::{Command, request_as},
-            status::AgentStatus,
         },
         process::{
             lock::{self, LockError, NodeLock},

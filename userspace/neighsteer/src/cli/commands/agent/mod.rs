@@ -6,7 +6,7 @@ mod process;
 
 use crate::cli::{
     args::agent::AgentSettings,
-    output::{Finding, Output},
+    output::{Finding, print::Output},
 };
 
 /// The flags of `neighsteer agent`.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::{
     agent::{
-        api::{answers::bridge_audit, socket::Command, status::AgentStatus},
+        api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
         monitor::resubmits::{Cached, measure, measure_frames},
     },
     audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
@@ -21,9 +21,9 @@ use crate::{
             node_checks::{bridge_faults, controller_fault, subject_of},
             source::{FromArgs, NotTraced, Source},
         },
-        output::{Finding, Output, terminal::say},
+        output::{Finding, print::Output, terminal::say},
     },
-    incidents::AddedCause,
+    diagnosis::incidents::Cause,
     mirror::GroupMembers,
     plan::{Gates, Install, is_steered_by_others, plan},
     topology::{BridgeGroup, Topology},
@@ -136,7 +136,7 @@ impl Report {
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit =
         "a bundle cannot tell whether a finding lasted, or the agent was just restoring a flow";
-    let source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
+    let source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
     let named = args.bridge.as_deref();
     let mut audits = audit_once(&source, named).await?;
     for _ in 0..MAX_REPEATS {
@@ -284,7 +284,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
         // The rules for a steered bridge say more exactly why it loses frames.
         if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
-            node_faults.retain(|fault| !fault.is(AddedCause::FramesDropped));
+            node_faults.retain(|fault| !fault.is(Cause::FramesDropped));
         }
         let is_flooded = |cost: &audit::Lookups| cost.frame.is_multicast() && cost.routers > 1;
         let keeps_floods =

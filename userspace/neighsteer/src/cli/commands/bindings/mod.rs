@@ -26,10 +26,10 @@ use tokio::time::sleep;
 use self::{not_mirrored::NotMirrored, report::Difference};
 use super::audit::chosen;
 use crate::{
-    agent::api::{answers::Neighbor, socket::Command, status::AgentStatus},
+    agent::api::{agent_status::AgentStatus, answers::Neighbor, socket::Command},
     cli::{
         client::{node_checks::controller_fault, source::Source},
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     mirror::{BindingRow, GroupMembers, RowState},
     plan::is_steering,
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         return watch_loop::run(args, output).await;
     }
     let limit = "ages count to then, and a bundle cannot tell what has changed since";
-    let mut source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
+    let mut source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
     let (bridge, node_addresses) = (args.bridge.as_deref(), &*args.node_address);
     let mut reports = read(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;

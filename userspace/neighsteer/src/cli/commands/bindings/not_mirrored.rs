@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use crate::{
     agent::{
         api::{
+            agent_status::AgentStatus,
             socket::{Command, ControlError, request_as},
-            status::AgentStatus,
         },
         bindings::node_ips::NodeIps,
     },

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io};
 
 use super::report::{BindingsReport, Difference, FollowerBindings, SourceBinding, Tally};
 use crate::{
-    cli::output::Output,
+    cli::output::print::Output,
     mirror::{RowState, Skip},
 };
 

@@ -23,7 +23,7 @@ use crate::{
     },
     cli::{
         client::live,
-        output::{Finding, Output, terminal::say},
+        output::{Finding, print::Output, terminal::say},
         signals,
     },
     mirror::{BindingRow, GroupMembers, Settings},

@@ -22,7 +22,7 @@ use crate::cli::{
         parse::Parsed,
     },
     client::live,
-    output::{Finding, Output, log},
+    output::{Finding, log, print::Output},
 };
 
 /// The flags of `neighsteer bundle`.

@@ -13,8 +13,8 @@ use crate::{
     agent::{
         Connection,
         api::{
+            agent_status::host_name,
             socket::{Command, ControlError, request},
-            status::host_name,
         },
         clock::Clock,
         model::Model,
@@ -29,7 +29,7 @@ use crate::{
         capture::write::Pcapng,
         client::source::without_carrier,
         commands::{config, events},
-        output::node,
+        output::node::NodeName,
     },
     plain_file,
     rows::Database,
@@ -50,7 +50,7 @@ pub(super) async fn node(
     agent(&mut bundle, state_dir).await;
     let status = bundle.answer::<Value>(Command::Status);
     let of_status = |field| Some(status.as_ref().ok()?.get(field)?.as_str()?.to_owned());
-    let name = of_status("node").or_else(node::configured);
+    let name = of_status("node").or_else(|| NodeName::of(parsed).given);
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
     let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));

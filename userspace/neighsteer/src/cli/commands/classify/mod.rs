@@ -20,7 +20,7 @@ use crate::{
     cli::{
         args::policy::PolicyArgs,
         capture::read::{self, Capture, CaptureError, CapturedFrame},
-        output::{Finding, Output, terminal::say},
+        output::{Finding, print::Output, terminal::say},
     },
     ids::Mac,
 };

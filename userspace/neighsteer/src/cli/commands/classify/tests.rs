@@ -35,17 +35,14 @@ type Printed = anyhow::Result<(u64, Option<String>)>;
 /// Classifies without a policy.
 fn print_to(writer: &mut dyn Write, json: bool, input: impl Read) -> Printed {
     let format = if json { Format::Json } else { Format::Text };
-    print_all(None, input, &mut Output { format, writer })
+    print_all(None, input, &mut Output::new(format, writer))
 }
 
 pub(super) fn run_on(flags: &[&str], format: Format, input: impl Read) -> (String, Printed) {
     let args = Cli::try_parse_from(["classify"].iter().chain(flags));
     let policy = args.unwrap().args.policy.policy();
     let mut bytes = Vec::new();
-    let mut output = Output {
-        format,
-        writer: &mut bytes,
-    };
+    let mut output = Output::new(format, &mut bytes);
     let result = print_all(policy.as_ref(), input, &mut output);
     (String::from_utf8(bytes).unwrap(), result)
 }

@@ -19,7 +19,7 @@ use crate::{
     },
     cli::{
         client::live,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     datapath,
     openflow::{Cookie, Flow, Switch, unixctl::UnixCtl},

@@ -4,7 +4,7 @@ use std::{io, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
-use crate::{agent::chain, cli::output::Output, plural::count, statics::StaticRow};
+use crate::{agent::chain, cli::output::print::Output, plural::count, statics::StaticRow};
 
 /// The text output lists at most this many static bindings that neighsteer is not known to have written.
 const MAX_LISTED: usize = 10;

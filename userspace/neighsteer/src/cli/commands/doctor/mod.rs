@@ -26,7 +26,7 @@ use crate::{
     cli::{
         client::live,
         commands::agent::dry_run,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     openflow::unixctl::UnixCtl,
     plan::Gates,

@@ -10,7 +10,7 @@ use crate::{
         live,
         node_checks::{bridge_faults, controller_state},
     },
-    incidents::{AddedCause, Cause},
+    diagnosis::incidents::Cause,
     openflow::{InstalledFlow, PortDescription},
     plan::awaits_manager,
 };
@@ -54,7 +54,7 @@ pub(super) async fn check_bridge(
     };
     for fault in faults.iter().filter(|fault| !fault.is(Cause::LookupLimit)) {
         let found = format!("{}; {}", fault.what, fault.effect);
-        if will_steer && (fault.is(AddedCause::FramesDropped) || awaits_manager(flows)) {
+        if will_steer && (fault.is(Cause::FramesDropped) || awaits_manager(flows)) {
             report.warn(&check, found, &fault.advice);
         } else {
             report.error(&check, found, &fault.advice);

@@ -5,7 +5,7 @@ use std::{fmt::Display, io};
 pub(super) use neighsteer_contract::doctor::Verdict;
 use serde::Serialize;
 
-use crate::cli::output::Output;
+use crate::cli::output::print::Output;
 
 type Check = neighsteer_contract::doctor::Check<String>;
 

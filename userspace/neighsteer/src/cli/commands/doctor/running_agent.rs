@@ -5,7 +5,7 @@ use std::path::Path;
 use super::report::Report;
 use crate::{
     agent::{
-        api::{problems::problems, socket::ControlError, status::AgentStatus},
+        api::{agent_status::AgentStatus, problems::problems, socket::ControlError},
         chain,
         process::lock,
         state::StateFile,

@@ -11,7 +11,7 @@ use crate::{
         monitor::{fdb_size, kernel},
     },
     cli::{client::live, commands::plural::count},
-    incidents::{BindingGrowth, BindingTable, RowCounts},
+    diagnosis::incidents::{BindingGrowth, BindingTable, RowCounts},
     mirror::GroupMembers,
     openflow::unixctl::UnixCtl,
     topology::BridgeGroup,

@@ -160,10 +160,7 @@ async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
         format!("--bpffs={path}"),
     ]);
     let mut bytes = Vec::new();
-    let mut output = Output {
-        format: Format::Json,
-        writer: &mut bytes,
-    };
+    let mut output = Output::new(Format::Json, &mut bytes);
     assert_eq!(run(&args, &mut output).await.unwrap(), Finding::Found);
     let checks: Vec<serde_json::Value> = serde_json::from_slice(&bytes).unwrap();
     let of = |check: &str| -> Option<Arc<str>> {

@@ -12,7 +12,7 @@ use crate::{
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     openflow::{Flow, FlowChanges, InstalledFlow, Switch, SwitchError},
     plan::{COOKIE, Gates, Install, ManagerSigns, diff, plan},

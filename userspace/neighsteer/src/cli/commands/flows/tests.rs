@@ -11,10 +11,7 @@ async fn shown(compare: bool, format: Format, installed: &str) -> (bool, String)
     let installed = parse_dump(installed).unwrap();
     let installed = async |_: &str| Ok(installed.clone());
     let mut bytes = Vec::new();
-    let mut output = Output {
-        format,
-        writer: &mut bytes,
-    };
+    let mut output = Output::new(format, &mut bytes);
     let finding = show(&groups, Install::Overlay, compare, installed, &mut output).await;
     let differs = finding.unwrap() == Finding::Found;
     (differs, String::from_utf8(bytes).unwrap())

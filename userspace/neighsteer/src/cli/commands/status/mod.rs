@@ -3,7 +3,7 @@
 pub(crate) mod nodes;
 mod resubmits;
 
-use std::{collections::BTreeMap, io};
+use std::io;
 
 use clap::ValueEnum as _;
 
@@ -12,21 +12,18 @@ use crate::{
     agent::{
         NodeMode,
         api::{
+            agent_status::{AgentStatus, DatapathStatus},
             problems::problems,
             socket::{Command, request_as},
-            status::{AgentStatus, DatapathStatus},
         },
-        steering::{
-            BridgeSteering,
-            lasting::{self, Lasting},
-        },
+        steering::{BridgeSteering, lasting::Lasting},
     },
     cli::{
         args::connection::StateArgs,
         client::answer::Answer,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
-    incidents::AddedCause,
+    diagnosis::incidents::Cause,
     mirror, redirect,
     scans::RATE,
     topology::UplinkPath,
@@ -53,7 +50,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     // An older agent's status has no `problems`.
     status.set("problems", serde_json::to_value(&problems)?);
     output.report(&status, |output| {
-        print(&status, &status.get(lasting::STATUS_FIELD), output)?;
+        print(&status, output)?;
         output.lines("", resubmits::lines(&status))?;
         let (incidents, others): (Vec<_>, Vec<_>) =
             problems.iter().partition(|problem| problem.is_incident);
@@ -70,7 +67,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);
     let waits = bridges.iter().any(|bridge| bridge.waits_for_manager);
     let mut incidents = status.incidents.iter();
-    let lost_port = incidents.find(|incident| incident.cause() == AddedCause::PortMissing.into());
+    let lost_port = incidents.find(|incident| incident.cause() == Cause::PortMissing);
     let words = match (status.steering_gate, status.paused) {
         (false, true) => "observing, and paused until `neighsteer resume`",
         (true, true) => "paused until `neighsteer resume`",
@@ -87,11 +84,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     words.to_owned()
 }
 
-fn print(
-    status: &AgentStatus,
-    lasting: &BTreeMap<String, Lasting>,
-    output: &mut Output<'_>,
-) -> io::Result<()> {
+fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
     writeln!(output, "{} is {}", heading(status), activity(status))?;
     for group in &status.groups {
         let followers = count(group.followers.len(), "follower");
@@ -111,10 +104,11 @@ fn print(
         output.lines(&not_counted, &group.not_counted)?;
     }
     output.lines("", status.datapath.iter().filter_map(datapath_line))?;
+    let lasting = status.lasting_flows.as_ref();
     for steering in &status.steering {
         output.lines(
             &format!("steering {}: ", steering.bridge),
-            steering_lines(steering, lasting.get(&steering.bridge)),
+            steering_lines(steering, lasting.and_then(|all| all.get(&*steering.bridge))),
         )?;
     }
     for (bridge, mirror) in &status.mirror {
@@ -305,10 +299,11 @@ mod tests {
             "groups": [{ "bridge": "br-ex", "bridge_mac": "02:00:00:00:00:01", "host": "LOCAL",
                 "source": "GR_a", "followers": ["GR_blue"], "external_ingress_ports": ["eth1"] }],
             "steering": [{ "bridge": "br-ex", "flows": 2, "no_flood_ports": 1, "watched": true }],
+            "lasting_flows": { "br-ex": "yes" },
             "mirror": { "br-ex": { "source": "GR_a", "bindings": 1, "followers": 1, "rows": 2 } },
         }));
         assert_eq!(
-            printed(|output| print(&status, &[("br-ex".into(), Lasting::Yes)].into(), output)),
+            printed(|output| print(&status, output)),
             "\
 agent 1.0.0 on a (pid 7) is steering and mirroring
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL

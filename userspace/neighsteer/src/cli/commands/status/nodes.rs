@@ -1,6 +1,8 @@
 //! The part of `neighsteer status` about Node objects and static bindings of node IPs.
 
-use crate::{agent::api::status::AgentStatus, cli::commands::plural::count, statics::Strategy};
+use crate::{
+    agent::api::agent_status::AgentStatus, cli::commands::plural::count, statics::Strategy,
+};
 
 /// The line that says how followers get the MACs of node IPs, and why.
 pub(in crate::cli) fn sentence(strategy: Strategy, why: &str) -> String {

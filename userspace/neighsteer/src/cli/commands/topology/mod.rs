@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use super::{plural::count, status::nodes::sentence};
 use crate::{
-    agent::api::{socket::Command, status::AgentStatus},
+    agent::api::{agent_status::AgentStatus, socket::Command},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     ids::OfPort,
     statics::Strategy,
@@ -56,7 +56,7 @@ struct NodeIps {
 /// Prints this node's bridges with their gateway routers, and what was left out.
 pub(crate) async fn run(args: &TopologyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit = "a bundle cannot tell what has changed since";
-    let source = Source::open(&args.from, (&args.connection, &args.state), limit)?;
+    let source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
     let model = source.model_of_every_chassis().await?;
     let status = source.agent::<AgentStatus>(Command::Status).await;
     let nodes = status

@@ -10,11 +10,11 @@ use std::{
 use anyhow::{Context as _, ensure};
 
 use crate::{
-    audit::{Message, Neighbour},
     cli::{
         capture::read::{self, Capture},
         output::terminal::say,
     },
+    frames::{Message, Neighbour},
     ids::Mac,
     topology::BridgeGroup,
 };

@@ -12,12 +12,12 @@ use self::{frame::FrameArgs, report::Report};
 use super::audit::chosen;
 use crate::{
     agent::monitor::resubmits::{observe, translate},
-    audit::{DatapathPorts, Fields, Observed, Question, disagreements, is_steered},
+    audit::{DatapathPorts, Fields, Observed, TracedFrame, disagreements, is_steered},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         capture::read::hex,
         client::live,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     openflow::{Port, Switch, unixctl::UnixCtlSession},
     topology::BridgeGroup,
@@ -110,7 +110,7 @@ async fn trace(
     let names = &observed.names;
     let translated = translate(group, names, in_port, &fields, datapath, control).await;
     let (translation, sights) = translated?;
-    let question = Question {
+    let question = TracedFrame {
         group,
         in_port,
         decision: verdict.decision,

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, io, ops::RangeInclusive, sync::Arc};
 use serde::Serialize;
 
 use crate::{
-    audit::{Disagreement, LOOKUP_LIMIT, Sight, Step, Translation, Visit},
-    cli::{commands::classify::Classified, output::Output},
+    audit::{Delivery, Disagreement, RESUBMIT_LIMIT, Step, Translation, Visit},
+    cli::{commands::classify::Classified, output::print::Output},
     openflow::Cookie,
     plan::COOKIE,
 };
@@ -31,7 +31,7 @@ pub(super) struct Report {
     /// The result of `ofproto/trace`: the matched flows and the datapath actions.
     pub(super) translation: Translation,
     /// The routers and networks behind the patch ports that the frame is output to.
-    pub(super) seen_by: Vec<Sight>,
+    pub(super) seen_by: Vec<Delivery>,
 }
 
 impl Report {
@@ -65,7 +65,7 @@ impl Report {
         }
         let (lookups, is_over) = (translation.lookups, translation.over_limit);
         let over = if is_over { ": over the limit" } else { "" };
-        line("resubmits", &format!("{lookups} of {LOOKUP_LIMIT}{over}"))?;
+        line("resubmits", &format!("{lookups} of {RESUBMIT_LIMIT}{over}"))?;
         for failure in &translation.failures {
             line("failed", failure)?;
         }

@@ -2,7 +2,7 @@ use std::net::IpAddr;
 
 use super::{report::Report, *};
 use crate::{
-    audit::{PortNames, Translation, sights},
+    audit::{PortNames, Translation, deliveries},
     cli::output::tests::printed,
     fixtures::{Network, Node},
 };
@@ -19,7 +19,7 @@ fn report(decision_of: &[u8]) -> Report {
         "../../../../../ovn/src/diagnosis/audit/tests/two_routers.txt"
     ));
     let names = PortNames::default();
-    let mut seen_by = sights(&group, &names, &translation);
+    let mut seen_by = deliveries(&group, &names, &translation);
     for (sight, router) in seen_by
         .iter_mut()
         .zip(std::iter::once(&group.source).chain(&group.followers))
@@ -28,7 +28,7 @@ fn report(decision_of: &[u8]) -> Report {
         sight.router = Some(router.name.clone());
         sight.is_source = router.name == group.source.name;
     }
-    let question = Question {
+    let question = TracedFrame {
         group: &group,
         in_port: Port::Number(group.uplink.ofport),
         decision: verdict.decision,

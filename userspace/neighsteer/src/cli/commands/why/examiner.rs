@@ -25,17 +25,19 @@ use crate::{
         source::{NotTraced, Source},
     },
     datapath::read::now_ns,
+    diagnosis::{
+        incidents::BindingTable,
+        why::{
+            Check, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding, Steering,
+            verdict,
+        },
+    },
     gateway::{Form, Gateway, Role},
     ids::Mac,
-    incidents::BindingTable,
     mirror::GroupMembers,
     openflow::{Port, unixctl::FdbEntry},
     statics::Owner,
     topology::{BridgeGroup, GatewayRouter},
-    why::{
-        Check, Details, Egress, Evidence, OnWire, Outcome, Part, ReplyPath, StaticBinding,
-        Steering, verdict,
-    },
 };
 
 /// How long the resolver's lease may be missing: a `replace-flows` may delete it, and the agent renews it twice a
@@ -83,14 +85,7 @@ impl<'a> Examiner<'a> {
         let port_before = Frames::new((group, router), (neighbor, mac), &entries_before).port;
         let name = |port| port_name(group, &tracer.names.name(port));
         let (agent, is_standing_down) = running::state(self.source, group).await;
-        let mut details = Details {
-            port_before: port_before
-                .map(name)
-                .filter(|_| matches!(wire, OnWire::Probed(_))),
-            is_behind_uplink: reply.is_some(),
-            is_standing_down,
-            ..Details::default()
-        };
+        let port_before = port_before.filter(|_| matches!(wire, OnWire::Probed(_)));
         let mut evidence = Evidence {
             group,
             gateway,
@@ -105,6 +100,12 @@ impl<'a> Examiner<'a> {
             port: frames.port.map(name),
             egress: Egress::default(),
             reply: ReplyPath::default(),
+            port_before: port_before.map(name),
+            is_behind_uplink: reply.is_some(),
+            is_standing_down,
+            reply_flow: None,
+            lacks_lease: false,
+            no_flood: None,
         };
         let traced = async {
             let packet = self.packet(&mut tracer, &frames, source, neighbor).await?;
@@ -130,7 +131,7 @@ impl<'a> Examiner<'a> {
         };
         let (packet, request, request_ports, reply) = match traced.await {
             Err(error) if error.is::<NotTraced>() => {
-                let checks = self.checks_without_traces(&evidence, &details);
+                let checks = self.checks_without_traces(&evidence);
                 return Ok((evidence.wire, checks));
             }
             traced => traced?,
@@ -155,9 +156,9 @@ impl<'a> Examiner<'a> {
                 .any(|entry| entry.is_static && entry.mac == group.bridge_mac),
             steering: steering(&reply, request.as_ref()),
         };
-        details.reply_flow = reply.deciding_flow();
-        details.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
-        details.no_flood = self.no_flood(evidence.reply).await;
+        evidence.reply_flow = reply.deciding_flow();
+        evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
+        evidence.no_flood = self.no_flood(evidence.reply).await;
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
             evidence.after = self.bindings(neighbor).await?;
@@ -166,7 +167,7 @@ impl<'a> Examiner<'a> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        let checks = evidence.checks_with(&details);
+        let checks = evidence.checks();
         Ok((evidence.wire, checks))
     }
 
@@ -233,9 +234,9 @@ impl<'a> Examiner<'a> {
 
     /// The checks that need no trace, for a bundle that lacks the traces. Unless one of them fails, one check with an
     /// unknown outcome stands for the rest.
-    fn checks_without_traces(&self, evidence: &Evidence<'_>, details: &Details) -> Vec<Check> {
+    fn checks_without_traces(&self, evidence: &Evidence<'_>) -> Vec<Check> {
         let has_port = evidence.port.is_some() || self.group.mac_trouble().is_some();
-        let mut checks = evidence.checks_with(details);
+        let mut checks = evidence.checks();
         checks.retain(|check| match check.part {
             Part::Wire | Part::Binding => true,
             Part::Forwarding => has_port,

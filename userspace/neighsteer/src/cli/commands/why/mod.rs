@@ -29,12 +29,12 @@ use crate::{
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
-    gateway::{Gateway, network_name},
-    why::{
+    diagnosis::why::{
         Check, CheckedPath, Hop, OnWire, Outcome, Part, check_route, explain_dead_next_hop, verdict,
     },
+    gateway::{Gateway, network_name},
 };
 
 /// The flags of `neighsteer why`.
@@ -80,7 +80,7 @@ struct Report {
 pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit =
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
-    let source = Source::open(&args.bundle, (&args.connection, &args.state), limit)?;
+    let source = Source::open(&args.bundle, (&args.connection, &args.state), limit, output)?;
     let (report, neighbors) = examine(&args.question, &source).await?;
     output.report(&report.json(), |output| report.print(&neighbors, output))?;
     // With `--passive` the wire is unknown by choice, which is no error.

@@ -11,9 +11,11 @@ use crate::{
         node_checks::{controller_fault, open_faults, subject_of},
         source::Source,
     },
-    incidents::AddedCause,
+    diagnosis::{
+        incidents::Cause,
+        why::{Check, Outcome, Part},
+    },
     topology::{SkipReason, Topology},
-    why::{Check, Outcome, Part},
 };
 
 /// A fault that this path depends on replaces the check that shows its effect. Any other fault is a note.
@@ -39,16 +41,14 @@ pub(super) async fn explain(
         .find(|fault| !flows.is_empty() && fault.affects(router))
     {
         // A port's flags drop every packet, whatever the flows are.
-        let is_blocked = fault.is(AddedCause::FramesDropped);
+        let is_blocked = fault.is(Cause::FramesDropped);
         report(checks, fault, |check| match (check.part, check.outcome) {
             (Part::Flows | Part::Answer, Outcome::Wrong) => true,
             (Part::Wire, _) => is_blocked,
             _ => false,
         });
     }
-    let mut unmirrored = open_faults(source, AddedCause::NotMirrored)
-        .await
-        .into_iter();
+    let mut unmirrored = open_faults(source, Cause::NotMirrored).await.into_iter();
     let unmirrored = unmirrored
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
     if let Some(fault) = controller_fault(source).await.or(unmirrored) {
@@ -58,7 +58,7 @@ pub(super) async fn explain(
             .find(|check| check.part == Part::Binding && check.outcome <= Outcome::Ok);
         match passed {
             // Only ovn-controller turns a row into flows, and the row may have changed since it stopped.
-            Some(check) if !must_learn && fault.is(AddedCause::DaemonDown) => {
+            Some(check) if !must_learn && fault.is(Cause::DaemonDown) => {
                 let found = format!(
                     "{}, but {}, so the router's flows may have an older MAC or none",
                     check.found, fault.what
@@ -80,7 +80,7 @@ pub(super) async fn explain_no_router(
     name: &str,
     error: anyhow::Error,
 ) -> anyhow::Error {
-    let faults = open_faults(source, AddedCause::PortMissing).await;
+    let faults = open_faults(source, Cause::PortMissing).await;
     let has_no_bridge = topology.groups.is_empty();
     let cause = faults
         .iter()

@@ -12,10 +12,10 @@ use nix::net::if_::if_nametoindex;
 
 use crate::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
+    diagnosis::incidents::ProbeReplies,
     frames::{Message, Neighbour},
     gateway::{Form, Gateway, Received},
     ids::Mac,
-    incidents::ProbeReplies,
     topology::BridgeGroup,
 };
 

@@ -21,13 +21,12 @@ use crate::{
         monitor::resubmits::flow,
     },
     cli::bundle::{Bundle, parts},
+    diagnosis::{incidents::BindingTable, why::check_route},
     gateway::{Gateway, Northbound},
     ids::Mac,
-    incidents::BindingTable,
     openflow::unixctl::FdbEntry,
     plan::COOKIE,
     topology::BridgeGroup,
-    why::check_route,
 };
 
 /// Addresses from the documentation ranges. Their traces stand in for any destination behind a next hop.

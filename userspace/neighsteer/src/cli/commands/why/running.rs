@@ -5,17 +5,17 @@ use std::{collections::BTreeMap, net::IpAddr};
 use crate::{
     agent::{
         api::{
+            agent_status::AgentStatus,
             answers::Neighbor,
             socket::{Command, IncidentsAnswer, send},
-            status::AgentStatus,
         },
         messages::{Message, Probe},
     },
     cli::client::source::Source,
+    diagnosis::why::{Agent, Check, CheckedPath, Part},
     ids::Mac,
     redirect::Redirect,
     topology::BridgeGroup,
-    why::{Agent, Check, CheckedPath, Part},
 };
 
 /// Whether the agent is absent, observing, paused or steering; and `true` if it leaves this bridge to another program.

@@ -7,9 +7,9 @@ use crate::{
     agent::monitor::resubmits::translate,
     audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
     cli::client::source::Control,
+    diagnosis::why::Steering,
     plan::{COOKIE, RESOLVER_LEASE, STEERING_PRIORITY},
     topology::{BridgeGroup, GatewayRouter},
-    why::Steering,
 };
 
 /// How many of a flow's actions are printed: a fan-out has one for each router.

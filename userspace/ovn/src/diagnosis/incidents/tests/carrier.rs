@@ -134,9 +134,10 @@ fn bfd_that_is_down_is_an_effect_until_it_has_had_time_for_a_handshake() {
     let mut uplink = Uplink::new(&["eth0"]);
     let diagnosis = Diagnosis {
         bridge: Some(Arc::clone(&uplink.group.bridge)),
+        cause: Cause::BfdDown,
         ..Diagnosis::default()
     };
-    let bfd_down = Finding::from(diagnosis).caused_by(AddedCause::BfdDown);
+    let bfd_down = Finding::from(diagnosis);
     let shown = [DOWN, DOWN, UP, UP, UP, UP, UP].map(|has_carrier| {
         uplink.receives = has_carrier;
         uplink.read(&[(has_carrier, 8)]);

@@ -329,7 +329,9 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
     history.read(&drops, &rates, Millis(3_000));
     history.read(&drops[..1], &rates, Millis(5_000));
     history.read(&[], &rates, Millis(60_000));
-    let findings = history.findings(AgentMode::Observing, None).into_iter();
+    let findings = history
+        .take_findings(AgentMode::Observing, None)
+        .into_iter();
     assert_eq!(
         findings
             .map(|finding| finding.diagnosis.what)
@@ -339,7 +341,7 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
             "OVN's meter nd-ns dropped 100 packets in 2 s"
         ]
     );
-    assert_eq!(history.findings(AgentMode::Observing, None), []);
+    assert_eq!(history.take_findings(AgentMode::Observing, None), []);
 }
 
 #[test]
@@ -354,7 +356,7 @@ fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requ
             segment.pass(1);
             history.read(&drops, &BTreeMap::new(), segment.now.at);
         }
-        let findings = history.findings(AgentMode::Observing, Some(&segment.book));
+        let findings = history.take_findings(AgentMode::Observing, Some(&segment.book));
         !findings.is_empty()
     };
     assert!(!is_found("arp-rate-limiter", 30, 2, 3));
@@ -379,7 +381,7 @@ fn rows_that_stay_old_during_a_stall_are_no_incident() {
 #[test]
 fn each_cause_has_its_section_in_the_troubleshooting_page() {
     let page = include_str!("../../../../../../docs/troubleshooting.md");
-    for cause in AnyCause::all() {
+    for cause in Cause::all() {
         assert!(page.contains(&format!("\n### {cause}\n")), "{cause}");
         assert!(cause.runbook().starts_with("https://"));
     }

@@ -20,7 +20,7 @@ fn a_masquerade_address_is_listed_as_this_nodes() {
         nodes: None,
     };
     #[expect(deprecated, reason = "it lists without the agent's other evidence")]
-    let listed = crate::diagnosis::incidents::list(evidence, segment.now);
+    let listed = crate::incidents::list(evidence, segment.now);
     let roles = Vec::from_iter(
         listed
             .iter()

@@ -242,7 +242,7 @@ impl Segment {
                 now,
             };
             self.records = inspection.records(&self.destinations);
-            let mut findings = inspection.findings();
+            let mut findings = inspection.diagnose();
             findings.extend(self.meters.assess(&[inspection], &findings));
             changes.extend(self.incidents.update(findings, now));
         }

@@ -77,6 +77,11 @@ fn a_route_whose_sessions_all_stay_down_is_one_incident_until_one_is_up() {
             panic!("{begun:?}");
         };
         assert_eq!(incident.cause().to_string(), "bfd-down");
+        let released = crate::incidents::Finding {
+            diagnosis: incident.issue.clone().into(),
+            figures: incident.figures.clone(),
+        };
+        assert_eq!(Finding::from(released).cause(), Cause::BfdDown);
         let start = format!(
             "BFD to {} is down, so OVN has taken out the route from {}/",
             family.hops.join(", "),

@@ -34,7 +34,7 @@ fn the_meter_for_router_solicitations_is_no_incident() {
             packets: 500,
         }];
         history.read(&drops, &BTreeMap::new(), Millis(1));
-        !history.findings(AgentMode::Observing, None).is_empty()
+        !history.take_findings(AgentMode::Observing, None).is_empty()
     };
     let meters = ["arp-resolve-rate-limiter", "nd-ns-resolve", "nd-ra-opts"];
     assert_eq!(meters.map(is_found), [true, true, false]);

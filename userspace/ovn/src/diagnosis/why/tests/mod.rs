@@ -15,10 +15,6 @@ const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
 /// The checks of a follower's healthy neighbor on a recorded node, after a change of the evidence.
 fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
-    checks_with(|evidence, _| change(evidence))
-}
-
-fn checks_with(change: impl FnOnce(&mut Evidence<'_>, &mut Details)) -> Vec<Check> {
     let topology = Recorded::EGRESS_IP.topology();
     let group = &topology.groups[0];
     let (neighbor, uplink) = ("172.18.0.9".parse().unwrap(), &group.uplink.name);
@@ -53,10 +49,15 @@ fn checks_with(change: impl FnOnce(&mut Evidence<'_>, &mut Details)) -> Vec<Chec
             steering: Steering::Ours,
             ..ReplyPath::default()
         },
+        port_before: None,
+        is_behind_uplink: false,
+        is_standing_down: false,
+        reply_flow: None,
+        lacks_lease: false,
+        no_flood: None,
     };
-    let mut details = Details::default();
-    change(&mut evidence, &mut details);
-    evidence.checks_with(&details)
+    change(&mut evidence);
+    evidence.checks()
 }
 
 #[test]
@@ -195,13 +196,13 @@ fn says(checks: &[Check], outcome: Outcome, text: &str) -> bool {
 #[test]
 fn a_stale_fdb_entry_is_named_as_it_was_before_the_probe_and_is_wrong_if_the_router_uses_it() {
     for (is_switched, is_corrected) in [(true, true), (true, false), (false, true)] {
-        let checks = checks_with(|evidence, details| {
+        let checks = checks(|evidence| {
             let localnet = Some(Arc::clone(&evidence.group.secondary[0].name));
             evidence.egress.is_switched = is_switched;
             if !is_corrected {
                 evidence.port.clone_from(&localnet);
             }
-            (details.port_before, details.is_behind_uplink) = (localnet, true);
+            (evidence.port_before, evidence.is_behind_uplink) = (localnet, true);
         });
         let outcome = if is_switched {
             Outcome::Wrong
@@ -239,8 +240,8 @@ fn advice_fits_the_address_family() {
 
 #[test]
 fn advice_does_not_rely_on_an_agent_that_leaves_the_bridge_to_another_program() {
-    let checks = checks_with(|evidence, details| {
-        (evidence.reply.steering, details.is_standing_down) = (Steering::None, true);
+    let checks = checks(|evidence| {
+        (evidence.reply.steering, evidence.is_standing_down) = (Steering::None, true);
     });
     assert!(
         says(&checks, Outcome::Wrong, "another program steers"),

@@ -17,7 +17,7 @@ use crate::{
     },
     cli::{
         client::live,
-        output::{Finding, Output},
+        output::{Finding, print::Output},
     },
     mirror::{BindingRow, GroupMembers, Mirror, Mode, RowOperation, RowWrite, Settings, Status},
     openflow::{Action, Flow, Switch},
@@ -96,7 +96,7 @@ async fn checked_model(config: &AgentConfig) -> anyhow::Result<Option<Model>> {
     config.nodes.check()?;
     let model = live::model(&config.connection).await?;
     let switch = config.switch();
-    agent::converge::refuse_managed(&model, config, &switch).await?;
+    agent::steering::reconcile::refuse_managed(&model, config, &switch).await?;
     Ok(Some(model))
 }
 
@@ -110,7 +110,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     model.rebuild();
     model.check_bridges()?;
     let switch = config.switch();
-    agent::converge::refuse_managed(&model, config, &switch).await?;
+    agent::steering::reconcile::refuse_managed(&model, config, &switch).await?;
     let paused = state.paused();
     let desired = if paused {
         model.unsteered()

@@ -3,11 +3,13 @@
 //! A command may be older or newer than the agent. So a missing field is read as its default, and an unknown field
 //! or enum value is no error.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_ovn::lenient::or_default;
+use neighsteer_contract::status::Problem;
+use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits};
 use serde::{Deserialize, Serialize};
 
+use super::retired;
 pub use crate::agent::ebpf::datapath_status::DatapathStatus;
 use crate::{
     agent::{
@@ -15,17 +17,18 @@ use crate::{
             mirrors::Mirrors,
             node_ips::{NodeBindings, NodeBindingsStatus},
             redirector::Redirector,
+            resolvers,
             scan_limits::Scans,
         },
         config::AgentConfig,
         ebpf::drop_support::why_tc_cannot_drop,
         mode::NodeMode,
-        model::Model,
-        steering::{BridgeSteering, Desired, Statuses},
+        model::{Desired, Model},
+        steering::{BridgeSteering, Statuses, lasting::Lasting},
         word::{self, Word},
     },
+    diagnosis::incidents::{Incident, Incidents},
     ids::Mac,
-    incidents::{Incident, Incidents},
     mirror,
     ovsdb::LockState,
     redirect,
@@ -33,64 +36,87 @@ use crate::{
     topology::{BridgeGroup, Skipped},
 };
 
-/// The agent's status. The JSON that the agent sends has further fields, such as `problems` and `resolver`.
+/// The agent's status, as it is sent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct AgentStatus {
+pub(crate) struct AgentStatus {
     /// The agent's version.
     #[serde(deserialize_with = "word::one")]
-    pub version: Word,
+    pub(crate) version: Word,
     /// The node's name: `--node-name`, else that of its Node object, else `host-k8s-nodename`, else the host name.
-    pub node: String,
+    pub(crate) node: String,
     /// The version of the ovn-northd that was last active, such as `26.03.1`; `None` if it is not known.
-    pub ovn_version: Option<String>,
+    pub(crate) ovn_version: Option<String>,
     /// Whether this is an ordinary node, a DPU or a DPU's host.
     #[serde(deserialize_with = "or_default")]
-    pub mode: NodeMode,
+    pub(crate) mode: NodeMode,
     /// The agent's process ID.
-    pub pid: u32,
+    pub(crate) pid: u32,
     /// Whether `disable-udn-arp-ndp-flood` is on. It stays true while the agent is paused.
-    pub steering_gate: bool,
+    pub(crate) steering_gate: bool,
     /// Whether a user has paused steering and mirroring.
-    pub paused: bool,
+    pub(crate) paused: bool,
     /// Whether every bridge has converged to its current plan. A bridge that the agent leaves to
     /// another program counts as converged.
-    pub settled: bool,
+    pub(crate) settled: bool,
     /// The databases by name.
     #[serde(deserialize_with = "word::keys")]
-    pub databases: BTreeMap<Word, DatabaseStatus>,
+    pub(crate) databases: BTreeMap<Word, DatabaseStatus>,
     /// Groups of gateway routers by bridge.
-    pub groups: Vec<GroupStatus>,
+    #[serde(serialize_with = "retired::groups")]
+    pub(crate) groups: Vec<GroupStatus>,
     /// The routers, ports, bridges and settings that are left out of the topology, each with the reason.
-    pub skipped: Vec<Skipped>,
+    pub(crate) skipped: Vec<Skipped>,
     /// The state of the eBPF program on each interface.
-    pub datapath: Vec<DatapathStatus>,
+    #[serde(serialize_with = "retired::datapath")]
+    pub(crate) datapath: Vec<DatapathStatus>,
     /// The state of each bridge's flows, no-flood flags and static FDB entry.
-    pub steering: Vec<BridgeSteering>,
+    pub(crate) steering: Vec<BridgeSteering>,
     /// How often a `MAC_Binding` row arrived with an unreadable port, IP or MAC since the agent's start.
-    pub bad_bindings: u64,
+    pub(crate) bad_bindings: u64,
     /// The state of this chassis' mirror lock in the southbound database; `None` if the steering gate is off.
     #[serde(deserialize_with = "or_default")]
-    pub mirror_lock: Option<LockState>,
+    pub(crate) mirror_lock: Option<LockState>,
     /// The mirrors by bridge.
-    pub mirror: BTreeMap<String, mirror::Status>,
+    #[serde(serialize_with = "retired::mirror")]
+    pub(crate) mirror: BTreeMap<String, mirror::Status>,
     /// The redirects by bridge; no bridge has an entry with `--no-redirect`.
-    pub redirects: BTreeMap<String, redirect::Status>,
+    pub(crate) redirects: BTreeMap<String, redirect::Status>,
     /// The followers whose ARP requests have a rate limit of their own, because too many were unanswered.
-    pub limited_routers: Routers,
+    pub(crate) limited_routers: Routers,
     /// Whether a scan limit is still to be written or deleted.
-    pub scan_limits_pending: bool,
+    pub(crate) scan_limits_pending: bool,
     /// The status of the bindings for node IPs. `None` if the agent started with none of these: steering enabled, a
     /// source of Node objects, `--keep-rows`, static rows of an earlier run.
-    pub nodes: Option<NodeBindingsStatus>,
+    pub(crate) nodes: Option<NodeBindingsStatus>,
     /// The open incidents.
-    pub incidents: Vec<Incident>,
+    pub(crate) incidents: Vec<Incident>,
+    /// The problems that the other fields show. A command derives them itself, because older agents send none.
+    #[serde(skip_deserializing)]
+    pub(crate) problems: Vec<Problem<String>>,
+    /// The state of each resolver.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub(crate) resolver: ByBridge<resolvers::Status>,
+    /// The resubmits of the most expensive frame.
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) resubmits: ByBridge<Resubmits>,
+    /// Whether our flows outlast the syncs of the bridge's manager.
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) lasting_flows: ByBridge<Lasting>,
 }
+
+/// A value for each bridge; `None` on the host of a DPU, and from an older agent.
+type ByBridge<T> = Option<BTreeMap<Arc<str>, T>>;
 
 impl AgentStatus {
     /// The status of an agent that has just started.
-    #[must_use]
-    pub fn new(mode: NodeMode) -> Self {
+    pub(crate) fn new(mode: NodeMode) -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION"),
             mode,
@@ -301,7 +327,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::incidents::Cause;
+    use crate::diagnosis::incidents::Cause;
 
     fn read(json: &Value) -> AgentStatus {
         AgentStatus::deserialize(json).unwrap()
@@ -331,5 +357,60 @@ mod tests {
         let issue = &status.incidents[0].issue;
         assert_eq!(issue.cause, Cause::Unknown);
         assert_eq!(issue.what, "something is wrong");
+    }
+
+    #[test]
+    fn the_plugin_reads_each_of_its_fields_from_the_status() {
+        fn assert_within(part: &Value, whole: &Value) {
+            match part {
+                Value::Object(fields) => (fields.iter())
+                    .for_each(|(name, field)| assert_within(field, whole.get(name).expect(name))),
+                Value::Array(items) => (items.iter().enumerate())
+                    .for_each(|(index, item)| assert_within(item, &whole[index])),
+                // A list of which the plugin keeps only the length.
+                _ if let Some(items) = whole.as_array() => assert_eq!(*part, items.len()),
+                _ => assert_eq!(part, whole),
+            }
+        }
+        let status = read(&json!({
+            "version": "0.2.0", "mode": "dpu-host", "groups": [{"bridge": "br-ex", "followers": ["a", "b"]}],
+            "steering": [{"bridge": "br-ex", "standing_down": true}],
+            "incidents": [{"cause": "no-carrier", "figures": {"count": 2}}],
+            "mirror": {"br-ex": {"mode": {"setting": "auto", "in_use": "asked", "warning": "probes"}}, "br-1": {}},
+        }));
+        let sent = json!(status.with_problems());
+        let read = neighsteer_contract::status::Status::deserialize(&sent).unwrap();
+        assert_within(&json!(read), &sent);
+        assert!(!read.problems.unwrap().kept.is_empty());
+    }
+
+    #[test]
+    fn the_json_is_read_back_whole_and_has_the_fields_of_the_first_release() {
+        let status = AgentStatus {
+            groups: vec![GroupStatus::default()],
+            datapath: vec![DatapathStatus::default()],
+            steering: vec![BridgeSteering::default()],
+            mirror: [("br-ex".to_owned(), mirror::Status::default())].into(),
+            nodes: Some(NodeBindingsStatus::default()),
+            incidents: vec![Incident::default()],
+            ..AgentStatus::new(NodeMode::Dpu)
+        };
+        let json = json!(status);
+        assert_eq!(json!(read(&json)), json);
+        for path in ["/groups/0/no_mark", "/datapath/0/steering_mark"] {
+            assert_eq!(json.pointer(path), Some(&Value::Null), "{path}");
+        }
+        for path in [
+            "pinned",
+            "counters/writes/drift",
+            "counters/node_writes/fill",
+            "counters/skips/fresh",
+            "counters/bad_rows/no_port",
+            "counters/latency/sum",
+            "counters/transaction_rows/count",
+        ] {
+            let found = json["mirror"]["br-ex"].pointer(&format!("/{path}"));
+            assert_eq!(found, Some(&json!(0)), "{path}");
+        }
     }
 }

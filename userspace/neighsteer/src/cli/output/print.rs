@@ -1,0 +1,126 @@
+//! Prints a command's results to standard output.
+
+use std::{
+    fmt,
+    io::{self, Write},
+};
+
+use comfy_table::{CellAlignment, Table, presets};
+use serde::Serialize;
+
+use super::{
+    Format,
+    node::{self, NodeName},
+};
+use crate::one_line::on_one_line;
+
+/// Standard output, and the requested format. `write!` and `writeln!` print text to it.
+pub(crate) struct Output<'a> {
+    /// Text or JSON, as `--output` has chosen.
+    pub(crate) format: Format,
+    /// The destination: standard output, or a buffer in tests.
+    pub(crate) writer: &'a mut dyn Write,
+    /// The node that JSON names.
+    pub(crate) node: Option<NodeName>,
+}
+
+impl<'a> Output<'a> {
+    /// An output that names no node.
+    pub(crate) fn new(format: Format, writer: &'a mut dyn Write) -> Self {
+        Self {
+            format,
+            writer,
+            node: None,
+        }
+    }
+
+    /// Whether JSON was requested.
+    pub(crate) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    /// Prints a command's one result: as a JSON document with the node's name added, or by calling `text`.
+    pub(crate) fn report(
+        &mut self,
+        report: &impl Serialize,
+        text: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if !self.is_json() {
+            return text(self);
+        }
+        let json = serde_json::to_string_pretty(report)?;
+        let json = node::add(json, "node", || self.node.as_ref().map(NodeName::get))?;
+        writeln!(self.writer, "{json}")
+    }
+
+    /// Prints one record of a stream: as a line of JSON with the node's name added, or by calling `text`.
+    pub(crate) fn record(
+        &mut self,
+        record: &impl Serialize,
+        text: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.record_naming(Some("node"), record, text)
+    }
+
+    /// Like [`Self::record`], but adds the node's name as `field`, or not at all for `None`.
+    pub(crate) fn record_naming(
+        &mut self,
+        field: Option<&str>,
+        record: &impl Serialize,
+        text: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if !self.is_json() {
+            return text(self);
+        }
+        let mut json = serde_json::to_string(record)?;
+        if let Some(field) = field {
+            json = node::add(json, field, || self.node.as_ref().map(NodeName::get))?;
+        }
+        writeln!(self.writer, "{json}")
+    }
+
+    /// Prints text for `write!` and `writeln!`. Every line break but a final one is escaped, since names from databases
+    /// may contain some.
+    pub(crate) fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
+        let text = text.to_string();
+        match text.strip_suffix('\n') {
+            Some(line) => writeln!(self.writer, "{}", on_one_line(line)),
+            None => write!(self.writer, "{}", on_one_line(&text)),
+        }
+    }
+
+    /// Prints each item as a line, with `prefix` in front.
+    pub(crate) fn lines(
+        &mut self,
+        prefix: &str,
+        items: impl IntoIterator<Item = impl fmt::Display>,
+    ) -> io::Result<()> {
+        let mut items = items.into_iter();
+        items.try_for_each(|item| writeln!(self, "{prefix}{item}"))
+    }
+
+    /// Prints a table. `header` has the column titles, separated by `|`. The columns whose indices are in `numbers` are
+    /// aligned to the right.
+    pub(crate) fn table<const N: usize>(
+        &mut self,
+        header: &str,
+        rows: impl IntoIterator<Item = [String; N]>,
+        numbers: impl IntoIterator<Item = usize>,
+    ) -> io::Result<()> {
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(header.split('|'));
+        for row in rows {
+            table.add_row(row.map(|cell| on_one_line(&cell).into_owned()));
+        }
+        for column in table.column_iter_mut() {
+            column.set_padding((0, 2));
+        }
+        for number in numbers {
+            if let Some(column) = table.column_mut(number) {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        writeln!(self.writer, "{}", table.trim_fmt())
+    }
+}

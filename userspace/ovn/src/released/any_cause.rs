@@ -1,0 +1,99 @@
+//! The causes as 0.2.0 exported them for its own crates.
+
+use std::fmt;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use super::incidents::{Cause, Finding, Incident, Incidents};
+use crate::diagnosis::incidents as live;
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum AddedCause {
+    NoCarrier,
+    BfdDown,
+    BindingTableGrows,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum AnyCause {
+    Added(AddedCause),
+    Released(Cause),
+}
+
+impl AnyCause {
+    pub fn all() -> impl Iterator<Item = Self> {
+        let added = AddedCause::value_variants().iter().copied().map(Self::from);
+        let released = Cause::value_variants().iter().copied().map(Self::from);
+        released.chain(added)
+    }
+
+    #[must_use]
+    pub fn runbook(self) -> String {
+        self.live().runbook()
+    }
+
+    fn live(self) -> live::Cause {
+        match self {
+            Self::Added(AddedCause::NoCarrier) => live::Cause::NoCarrier,
+            Self::Added(AddedCause::BfdDown) => live::Cause::BfdDown,
+            Self::Added(AddedCause::BindingTableGrows) => live::Cause::BindingTableGrows,
+            Self::Released(cause) => cause.into(),
+        }
+    }
+
+    fn of(cause: live::Cause) -> Self {
+        let found = Self::all().find(|any| any.live() == cause);
+        found.unwrap_or_default()
+    }
+}
+
+impl Default for AnyCause {
+    fn default() -> Self {
+        Self::Released(Cause::Unknown)
+    }
+}
+
+impl From<Cause> for AnyCause {
+    fn from(cause: Cause) -> Self {
+        Self::Released(cause)
+    }
+}
+
+impl From<AddedCause> for AnyCause {
+    fn from(cause: AddedCause) -> Self {
+        Self::Added(cause)
+    }
+}
+
+impl fmt::Display for AnyCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl Finding {
+    #[doc(hidden)]
+    pub fn cause(&self) -> AnyCause {
+        AnyCause::of(live::Finding::from(self.clone()).cause())
+    }
+}
+
+impl Incident {
+    #[doc(hidden)]
+    pub fn cause(&self) -> AnyCause {
+        AnyCause::of(live::Incident::from(self.clone()).cause())
+    }
+}
+
+impl Incidents {
+    #[doc(hidden)]
+    pub fn opened_of(&self, cause: AnyCause) -> u64 {
+        self.live.opened(cause.live())
+    }
+}

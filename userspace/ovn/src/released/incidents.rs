@@ -1,0 +1,303 @@
+//! Incidents with the causes of 0.1.0. Each later cause is [`Cause::Unknown`], and has its name in an incident's JSON.
+#![expect(missing_docs, reason = "documented at the live types")]
+
+use std::{fmt, sync::Arc};
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+pub use self::Diagnosis as Issue;
+pub use super::any_cause::{AddedCause, AnyCause};
+pub use crate::diagnosis::incidents::{
+    FdbKey as Station, FdbSnapshot as Look, NeighborTable as Book, SenderCounts as Claimed,
+    VlanAddress as Place, *,
+};
+use crate::{
+    base::time::{Millis, Now},
+    diagnosis::incidents as live,
+    mirroring::statics::Failover,
+    model::gateway::Gateway,
+};
+
+macro_rules! causes {
+    ($($name:ident)*) => {
+        /// The cause of an incident.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Serialize, Deserialize, ValueEnum)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum Cause {
+            $($name,)*
+            #[default]
+            #[serde(other)]
+            #[value(skip)]
+            Unknown,
+        }
+
+        impl From<live::Cause> for Cause {
+            fn from(cause: live::Cause) -> Self {
+                match cause { $(live::Cause::$name => Self::$name,)* _ => Self::Unknown }
+            }
+        }
+
+        impl From<Cause> for live::Cause {
+            fn from(cause: Cause) -> Self {
+                match cause { $(Cause::$name => Self::$name,)* Cause::Unknown => Self::Unknown }
+            }
+        }
+    };
+}
+
+causes! {
+    NodeAddressTaken AddressDisputed OldMac NoAnswer AnswerLost Scan Flood LookupLimit MacMoves
+    NotLearnt ForwardingTableFull RateLimit MirrorFull KernelTableFull SilentHost
+}
+
+impl Cause {
+    /// The URL of the cause's section in the troubleshooting page.
+    #[must_use]
+    pub fn runbook(self) -> String {
+        live::Cause::from(self).runbook()
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// The description of one fault, for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Diagnosis {
+    pub cause: Cause,
+    pub bridge: Option<Arc<str>>,
+    pub subject: String,
+    pub what: String,
+    pub effect: String,
+    pub advice: String,
+}
+
+/// A diagnosis with its figures.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub diagnosis: Diagnosis,
+    pub figures: Option<Figures>,
+}
+
+/// A fault from the first time that it was found to its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "live::Incident", into = "live::Incident")]
+pub struct Incident {
+    pub issue: Diagnosis,
+    pub figures: Option<Figures>,
+    pub since_ms: i64,
+    pub changed_ms: Option<i64>,
+    pub last_ms: i64,
+    pub is_over: bool,
+    pub runbook: String,
+    /// The cause, if [`Cause`] lacks it.
+    later: Option<live::Cause>,
+    seen: Millis,
+}
+
+/// Implements `From`: the fields in braces are computed, and those after them are moved.
+macro_rules! convert {
+    ($value:ident: $from:ty => $to:ty { $($field:ident: $new:expr),* } $($same:ident)*) => {
+        impl From<$from> for $to {
+            fn from($value: $from) -> Self {
+                Self { $($field: $new,)* $($same: $value.$same,)* }
+            }
+        }
+    };
+}
+
+convert!(it: live::Diagnosis => Diagnosis { cause: it.cause.into() } bridge subject what effect advice);
+convert!(it: Diagnosis => live::Diagnosis { cause: it.cause.into() } bridge subject what effect advice);
+convert!(it: Diagnosis => Finding { diagnosis: it, figures: None });
+convert!(it: live::Finding => Finding { diagnosis: it.diagnosis.into() } figures);
+convert!(it: Finding => live::Finding {
+    // `bfd-down` is the only later cause that `Inspection::findings` returns, and only it counts routes.
+    diagnosis: it.diagnosis.or_cause(
+        it.figures.iter().any(|figures| figures.unit == "routes").then_some(live::Cause::BfdDown)
+    )
+} figures);
+convert!(it: live::Incident => Incident {
+    later: Some(it.cause()).filter(|cause| *cause != Cause::from(*cause).into()),
+    issue: it.issue.into()
+} figures since_ms changed_ms last_ms is_over runbook seen);
+convert!(it: Incident => live::Incident {
+    issue: it.issue.or_cause(it.later)
+} figures since_ms changed_ms last_ms is_over runbook seen);
+
+impl Diagnosis {
+    fn or_cause(self, later: Option<live::Cause>) -> live::Diagnosis {
+        let later = later.filter(|_| self.cause == Cause::Unknown);
+        live::Diagnosis {
+            cause: later.unwrap_or(self.cause.into()),
+            ..self.into()
+        }
+    }
+}
+
+impl From<Failover> for Diagnosis {
+    fn from(failover: Failover) -> Self {
+        live::Diagnosis::from(failover).into()
+    }
+}
+
+fn converted<T: Into<U>, U>(values: impl IntoIterator<Item = T>) -> Vec<U> {
+    values.into_iter().map(Into::into).collect()
+}
+
+fn inspect<T>(evidence: Evidence<'_>, now: Now, take: impl FnOnce(&Inspection<'_>) -> T) -> T {
+    take(&Inspection {
+        evidence,
+        gateway: &Gateway::of(evidence.group),
+        bindings: evidence.mirror.map(Into::into),
+        requests: None,
+        attempts: &[],
+        own: &OwnAddresses::default(),
+        mode: match evidence.mirror {
+            Some(_) => AgentMode::Steering {
+                limits_scans: false,
+            },
+            None => AgentMode::Observing,
+        },
+        stalled: Millis(0),
+        now,
+    })
+}
+
+/// Everything that is wrong on a bridge at this moment.
+#[deprecated = "use `Inspection::findings`"]
+#[must_use]
+pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
+    let findings = inspect(evidence, now, |inspection| inspection.findings());
+    findings
+        .into_iter()
+        .map(|finding| finding.diagnosis)
+        .collect()
+}
+
+/// The neighbours of a bridge, by VLAN and address.
+#[deprecated = "use `Inspection::list`"]
+#[must_use]
+pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
+    inspect(evidence, now, |inspection| inspection.list())
+}
+
+impl Inspection<'_> {
+    /// Everything that is wrong on the bridge at this moment.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        converted(self.diagnose())
+    }
+}
+
+impl MeterHistory {
+    /// A finding for each meter with harmful drops since the last call.
+    pub fn findings(&mut self, mode: AgentMode, busiest: Option<&NeighborTable>) -> Vec<Finding> {
+        converted(self.take_findings(mode, busiest))
+    }
+}
+
+/// The incidents that are open, and the last ones that are over.
+#[derive(Clone, Debug, Default)]
+pub struct Incidents {
+    pub(super) live: live::Incidents,
+    open: Vec<Incident>,
+    over: Vec<Incident>,
+}
+
+impl Incidents {
+    /// Updates the incidents from all current findings, and returns those that have begun or ended.
+    pub fn update(
+        &mut self,
+        findings: impl IntoIterator<Item = Finding>,
+        now: Now,
+    ) -> Vec<Incident> {
+        let changes = self.live.update(findings.into_iter().map(Into::into), now);
+        self.open = converted(self.live.open().cloned());
+        self.over = converted(self.live.over().cloned());
+        converted(changes)
+    }
+
+    pub fn open(&self) -> impl Iterator<Item = &Incident> {
+        self.open.iter()
+    }
+
+    pub fn over(&self) -> impl Iterator<Item = &Incident> {
+        self.over.iter()
+    }
+
+    #[must_use]
+    pub fn opened(&self, cause: Cause) -> u64 {
+        self.live.opened(cause.into())
+    }
+
+    #[must_use]
+    pub const fn left_out(&self) -> u64 {
+        self.live.left_out()
+    }
+
+    /// Updates the incidents from `issues`, which must be all current faults. Returns those that began or ended.
+    #[deprecated = "use `update`"]
+    pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<Incident> {
+        self.update(issues.into_iter().map(Finding::from), now)
+    }
+}
+
+impl KernelTable {
+    /// A `kernel-table-full` finding, if the table is nearly full.
+    #[must_use]
+    pub fn finding(&self) -> Option<Finding> {
+        let table = KernelTableUse {
+            table: self.clone(),
+            host: None,
+            overflows: 0,
+        };
+        table.finding().map(Into::into)
+    }
+
+    /// An issue if this kernel neighbour table is nearly full.
+    #[deprecated = "use `finding`"]
+    #[must_use]
+    pub fn issue(&self) -> Option<Issue> {
+        Some(self.finding()?.diagnosis)
+    }
+}
+
+impl MeterDrops {
+    /// An issue for these drops, if the OVN meter limits ARP or NDP.
+    #[deprecated = "use `MeterHistory`"]
+    #[must_use]
+    pub fn issue(&self) -> Option<Issue> {
+        let mut history = MeterHistory::default();
+        history.read(std::slice::from_ref(self), &[].into(), Millis(0));
+        Some(
+            history
+                .findings(AgentMode::StandingDown, None)
+                .pop()?
+                .diagnosis,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incident_of_each_cause_keeps_its_name_through_json() {
+        for cause in live::Cause::all() {
+            let incident = Incident::deserialize(serde_json::json!({ "cause": cause })).unwrap();
+            let name = cause.to_string();
+            assert_eq!(
+                incident.issue.cause,
+                Cause::from_str(&name, false).unwrap_or_default()
+            );
+            assert_eq!(serde_json::to_value(incident).unwrap()["cause"], name);
+        }
+    }
+}
