@@ -35,8 +35,9 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-
 /// Compares each library crate of the release with today's.
 ///
 /// # Errors
-/// If a change breaks users of a crate, or a crate does not compile.
+/// If a change breaks users of a crate, or a crate does not compile with or without its module `released`.
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
+    check_without_released(workspace)?;
     let program = tools::cargo_semver_checks(workspace)?;
     let baseline = baseline(workspace)?;
     let current = document(workspace, &workspace.root, workspace.cargo(), "current")?;
@@ -135,12 +136,7 @@ fn document(
     let manifest = root.join("Cargo.toml");
     cargo.args(["doc", "--lib", "--no-deps", "--locked", "--manifest-path"]);
     cargo.arg(&manifest).arg("--target-dir").arg(&output);
-    for package in workspace::metadata(&manifest, &["--no-deps"])?.packages {
-        let is_in = |folder: &&str| package.manifest_path.starts_with(root.join(folder));
-        if PRODUCT.iter().any(is_in) {
-            cargo.args(["--package", &package.name]);
-        }
-    }
+    select_product(root, &mut cargo)?;
     cargo
         // Dependencies that clippy has checked are not checked again.
         .env("CARGO_BUILD_BUILD_DIR", &workspace.target)
@@ -148,4 +144,26 @@ fn document(
         .env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     exec::step(format!("listing the public items ({name})"), &mut cargo)?;
     Ok(output.join("doc"))
+}
+
+/// Compiles the product's libraries without their modules `released`, which fails if other code uses one.
+fn check_without_released(workspace: &Workspace) -> anyhow::Result<()> {
+    // `RUSTFLAGS` would compile all dependencies again.
+    let wrapper = workspace.target.join("api/rustc-without-released");
+    let script = "#!/bin/sh\nexec \"$@\" --cfg without_released -A warnings\n";
+    files::write_program(&wrapper, script)?;
+    let mut cargo = workspace.cargo();
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
+    select_product(&workspace.root, cargo.args(["check", "--lib", "--locked"]))?;
+    exec::step("compiling without the modules `released`", &mut cargo)
+}
+
+fn select_product(root: &Path, cargo: &mut Command) -> anyhow::Result<()> {
+    for package in workspace::metadata(&root.join("Cargo.toml"), &["--no-deps"])?.packages {
+        let is_in = |folder: &&str| package.manifest_path.starts_with(root.join(folder));
+        if PRODUCT.iter().any(is_in) {
+            cargo.args(["--package", &package.name]);
+        }
+    }
+    Ok(())
 }
