@@ -127,7 +127,6 @@ mod tests {
         Target {
             name: name.to_owned(),
             kind: vec!["test".to_owned()],
-            src_path: std::path::PathBuf::new(),
             is_tested: true,
         }
     }
