@@ -11,10 +11,15 @@ use super::{
     docs, rollout,
     scene::{KUBECTL, Scene},
 };
-use crate::kubernetes::{network::API_SERVER, wait::until};
+use crate::{
+    kubernetes::{network::API_SERVER, wait::until},
+    lab::BRIDGE,
+};
 
 const SERVICE: &str = include_str!("../../../../deploy/dpf/service.yaml");
 const ROLES: &str = "--filename deploy/dpf/hosts-rbac.yaml";
+/// A veth that stands for the host's representor. sysfs does not describe it, so a setting names it.
+const REPRESENTOR: &str = "pf0hpf";
 const DPF: &str = "kubectl --namespace dpf-operator-system";
 
 pub(super) fn install(scene: &Scene) -> Result<()> {
@@ -40,7 +45,11 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     values["serviceDaemonSet"] = json!({ "nodeSelector": { "nodeSelectorTerms": [term] } });
     values["image"] = json!({});
     values["fullnameOverride"] = json!("neighsteer-renamed");
+    values["neighsteer-node"] = json!({ "settings": { "host-representor": [REPRESENTOR] } });
     fs::write(user.home().join("dpf.json"), values.to_string())?;
+    let veth = format!("link add {REPRESENTOR} up type veth\n");
+    node.lab.node_netns().ip(&veth)?;
+    node.lab.vsctl(["add-port", BRIDGE, REPRESENTOR])?;
     // The chassis identifies no Node, so the agent needs the name.
     let host = &scene.cluster.last()?.name;
     user.run(&format!(
