@@ -1,4 +1,4 @@
-//! The agent's static rows on a database of one's own: no OVN, no switch, no agent process.
+//! The agent's static bindings on a database of one's own: no OVN, no switch, no agent process.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use crate::{mirroring::due, northbound, southbound::synced};
 
-/// The static rows with their connection, and the loop that an agent's driver is to them.
+/// The static bindings with their connection, and the loop that an agent's driver is to them.
 #[derive(Debug)]
 pub struct StaticWriter {
     /// The rows.

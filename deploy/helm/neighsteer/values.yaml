@@ -66,7 +66,7 @@ global:
     # Settings of all agents, by the names of flags: see `neighsteer agent --help`.
     settings:
       nodes: kubernetes
-      # Static rows for 500 networks and 500 nodes would take gigabytes.
+      # Static bindings for 500 networks and 500 nodes would take gigabytes.
       node-bindings: asked
       # A meter of its own for the router of a tenant that scans. It writes a column that ovnkube owns.
       # scan-limit: true

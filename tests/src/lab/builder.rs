@@ -95,7 +95,7 @@ impl Builder {
         self
     }
 
-    /// Whether routers have the masquerade route with its static rows, and the host its masquerade addresses and
+    /// Whether routers have the masquerade route with its static bindings, and the host its masquerade addresses and
     /// permanent entries (default yes).
     #[must_use]
     pub fn masquerade(mut self, masquerade: bool) -> Self {

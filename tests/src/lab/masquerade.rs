@@ -1,6 +1,6 @@
 //! The masquerade subnets, as OVN-Kubernetes sets them up on the gateway routers and on the host.
 //!
-//! Their addresses have made-up MACs in static rows and permanent entries. None of them ever answers on the wire.
+//! Their addresses have made-up MACs in static bindings and permanent entries. None of them ever answers on the wire.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -48,7 +48,7 @@ pub(super) fn subnets(ipv6: bool) -> impl Iterator<Item = &'static Subnet> {
 }
 
 impl Subnet {
-    /// The static rows of a network's router: the next hop, and in a UDN the host.
+    /// The static bindings of a network's router: the next hop, and in a UDN the host.
     pub(super) fn rows(&self, network: Network) -> impl Iterator<Item = Entry> + use<> {
         std::iter::once(self.next_hop).chain((!network.is_default()).then_some(self.host))
     }

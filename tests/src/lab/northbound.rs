@@ -44,7 +44,7 @@ pub(crate) struct RouterOptions {
     /// `mac_binding_age_threshold` in seconds.
     pub(crate) age_threshold: u32,
     pub(crate) ipv6: bool,
-    /// Whether they have the masquerade route and its static rows.
+    /// Whether they have the masquerade route and its static bindings.
     pub(crate) masquerade: bool,
     pub(crate) vlan: Option<u16>,
 }

@@ -59,7 +59,7 @@ impl Lab {
         Ok(peer)
     }
 
-    /// Gives the host neighbour entries for another node, as the tunnels to that node do on a real one. Static rows
+    /// Gives the host neighbour entries for another node, as the tunnels to that node do on a real one. Static bindings
     /// wait for such a confirmation of a node's MAC.
     ///
     /// # Errors

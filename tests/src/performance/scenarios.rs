@@ -48,7 +48,7 @@ const fn bars(name: &'static str, title: &'static str, x: &'static str) -> Chart
 
 const UDNS: &str = "UDNs";
 const PAIRS: &str = "UDNs × neighbours";
-const STATIC: &str = "static rows";
+const STATIC: &str = "static bindings";
 
 /// The rows of the report's first table: a chart, and its title outside its scenario.
 pub(super) const SUMMARY: [(&str, &str); 10] = [
@@ -227,7 +227,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "nodes",
         aliases: &[],
-        title: "Static rows for node IPs",
+        title: "Static bindings for node IPs",
         text: "With `--node-bindings static`, every follower gets a `Static_MAC_Binding` row for each IP address of the other \
                nodes. The agent's memory is measured after a restart. A run with `--ovn 23.03` \
                shows why the agent limits these rows on that release.",

@@ -107,7 +107,7 @@ impl Node {
         let has_fabric = self.wire.state().hosts.has_fabric();
         self.killed = None;
         let first = !mem::replace(&mut self.touched, true);
-        // Static rows wait for a confirmed MAC, which the tunnels of a real node give at once.
+        // Static bindings wait for a confirmed MAC, which the tunnels of a real node give at once.
         let gets_rows = steers && has_peer && first && !has_fabric;
         let owner = Address::Peer4.first_owner().filter(|_| gets_rows);
         let confirmed = owner.map(Host::mac);
@@ -125,7 +125,7 @@ impl Node {
                 ensure!(
                     rows.iter().any(|row| row.ip == ipv4.to_string())
                         || learnt.iter().any(|row| row.mac != mac.to_string()),
-                    "no static row"
+                    "no static binding"
                 );
             }
             Ok(())

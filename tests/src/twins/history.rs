@@ -169,14 +169,14 @@ pub(super) enum AgentStep {
 /// The agent after some steps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Agent {
-    /// It has not started, or has removed its flows and static rows.
+    /// It has not started, or has removed its flows and static bindings.
     #[default]
     Absent,
     Running,
     Paused,
     /// It has ended, and its steering flows may still be there.
     Dead,
-    /// These flows have expired. Its static rows stay.
+    /// These flows have expired. Its static bindings stay.
     Expired,
 }
 

@@ -30,12 +30,12 @@ pub enum Limit {
     /// no announcements, and a redirect keeps its MAC until it times out. Their rows are judged again once it is back.
     AgentDead,
     /// An address has moved without a frame that corrects the rows, and a router has an old MAC that it would not have
-    /// without the agent: in a copy of the source's row, in a static row, or by chance from the reply of a second owner.
+    /// without the agent: in a copy of the source's row, in a static binding, or by chance from the reply of a second owner.
     SilentMove,
     /// With `--mirror asked`, a follower resolves a neighbour whose reply the fan-out would have brought it. That takes
     /// a request, which a proxy may answer, and connections beyond OVN's buffer need a retry.
     OnDemand,
-    /// Another MAC has claimed a node's address. Static rows follow only after probes which the old MAC leaves
+    /// Another MAC has claimed a node's address. Static bindings follow only after probes which the old MAC leaves
     /// unanswered: these are requests, and they take time.
     NodeProbes,
     /// A request, or the reply to a follower that resolves on demand, has named another MAC than the rows have. The
@@ -250,7 +250,7 @@ impl Past {
             return Some(limit);
         }
         if has_static_rows && self.contested.contains(&address) {
-            // The record has no static rows. While the agent is dead, none follows a claim.
+            // The record has no static bindings. While the agent is dead, none follows a claim.
             if self.unsteered.contains(&address) || self.agent != Agent::Running {
                 return Some(Limit::AgentDead);
             } else if reply.is_some() {

@@ -338,7 +338,7 @@ fn flows_that_drop_replies_or_requests_are_named() {
             .unwrap();
     }
     wait_for_loss(&rig, "priority=998");
-    wait_for_loss(&rig, "drops the neighbor solicitations");
+    wait_for_loss(&rig, "drops the neighbour solicitations");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_for_green(&rig);

@@ -73,7 +73,7 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
         let is_there = listed[0]["claims"][0]["mac"] == mac.to_string();
         is_there.then_some(()).ok_or(listed)
     });
-    // OVN learns the MAC independently of the agent's neighbor table.
+    // OVN learns the MAC independently of the agent's neighbour table.
     eventually("no router with another MAC", || {
         let rows = rig.lab.mac_bindings(address).unwrap();
         let is_current = rows.iter().all(|row| row.mac == mac.to_string());

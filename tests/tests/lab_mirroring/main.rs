@@ -1,4 +1,4 @@
-//! The rows that the agent writes: copies of bindings, and static rows of other nodes.
+//! The rows that the agent writes: copies of bindings, and static bindings of other nodes.
 
 mod faults;
 mod flood;

@@ -325,7 +325,7 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     let masquerade = rig.lab.masquerade_bindings().unwrap().len();
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
     let mut agent = rig.steering_agent_with(&STEER);
-    rig.wait_for_status("the static row", |status| {
+    rig.wait_for_status("the static binding", |status| {
         let rows = status["nodes"]["static_rows"]["rows"].as_u64()?;
         (rows > masquerade as u64).then_some(())
     });

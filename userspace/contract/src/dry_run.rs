@@ -69,7 +69,7 @@ pub struct BridgeChanges<T = Text, Flows = Count> {
 /// What an agent would write for node IPs. The command prints its strategy beside these fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeChanges<T = Text, Rows = Count> {
-    /// What is wrong with Node objects, or with static rows that others have written.
+    /// What is wrong with Node objects, or with static bindings that others have written.
     pub warnings: First<T>,
     /// The `Static_MAC_Binding` rows that would be written or deleted.
     pub static_rows: Rows,

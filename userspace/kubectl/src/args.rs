@@ -187,7 +187,7 @@ pub(crate) struct Selection {
     /// How many nodes are queried at a time
     #[arg(long, global = true, hide_short_help = true, value_name = "NODES", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=512))]
     pub(crate) parallel: u16,
-    /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and neighbors, else 1m]
+    /// The timeout for one node, such as 500ms, 20s or 2m [default: 15s for status, incidents and neighbours, else 1m]
     #[arg(long, global = true, hide_short_help = true, value_name = "DURATION", value_parser = duration)]
     pub(crate) request_timeout: Option<Duration>,
     /// The deadline for all nodes [default: --request-timeout for each round of --parallel nodes, at least four]

@@ -165,7 +165,7 @@ fn check(cell: Cell) {
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);
     }
     if cell.static_rows {
-        eventually("static rows of the peer", || {
+        eventually("static bindings of the peer", || {
             let rows = rig.lab.static_bindings().unwrap();
             let ours: BTreeSet<IpAddr> = rows
                 .iter()

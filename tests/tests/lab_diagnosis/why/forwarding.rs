@@ -1,4 +1,4 @@
-//! The bridge's forwarding entry for a neighbor.
+//! The bridge's forwarding entry for a neighbour.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Routes, policies, and addresses that are no neighbor's.
+//! Routes, policies, and addresses that are no neighbour's.
 
 use neighsteer_tests::lab::{NODE, Network};
 

@@ -17,7 +17,7 @@ fn start() -> Nodes {
 }
 
 fn wait_until_none_is_left(nodes: &Nodes) {
-    eventually("our static rows to go", || {
+    eventually("our static bindings to go", || {
         let left = nodes.written();
         if left.is_empty() {
             Ok(())

@@ -1,4 +1,4 @@
-//! Static rows wait until the wire has confirmed a node's MAC: a fabric may answer for all nodes with its own.
+//! Static bindings wait until the wire has confirmed a node's MAC: a fabric may answer for all nodes with its own.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -11,7 +11,7 @@ use neighsteer_tests::lab::{FlowSet, Lab, Network, node_manifest};
 use super::support::Nodes;
 use crate::rig::{Rig, TIMEOUT};
 
-/// Waits until the agent steers, knows so many nodes, and has no static row left to write.
+/// Waits until the agent steers, knows so many nodes, and has no static binding left to write.
 fn wait_until_idle(nodes: &Nodes, known: usize) {
     nodes.rig.wait_for_status("an idle agent", |status| {
         let (source, rows) = (&status["nodes"]["source"], &status["nodes"]["static_rows"]);

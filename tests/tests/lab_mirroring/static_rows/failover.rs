@@ -60,13 +60,13 @@ fn wait_for_pings(nodes: &Nodes) {
     }
 }
 
-/// The open incidents that say that static rows have followed.
+/// The open incidents that say that static bindings have followed.
 fn failovers(status: &Value) -> usize {
     let incidents = status["incidents"].as_array().into_iter().flatten();
     let has_followed = |incident: &&Value| {
         incident["effect"]
             .to_string()
-            .contains("its static rows have")
+            .contains("its static bindings have")
     };
     incidents.filter(has_followed).count()
 }

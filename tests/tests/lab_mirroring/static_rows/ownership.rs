@@ -1,4 +1,4 @@
-//! The agent and `cleanup` delete or change only static rows that neighsteer wrote.
+//! The agent and `cleanup` delete or change only static bindings that neighsteer wrote.
 
 use std::{collections::BTreeSet, fs};
 

@@ -70,7 +70,7 @@ fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() 
     agent.terminate(PING).unwrap();
 
     let mut agent = nodes.agent(&PAST_THE_BOUND);
-    let why = nodes.rig.wait_for_status("no static rows", |status| {
+    let why = nodes.rig.wait_for_status("no static bindings", |status| {
         let nodes = &status["nodes"];
         let rows = &nodes["static_rows"];
         let asked = nodes["strategy"] == "asked" && rows["synced"] == true && rows["ours"] == 0;

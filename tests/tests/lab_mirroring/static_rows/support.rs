@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::rig::{Rig, STEER, eventually};
 
-/// Flags with which an OVN before 25.03 gets no static rows.
+/// Flags with which an OVN before 25.03 gets no static bindings.
 pub const PAST_THE_BOUND: [&str; 2] = ["--node-static-rows", "0"];
 
 /// What a row says: port, address, MAC.
@@ -32,7 +32,7 @@ impl Nodes {
         }
     }
 
-    /// As [`Nodes::on`], but without OVN-Kubernetes' static rows of the masquerade addresses.
+    /// As [`Nodes::on`], but without OVN-Kubernetes' static bindings of the masquerade addresses.
     pub fn on_bare(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)

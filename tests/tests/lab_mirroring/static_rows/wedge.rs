@@ -1,4 +1,4 @@
-//! On OVN 23.03 a static row that is left for a deleted port stops northd.
+//! On OVN 23.03 a static binding that is left for a deleted port stops northd.
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion};
@@ -9,7 +9,7 @@ use crate::rig::{Rig, eventually};
 
 const UDNS: u16 = 8;
 
-/// A node whose agent has written static rows, without those of OVN-Kubernetes itself, which would be its
+/// A node whose agent has written static bindings, without those of OVN-Kubernetes itself, which would be its
 /// own to delete.
 fn started(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
     let rig = Rig::build(Lab::builder().version(version).masquerade(false), udns, &[]);

@@ -59,7 +59,7 @@ pub struct AgentConfig {
     pub limit_scans: bool,
     /// Addresses that are never mirrored.
     pub node_addresses: BTreeSet<IpAddr>,
-    /// The source of Node objects, and whether and how node IPs get static rows.
+    /// The source of Node objects, and whether and how node IPs get static bindings.
     pub nodes: NodeConfig,
 }
 
@@ -75,7 +75,7 @@ impl AgentConfig {
     }
 }
 
-/// The source of Node objects, and whether and how node IPs get static rows.
+/// The source of Node objects, and whether and how node IPs get static bindings.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// Where the agent reads Node objects; `None` if it reads none.
@@ -84,12 +84,12 @@ pub struct NodeConfig {
     pub name: Option<String>,
     /// How followers get their bindings for node IPs.
     pub bindings: Strategy,
-    /// The limit of static rows if OVN is older than 25.03 or unknown. If more are needed, none are written, and
+    /// The limit of static bindings if OVN is older than 25.03 or unknown. If more are needed, none are written, and
     /// followers resolve node IPs themselves.
     pub static_rows: usize,
-    /// The batching and retries of static row writes, and the masquerade addresses whose rows are never touched.
+    /// The batching and retries of static binding writes, and the masquerade addresses whose rows are never touched.
     pub settings: statics::Settings,
-    /// Whether our static rows are left as they are: `--keep-rows` is given and the steering gate is off.
+    /// Whether our static bindings are left as they are: `--keep-rows` is given and the steering gate is off.
     pub keep_rows: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The gateway's masquerade addresses. Their static rows belong to the gateway.
+//! The gateway's masquerade addresses. Their static bindings belong to the gateway.
 
 use std::net::IpAddr;
 

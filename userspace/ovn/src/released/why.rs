@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The rows, traces and probe replies that `why` has collected for one neighbor.
+/// The rows, traces and probe replies that `why` has collected for one neighbour.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "documented at the live type")]
 pub struct Evidence<'a> {
@@ -180,7 +180,7 @@ impl Step {
     }
 }
 
-/// Checks the path to the neighbor, and stops after the first check that fails.
+/// Checks the path to the neighbour, and stops after the first check that fails.
 #[must_use]
 pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
     let (group, gateway) = (facts.group, Gateway::of(facts.group));

@@ -30,7 +30,7 @@ impl Steerer {
     }
 }
 
-/// Everything that decides whether the agent steers, mirrors and writes static rows.
+/// Everything that decides whether the agent steers, mirrors and writes static bindings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duties {
     /// The feature gates.
@@ -44,7 +44,7 @@ pub struct Duties {
 }
 
 impl Duties {
-    /// Whether the feature gate for steering is on and the agent is not paused. If not, its static rows are deleted.
+    /// Whether the feature gate for steering is on and the agent is not paused. If not, its static bindings are deleted.
     #[must_use]
     pub const fn is_steering(&self) -> bool {
         self.gates.steering() && !self.paused

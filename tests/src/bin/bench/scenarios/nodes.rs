@@ -1,4 +1,4 @@
-//! Static rows for the IPs of other nodes: how long the agent and OVN take, and the agent's memory.
+//! Static bindings for the IPs of other nodes: how long the agent and OVN take, and the agent's memory.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// In the masquerade subnet, whose rows the agent leaves alone.
 const UNMANAGED_IP: &str = "169.254.0.99";
 
-/// A lab of its own, because static rows stay.
+/// A lab of its own, because static bindings stay.
 pub(crate) fn lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> anyhow::Result<Lab> {
     let builder = Lab::builder().udns(followers).release(ovnkube);
     Ok(builder.flows(FlowSet::Base).version(ovn).start()?)
@@ -112,9 +112,9 @@ fn node_list(nodes: u16) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter(items)})
 }
 
-/// Waits until the agent is idle and has this many static rows.
+/// Waits until the agent is idle and has this many static bindings.
 fn settled(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()> {
-    let exit = wait_until(TIMEOUT, format!("{rows} static rows"), || {
+    let exit = wait_until(TIMEOUT, format!("{rows} static bindings"), || {
         if let Ok(Some(exit)) = agent.try_wait() {
             return Ok(Some(exit));
         }

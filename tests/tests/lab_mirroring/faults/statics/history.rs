@@ -24,14 +24,14 @@ pub fn changes<'a>(
 }
 
 impl History {
-    /// The transactions that changed static rows.
+    /// The transactions that changed static bindings.
     pub fn of_static_rows(&self) -> Vec<&Value> {
         let all = self.0.iter();
         all.filter(|transaction| transaction.get(STATIC_MAC_BINDING).is_some())
             .collect()
     }
 
-    /// The static rows that were ever inserted for a port.
+    /// The static bindings that were ever inserted for a port.
     pub fn inserted_for(&self, port: &str) -> usize {
         let all = self.0.iter();
         let rows = all.flat_map(|transaction| changes(transaction, STATIC_MAC_BINDING));

@@ -1,4 +1,4 @@
-//! Static rows. Besides: never a row for a port that was gone.
+//! Static bindings. Besides: never a row for a port that was gone.
 
 mod clusters;
 mod gathering;
@@ -77,7 +77,7 @@ pub fn mac(node: u16, version: u8) -> Mac {
     Mac([2, 0, 0, version, high, low])
 }
 
-/// Static rows, and what they have to do with.
+/// Static bindings, and what they have to do with.
 pub struct Statics {
     pub gateways: Vec<Gateway>,
     pub targets: Vec<Target>,
@@ -194,7 +194,7 @@ impl<S> StaticsOnServer<S> {
         another
     }
 
-    /// The database loses a gateway router. Our static rows get no update yet.
+    /// The database loses a gateway router. Our static bindings get no update yet.
     pub async fn lose(&self, gateway: usize) {
         self.write(&[northbound::remove(&self.gateways[gateway])])
             .await;
@@ -233,7 +233,7 @@ impl Statics {
         }
     }
 
-    /// Passes the current desired state to the static rows.
+    /// Passes the current desired state to the static bindings.
     pub fn plan(&mut self) {
         let remembered = self.statics.rows.remembered();
         let mut targets = self.targets.clone();
@@ -250,7 +250,7 @@ impl Statics {
         self.plan();
     }
 
-    /// Reports to the static rows that a gateway router is gone.
+    /// Reports to the static bindings that a gateway router is gone.
     pub fn report_router_loss(&mut self, gateway: usize) {
         let target = &mut self.targets[gateway];
         target.port_row = None;

@@ -19,7 +19,7 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
     const NODES: u16 = 40;
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, long_windows()).await;
     agent.plan();
-    // The static rows get no update before the transaction is built.
+    // The static bindings get no update before the transaction is built.
     agent.until_due().await;
     let (port, ip) = (&agent.gateways[2].port, node_ip(2).to_string());
     let theirs = northbound::insert(port, &ip, STRANGE_MAC, false);

@@ -1,4 +1,4 @@
-//! Servers that end and hang under static rows.
+//! Servers that end and hang under static bindings.
 
 use std::time::Duration;
 

@@ -87,7 +87,7 @@ pub(crate) struct AgentStatus {
     /// Whether a scan limit is still to be written or deleted.
     pub(crate) scan_limits_pending: bool,
     /// The status of the bindings for node IPs. `None` if the agent started with none of these: steering enabled, a
-    /// source of Node objects, `--keep-rows`, static rows of an earlier run.
+    /// source of Node objects, `--keep-rows`, static bindings of an earlier run.
     pub(crate) nodes: Option<NodeBindingsStatus>,
     /// The open incidents.
     pub(crate) incidents: Vec<Incident>,

@@ -51,7 +51,7 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(2);
 pub enum Command {
     /// The agent's status.
     Status,
-    /// Remove our flows, port flags, FDB entries, static rows and scan limits, and mirror nothing until resumed.
+    /// Remove our flows, port flags, FDB entries, static bindings and scan limits, and mirror nothing until resumed.
     Pause,
     /// End a pause: steer and mirror again if the feature gates are on.
     Resume,

@@ -1,4 +1,4 @@
-//! Gives followers their MAC bindings: mirrored rows, replies to their requests and static rows of node IPs.
+//! Gives followers their MAC bindings: mirrored rows, replies to their requests and static bindings of node IPs.
 
 pub(crate) mod flow_counters;
 pub mod mirrors;

@@ -1,4 +1,4 @@
-//! Turns the addresses of nodes into static rows.
+//! Turns the addresses of nodes into static bindings.
 
 use std::{
     collections::BTreeSet,
@@ -62,7 +62,7 @@ pub struct NodeBindings {
     /// The part of `wanted` that may have rows, by [`Confirmations`].
     confirmed: Option<WantedBindings>,
     strategy: Option<(Strategy, Why)>,
-    /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static rows are mirrored.
+    /// `rows.can_write()` as of the last `follow_rows`. If false, other nodes' IPs that lack static bindings are mirrored.
     could_write: bool,
     /// Whether no binding of an IPv6 address is wanted, as on a DPU.
     ipv4_only: bool,
@@ -76,7 +76,7 @@ pub struct NodeBindings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIps {
     /// The addresses that the mirror leaves alone: this node's, and those for which every follower
-    /// has a static row or gets one soon.
+    /// has a static binding or gets one soon.
     pub not_mirrored: BTreeSet<IpAddr>,
     /// The addresses that routers resolve on demand, because they are beyond the mirror's budget.
     pub asked: BTreeSet<IpAddr>,
@@ -88,30 +88,30 @@ pub struct NodeIps {
 pub struct NodeBindingsStatus {
     /// The state of the source of nodes; `None` if none is configured.
     pub source: Option<SourceStatus>,
-    /// Whether followers get static rows for node IPs or resolve them; `None` until the Node objects are read.
+    /// Whether followers get static bindings for node IPs or resolve them; `None` until the Node objects are read.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub strategy: Option<Strategy>,
     /// Why this strategy is in force.
     pub why: Option<String>,
     /// What is wrong with the Node and `UplinkState` objects, and the first rows of other programs that block ours.
     pub warnings: Vec<String>,
-    /// Whether `--keep-rows` preserves our static rows although steering is disabled.
+    /// Whether `--keep-rows` preserves our static bindings although steering is disabled.
     pub keep_rows: bool,
     /// Whether rows of an earlier run are deleted, because no source of nodes is configured.
     pub withdraws: bool,
-    /// The state of this chassis' northbound lock for static rows; `Unknown` until the lock is requested.
+    /// The state of this chassis' northbound lock for static bindings; `Unknown` until the lock is requested.
     #[serde(deserialize_with = "neighsteer_ovn::lenient::or_default")]
     pub lock: LockState,
     /// The northbound `Static_MAC_Binding` rows.
     pub static_rows: statics::Status,
-    /// Always `None`: static rows no longer depend on the state file.
+    /// Always `None`: static bindings no longer depend on the state file.
     pub state_error: Option<String>,
-    /// How often a static row arrived with an unreadable `logical_port` column since the agent's start.
+    /// How often a static binding arrived with an unreadable `logical_port` column since the agent's start.
     pub bad_rows: u64,
 }
 
 impl NodeBindings {
-    /// Starts watching the Node objects. If no source for them is configured, `plan` deletes earlier runs' static rows.
+    /// Starts watching the Node objects. If no source for them is configured, `plan` deletes earlier runs' static bindings.
     pub(crate) fn start(
         config: &AgentConfig,
         databases: &Databases,
@@ -142,7 +142,7 @@ impl NodeBindings {
         })
     }
 
-    /// Rereads in the background which static rows at the `recorded` ports an earlier release wrote. Does nothing
+    /// Rereads in the background which static bindings at the `recorded` ports an earlier release wrote. Does nothing
     /// without such ports, or if a read is running or was conclusive.
     pub(crate) fn survey_again(
         &mut self,
@@ -219,7 +219,7 @@ impl NodeBindings {
         }
     }
 
-    /// Recomputes the wanted static rows. Rows stay as they are with `keep_rows`, and on bridges for which `active` is
+    /// Recomputes the wanted static bindings. Rows stay as they are with `keep_rows`, and on bridges for which `active` is
     /// false.
     ///
     /// All our other rows are deleted without `steering`, without a source of nodes, or with `Strategy::Asked`.
@@ -325,7 +325,7 @@ impl NodeBindings {
         self.wanted.as_ref()?.bridges.get(bridge)
     }
 
-    /// Like [`of_bridge`](Self::of_bridge), but with bindings only for the addresses that may have static rows, judged
+    /// Like [`of_bridge`](Self::of_bridge), but with bindings only for the addresses that may have static bindings, judged
     /// by whether nodes resolve to the MACs in their Node objects.
     pub(crate) fn confirmed(&self, bridge: &str) -> Option<&BridgeBindings> {
         self.confirmed.as_ref()?.bridges.get(bridge)
@@ -343,7 +343,7 @@ impl NodeBindings {
         own_node(&inventory, topology, self.name.as_deref()).cloned()
     }
 
-    /// Adopts the addresses and MACs of an earlier run's static rows. Returns whether to plan rows and mirrors again:
+    /// Adopts the addresses and MACs of an earlier run's static bindings. Returns whether to plan rows and mirrors again:
     /// if that or `observe` changed something, or the northbound connection went up or down.
     pub fn follow_rows(&mut self) -> bool {
         let can_write = self.rows.can_write();
@@ -371,7 +371,7 @@ impl NodeBindings {
         }
     }
 
-    /// The state of the nodes' source and of the static rows, for `status`.
+    /// The state of the nodes' source and of the static bindings, for `status`.
     #[must_use]
     pub fn status(&self) -> NodeBindingsStatus {
         let warnings = self.wanted.iter().flat_map(|wanted| &wanted.warnings);
@@ -385,7 +385,7 @@ impl NodeBindings {
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
             why: self.strategy.as_ref().map(|(strategy, why)| match self.confirmations.unconfirmed() {
                 count @ 1.. if *strategy == Strategy::Static => format!(
-                    "{why}; addresses that get no static rows until they resolve to the MAC of their Node object: {count}"
+                    "{why}; addresses that get no static bindings until they resolve to the MAC of their Node object: {count}"
                 ),
                 _ => why.to_string(),
             }),

@@ -64,7 +64,7 @@ struct Driver {
     mirrors: Option<Mirrors>,
     flow_counters: FlowCounters,
     /// The bindings for node IPs. `None` if the agent started with none of these: steering enabled, a source of Node
-    /// objects, `--keep-rows`, static rows of an earlier run.
+    /// objects, `--keep-rows`, static bindings of an earlier run.
     nodes: Option<NodeBindings>,
     neighbours: Neighbours,
     /// Posts incidents as Kubernetes events; `None` unless the source of nodes is an API server.
@@ -84,7 +84,7 @@ struct Driver {
     sources: Sources,
     control: Control,
     state: StateFile,
-    /// On which bridges the agent steers, mirrors and writes static rows, as of the last `reconcile`.
+    /// On which bridges the agent steers, mirrors and writes static bindings, as of the last `reconcile`.
     duties: Duties,
 }
 
@@ -169,7 +169,7 @@ impl Driver {
         }
     }
 
-    /// Runs after each event: updates the resolvers, reconciles if the static rows need a new plan, and sends the
+    /// Runs after each event: updates the resolvers, reconciles if the static bindings need a new plan, and sends the
     /// transactions and node probes that are due.
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");

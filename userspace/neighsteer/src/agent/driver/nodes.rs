@@ -22,7 +22,7 @@ use crate::{
 };
 
 impl Driver {
-    /// Rereads in the background which static rows an earlier release wrote, if the last read was not conclusive.
+    /// Rereads in the background which static bindings an earlier release wrote, if the last read was not conclusive.
     pub(super) fn survey_again(&mut self) {
         if let Some(nodes) = &mut self.nodes {
             nodes.survey_again(
@@ -73,7 +73,7 @@ pub(super) fn members(
     GroupMembers::of(group, Arc::new(node_ips))
 }
 
-/// Looks for the static rows of earlier runs, including those at deleted ports. A failed read is logged, and gives an
+/// Looks for the static bindings of earlier runs, including those at deleted ports. A failed read is logged, and gives an
 /// empty result.
 pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &StateFile) -> Inherited {
     let (connection, recorded) = (&config.connection, state.static_ports());

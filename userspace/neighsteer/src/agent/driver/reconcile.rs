@@ -1,4 +1,4 @@
-//! Hands the desired state to the mirrors, the static rows and the bridges.
+//! Hands the desired state to the mirrors, the static bindings and the bridges.
 
 use std::{sync::Arc, time::Instant};
 
@@ -65,7 +65,7 @@ impl Driver {
         }
     }
 
-    /// Recomputes what static rows, resolvers, mirrors, steering and redirects should do on each bridge, and passes
+    /// Recomputes what static bindings, resolvers, mirrors, steering and redirects should do on each bridge, and passes
     /// that to them. The writes happen later.
     pub(super) fn reconcile(&mut self) {
         let duties = self.duties();
@@ -108,7 +108,7 @@ impl Driver {
         self.choose_redirected_bridges();
     }
 
-    /// On which bridges the agent steers, mirrors and writes static rows, given the feature gates, a pause, and which
+    /// On which bridges the agent steers, mirrors and writes static bindings, given the feature gates, a pause, and which
     /// bridges another program steers.
     pub(super) fn duties(&self) -> Duties {
         duties_of(

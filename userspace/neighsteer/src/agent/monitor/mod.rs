@@ -383,7 +383,7 @@ impl Neighbours {
         findings.extend(meters.assess(&Vec::from_iter(self.inspections(known)), &findings));
         self.meters = meters;
         findings.extend(self.binding_growth(known));
-        // An inspection does not know that static rows have followed a node.
+        // An inspection does not know that static bindings have followed a node.
         let failovers = known
             .nodes
             .iter()

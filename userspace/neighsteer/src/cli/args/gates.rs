@@ -39,7 +39,7 @@ pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
 }
 
 /// The default of `--node-bindings`: `static` if `--disable-udn-arp-ndp-flood` is on and `--steer` is unset, so that an
-/// upgrade keeps an earlier release's static rows. Otherwise `asked`.
+/// upgrade keeps an earlier release's static bindings. Otherwise `asked`.
 pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {
     if matches.contains_id(STEER) || !matches.get_flag(STEERING) {
         Strategy::Asked

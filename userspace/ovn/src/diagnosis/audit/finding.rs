@@ -211,7 +211,7 @@ pub struct RouterRows {
     /// Neighbours without a row on this router, whose source row has a timestamp 1 to 10 s old. Packets may wait.
     pub late: BTreeSet<IpAddr>,
     /// Neighbours without a row on this router, whose source row is older than for `late`; and node addresses for which
-    /// only other followers have a static row.
+    /// only other followers have a static binding.
     pub missing: BTreeSet<IpAddr>,
     /// Neighbours whose row has the right MAC, but expires soon and before the source's.
     pub stale: BTreeSet<IpAddr>,

@@ -23,7 +23,7 @@ use crate::{
 /// A source row that is younger than this may not have been mirrored yet, in ms.
 const IN_FLIGHT_MS: i64 = 1_000;
 
-/// Compares the rows of a bridge's followers with the source's. If one follower has a static row for a node's address,
+/// Compares the rows of a bridge's followers with the source's. If one follower has a static binding for a node's address,
 /// all followers must have it.
 #[must_use]
 pub fn mirrored(
@@ -88,7 +88,7 @@ pub fn mirrored(
     wrong.map(Finding::Rows).collect()
 }
 
-/// The MACs in the followers' static rows, by address and port. Every address but the masquerade addresses
+/// The MACs in the followers' static bindings, by address and port. Every address but the masquerade addresses
 /// counts as a node's.
 fn nodes<'a>(
     group: &BridgeGroup,

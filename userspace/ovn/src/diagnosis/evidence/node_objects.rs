@@ -137,7 +137,7 @@ pub(crate) fn disagreements(
                 .chain(instead(&node.addresses))
                 .map(|other| Disagreement {
                     what: format!("the object of the node {} has {other}", node.name),
-                    effect: "static rows of other nodes do not lead to this node's routers",
+                    effect: "static bindings of other nodes do not lead to this node's routers",
                     mac,
                 }),
         );

@@ -142,7 +142,7 @@ impl Inspection<'_> {
         })?;
         let reads_followers =
             self.bindings?.routers_not_read() < self.evidence.group.followers.len();
-        // For a node, OVN-Kubernetes gives followers static rows instead.
+        // For a node, OVN-Kubernetes gives followers static bindings instead.
         let mut nodes = self.own.objects.others.iter();
         if !reads_followers || nodes.any(|node| node.addresses.contains(&address)) {
             return None;
@@ -269,7 +269,7 @@ impl Inspection<'_> {
         let kind = if address.is_ipv4() {
             "ARP request"
         } else {
-            "neighbor solicitation"
+            "neighbour solicitation"
         };
         let (requests, seconds) = (
             counted(series.requests, kind),

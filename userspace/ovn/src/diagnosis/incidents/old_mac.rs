@@ -70,7 +70,7 @@ impl Inspection<'_> {
                 format!("`ip neigh del {address} dev {}` makes the kernel resolve it again", self.evidence.group.bridge),
             ),
             (true, Some(_)) => (
-                format!("gateway routers with a static row cannot reach {address}"),
+                format!("gateway routers with a static binding cannot reach {address}"),
                 "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node writes it".to_owned(),
             ),
             (true, None) => return None,
@@ -158,7 +158,7 @@ impl From<Failover> for Diagnosis {
             bridge: Some(bridge),
             subject: ip.to_string(),
             what: format!("{ip} answers at {wire}, and not at {node}, which its Node object has"),
-            effect: format!("its static rows have {wire} until {node} answers again or the object changes"),
+            effect: format!("its static bindings have {wire} until {node} answers again or the object changes"),
             advice: "restart ovnkube-node on that node, which writes k8s.ovn.org/l3-gateway-config; if the node is down, another host has taken its address".to_owned(),
         }
     }

@@ -219,7 +219,7 @@ impl Inspection<'_> {
         let (protocol, announce) = if address.is_ipv4() {
             ("ARP", "gratuitous ARP")
         } else {
-            ("NDP", "an unsolicited neighbor advertisement")
+            ("NDP", "an unsolicited neighbour advertisement")
         };
         let other_reason = if destination == address || series.destinations > 1 {
             "a new firewall rule looks the same".to_owned()

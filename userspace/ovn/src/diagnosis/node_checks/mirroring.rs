@@ -25,7 +25,7 @@ pub fn not_mirrored(
     if bindings.routers_not_read() >= group.followers.len() {
         return None;
     }
-    // For a node, OVN-Kubernetes gives followers static rows instead.
+    // For a node, OVN-Kubernetes gives followers static bindings instead.
     let nodes: BTreeSet<_> = nodes
         .into_iter()
         .chain(routing.routes().node_addresses())

@@ -300,9 +300,9 @@ fn dropped(
     let (frames, family) = match (probe.router, probe.kind) {
         _ if routers.is_empty() => return None,
         (None, TrafficKind::UnicastArp) => ("ARP replies", "IPv4"),
-        (None, TrafficKind::UnicastNa) => ("neighbor advertisements", "IPv6"),
+        (None, TrafficKind::UnicastNa) => ("neighbour advertisements", "IPv6"),
         (Some(_), TrafficKind::BroadcastArp) => ("ARP requests", "IPv4"),
-        (Some(_), _) => ("neighbor solicitations", "IPv6"),
+        (Some(_), _) => ("neighbour solicitations", "IPv6"),
         // A first packet needs no announcement; `old-mac` reports a missed one.
         (None, _) => return None,
     };

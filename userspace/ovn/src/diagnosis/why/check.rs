@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// The result of one check that `neighsteer why` makes on the path from a pod to a neighbor and back.
+/// The result of one check that `neighsteer why` makes on the path from a pod to a neighbour and back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
     /// The part of the path that was checked.
@@ -34,17 +34,17 @@ pub enum Outcome {
     Wrong,
 }
 
-/// A part of the path from a pod to a neighbor and back.
+/// A part of the path from a pod to a neighbour and back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
-    /// Whether and by which neighbor the router reaches the address.
+    /// Whether and by which neighbour the router reaches the address.
     Route,
-    /// Which hosts reply for the neighbor's address.
+    /// Which hosts reply for the neighbour's address.
     Wire,
-    /// The MAC that the router has for the neighbor.
+    /// The MAC that the router has for the neighbour.
     Binding,
-    /// The bridge's FDB entry for the neighbor's MAC.
+    /// The bridge's FDB entry for the neighbour's MAC.
     Forwarding,
     /// The flows that take the router's packets out.
     Flows,

@@ -1,4 +1,4 @@
-//! The checks of one neighbor after the wire: its binding, the flows, and the path of its replies.
+//! The checks of one neighbour after the wire: its binding, the flows, and the path of its replies.
 
 use std::sync::Arc;
 
@@ -40,12 +40,12 @@ impl Evidence<'_> {
         checks
     }
 
-    /// The neighbor's MAC: from the probe's reply, or without a probe from the agent.
+    /// The neighbour's MAC: from the probe's reply, or without a probe from the agent.
     pub(super) fn mac(&self) -> Option<Mac> {
         self.wire.mac(self.gateway)
     }
 
-    /// The MAC that the router sent to before the probe, with the static row if the MAC is from one.
+    /// The MAC that the router sent to before the probe, with the static binding if the MAC is from one.
     pub(super) fn bound(&self) -> Option<(Mac, Option<StaticBinding>)> {
         match (self.static_binding, self.before[0]) {
             (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
@@ -161,7 +161,7 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
                 let kind = if ip.is_ipv4() {
                     "ARP requests"
                 } else {
-                    "neighbor solicitations"
+                    "neighbour solicitations"
                 };
                 format!("{kind} of {router} for {ip} do not leave {bridge} towards it")
             }

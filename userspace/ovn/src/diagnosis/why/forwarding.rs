@@ -1,4 +1,4 @@
-//! The check of the bridge's forwarding entry for a neighbor, as it was before the probe.
+//! The check of the bridge's forwarding entry for a neighbour, as it was before the probe.
 
 use std::sync::Arc;
 

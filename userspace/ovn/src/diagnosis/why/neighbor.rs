@@ -1,4 +1,4 @@
-//! The evidence that `why` collects about one neighbor, and the check of its replies on the wire.
+//! The evidence that `why` collects about one neighbour, and the check of its replies on the wire.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// The rows, traces and probe replies that `why` has collected for one neighbor.
+/// The rows, traces and probe replies that `why` has collected for one neighbour.
 #[derive(Clone, Debug)]
 pub struct Evidence<'a> {
     /// The bridge's gateway routers.
@@ -25,7 +25,7 @@ pub struct Evidence<'a> {
     pub gateway: &'a Gateway,
     /// The name of the gateway router to check.
     pub router: Arc<str>,
-    /// The neighbor to check: the pod's destination if that is on-link, or else a next hop towards it.
+    /// The neighbour to check: the pod's destination if that is on-link, or else a next hop towards it.
     pub neighbor: IpAddr,
     /// Whether this node's agent is unreachable, observes, is paused or steers.
     pub agent: Agent,
@@ -39,17 +39,17 @@ pub struct Evidence<'a> {
     pub after: [Option<Mac>; 2],
     /// The new MAC for each old one, if a redirect takes the router's packets.
     pub redirected: BTreeMap<Mac, Mac>,
-    /// The port of the bridge's forwarding entry for the neighbor's MAC.
+    /// The port of the bridge's forwarding entry for the neighbour's MAC.
     pub port: Option<Arc<str>>,
     /// The trace of the router's packets.
     pub egress: Egress,
-    /// The trace of the neighbor's ARP reply or NA.
+    /// The trace of the neighbour's ARP reply or NA.
     pub reply: ReplyPath,
-    /// The port of the FDB entry for the neighbor's MAC before the probe; `None` without an entry or without a probe.
+    /// The port of the FDB entry for the neighbour's MAC before the probe; `None` without an entry or without a probe.
     pub port_before: Option<Arc<str>>,
-    /// Whether the neighbor's reply to the probe came in by the uplink.
+    /// Whether the neighbour's reply to the probe came in by the uplink.
     pub is_behind_uplink: bool,
-    /// The first flow that outputs the neighbor's traced reply, or else the last flow that matches the reply. In `ovs-
+    /// The first flow that outputs the neighbour's traced reply, or else the last flow that matches the reply. In `ovs-
     /// ofctl` syntax, with a long action list cut short.
     pub reply_flow: Option<String>,
     /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
@@ -73,10 +73,10 @@ pub enum Agent {
     Steering,
 }
 
-/// The result of probing a neighbor with ARP requests or NS.
+/// The result of probing a neighbour with ARP requests or NS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnWire {
-    /// A probe was sent, and these frames claimed the neighbor's address.
+    /// A probe was sent, and these frames claimed the neighbour's address.
     Probed(Vec<Received>),
     /// The uplink has no carrier.
     LinkDown,
@@ -86,7 +86,7 @@ pub enum OnWire {
         reason: String,
         /// How to get a probe sent.
         advice: &'static str,
-        /// The neighbor's MAC as the agent saw it last.
+        /// The neighbour's MAC as the agent saw it last.
         mac: Option<Mac>,
     },
 }
@@ -102,7 +102,7 @@ pub struct StaticBinding {
     pub is_ours: bool,
 }
 
-/// What the bridge does with the router's IP packet to the neighbor, and with its ARP request or NS.
+/// What the bridge does with the router's IP packet to the neighbour, and with its ARP request or NS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Egress {
     /// The ports, such as the uplink, by which the router's IP packet leaves the bridge.
@@ -115,7 +115,7 @@ pub struct Egress {
     pub request_ports: Vec<Arc<str>>,
 }
 
-/// What the bridge does with the neighbor's ARP reply or NA.
+/// What the bridge does with the neighbour's ARP reply or NA.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -151,7 +151,7 @@ pub enum Steering {
 }
 
 impl OnWire {
-    /// The neighbor's MAC: from the probe's reply, or without a probe from the agent.
+    /// The neighbour's MAC: from the probe's reply, or without a probe from the agent.
     #[must_use]
     pub fn mac(&self, gateway: &Gateway) -> Option<Mac> {
         match self {
@@ -236,7 +236,7 @@ impl OnWire {
                     "{ip} sends its replies to {other}, but the gateway routers have {}",
                     group.bridge_mac
                 ),
-                "remove the host's static neighbor entry for this node",
+                "remove the host's static neighbour entry for this node",
             ),
             Some((Received { mac, .. }, Ok(Learning::Updates))) => (
                 format!("{ip} sends no reply: {mac} only announces the address"),
@@ -263,7 +263,7 @@ impl OnWire {
 
 impl Evidence<'_> {
     /// Whether `after` still lacks a MAC that the probe's reply should give the router or the source, through OVN or a
-    /// mirror. False if the router has a static row.
+    /// mirror. False if the router has a static binding.
     #[must_use]
     pub fn awaits_learning(&self) -> bool {
         let (OnWire::Probed(_), Some(mac)) = (&self.wire, self.wire.mac(self.gateway)) else {

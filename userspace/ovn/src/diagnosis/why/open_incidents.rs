@@ -15,7 +15,7 @@ use crate::{
 /// How many open incidents are listed.
 const MAX_INCIDENTS: usize = 8;
 
-/// A neighbor that `why` has checked.
+/// A neighbour that `why` has checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Hop {
     /// The destination if that is on-link, or else a next hop.
@@ -24,7 +24,7 @@ pub struct Hop {
     pub mac: Option<Mac>,
     /// Whether a probe has got a reply.
     pub has_replied: bool,
-    /// Whether the router has a learnt or static row for the neighbor.
+    /// Whether the router has a learnt or static binding for the neighbour.
     pub has_binding: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct CheckedPath<'a> {
     pub address: IpAddr,
     /// The result of the route check.
     pub route: &'a Route,
-    /// The neighbors that were checked.
+    /// The neighbours that were checked.
     pub hops: &'a [Hop],
 }
 

@@ -1,4 +1,4 @@
-//! The first check: which neighbors a pod's packet is sent to, if it leaves by the bridge at all.
+//! The first check: which neighbours a pod's packet is sent to, if it leaves by the bridge at all.
 
 use std::net::IpAddr;
 
@@ -15,9 +15,9 @@ use crate::model::{
 pub struct Route {
     /// The check, as `why` prints it.
     pub check: Check,
-    /// The neighbors to check next.
+    /// The neighbours to check next.
     pub neighbors: Vec<IpAddr>,
-    /// Whether the host sends the packets to the neighbors (gateway mode local), and not the gateway router.
+    /// Whether the host sends the packets to the neighbours (gateway mode local), and not the gateway router.
     pub is_by_host: bool,
     /// The address to which the gateway router SNATs the packet; `None` if none is known.
     pub source: Option<IpAddr>,
@@ -35,7 +35,7 @@ pub fn check_route(
     let (name, bridge, role) = (&router.name, &group.bridge, gateway.role(address));
     let (mut neighbors, mut is_by_host, mut snat) = (Vec::new(), false, None);
     let not_checked = |what: String, advice: &str| {
-        let found = format!("{address} is {what}: no neighbor on {bridge} is resolved for it");
+        let found = format!("{address} is {what}: no neighbour on {bridge} is resolved for it");
         Part::Route.unknown(found, advice)
     };
     let trace = "trace the packet with ovnkube-trace or ovn-trace";
@@ -97,7 +97,7 @@ pub fn check_route(
             Part::Route.unknown(
                 format!(
                     "pods leave by the management port, not by {name} (gateway mode local): the host's routes, \
-                     firewall and neighbor table are not checked"
+                     firewall and neighbour table are not checked"
                 ),
                 format!("on the node, run `ip neigh show dev {bridge}` and {}", route_lookup(router, pod, address)),
             )
@@ -105,7 +105,7 @@ pub fn check_route(
         (_, Path::External { next_hops, source }) => {
             (neighbors, snat) = (next_hops, source);
             Part::Route.ok(if neighbors == [address] {
-format!("{address} is a neighbor of {name} on {bridge}")
+format!("{address} is a neighbour of {name} on {bridge}")
 } else {
 format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors))
 })

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::warning::Warning;
 use crate::ids::Mac;
 
-/// What the followers' static rows for an address should be.
+/// What the followers' static bindings for an address should be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanted {
@@ -40,7 +40,7 @@ impl Claims {
         claim.claimants.insert(Arc::clone(claimant));
     }
 
-    /// Records that this node, `claimant`, also reports `ip`, so that the static rows for `ip` stay as they are. Does
+    /// Records that this node, `claimant`, also reports `ip`, so that the static bindings for `ip` stay as they are. Does
     /// nothing unless another node has reported `ip`.
     pub(super) fn contest(&mut self, ip: IpAddr, claimant: &Arc<str>) {
         if self.0.contains_key(&ip) {

@@ -1,6 +1,6 @@
 //! Whether other nodes are reached at the MACs of their Node objects.
 //!
-//! Some fabrics answer every ARP request and NS with their own MAC, and carry only what is sent to it. A static row with
+//! Some fabrics answer every ARP request and NS with their own MAC, and carry only what is sent to it. A static binding with
 //! a node's MAC loses all packets there, and its router sends no request that would show that. So routers resolve a
 //! node themselves until the host or the source has confirmed a MAC. No frame is sent for this.
 
@@ -15,7 +15,7 @@ use crate::ids::Mac;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// Neither the host nor the source has resolved the address. It gets no new static rows.
+    /// Neither the host nor the source has resolved the address. It gets no new static bindings.
     #[default]
     Unknown,
     /// The address has resolved to another MAC than its Node object has, and gets no rows.
@@ -38,7 +38,7 @@ impl State {
 /// The addresses of one bridge's nodes, each with the MAC of its Node object and whether ARP or NDP has confirmed it.
 type Addresses = BTreeMap<IpAddr, (Option<Mac>, State)>;
 
-/// Withholds static rows until ARP or NDP confirms the MACs in the Node objects: some fabrics answer with their own
+/// Withholds static bindings until ARP or NDP confirms the MACs in the Node objects: some fabrics answer with their own
 /// MAC. Has one entry for each node address.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
@@ -90,7 +90,7 @@ impl Confirmations {
         planned
     }
 
-    /// Presumes unconfirmed addresses to be right if they already have a static row of ours. Call it once rows are
+    /// Presumes unconfirmed addresses to be right if they already have a static binding of ours. Call it once rows are
     /// known. Returns whether to call `plan` again.
     pub fn inherit(&mut self, rows: &StaticBindings) -> bool {
         if !std::mem::take(&mut self.is_unchecked) {

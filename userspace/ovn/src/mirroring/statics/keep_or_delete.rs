@@ -1,4 +1,4 @@
-//! Decides whether a port's static rows for one address are kept, inserted, replaced, or deleted as stale.
+//! Decides whether a port's static bindings for one address are kept, inserted, replaced, or deleted as stale.
 
 use std::net::IpAddr;
 
@@ -45,7 +45,7 @@ impl From<&StaticRow> for Known {
     }
 }
 
-/// Whether an address's static rows on a bridge get a MAC or stay as they are; `None` if they are to be deleted. If the
+/// Whether an address's static bindings on a bridge get a MAC or stay as they are; `None` if they are to be deleted. If the
 /// bridge's nodes are not known, it is [`Wanted::Keep`].
 pub(super) fn wanted_for(bridge: Option<&BridgeBindings>, ip: IpAddr) -> Option<Wanted> {
     bridge.map_or(Some(Wanted::Keep), |bridge| {
@@ -68,7 +68,7 @@ pub(super) enum Rule {
     Remove(Reason),
 }
 
-/// Whether to leave, write or delete a port's static rows for one address. `node` is the result of `wanted_for`;
+/// Whether to leave, write or delete a port's static bindings for one address. `node` is the result of `wanted_for`;
 /// `nodes_known` is false while no Node object has been read.
 pub(super) const fn rule(
     treatment: Treatment,

@@ -16,11 +16,11 @@ pub(super) struct Key {
     pub(super) ip: IpAddr,
 }
 
-/// A router port that has static rows, or whose static rows the agent manages.
+/// A router port that has static bindings, or whose static bindings the agent manages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     pub(super) name: Arc<str>,
-    /// The port's bridge, and which writes are allowed there; `None` if the agent does not manage its static rows.
+    /// The port's bridge, and which writes are allowed there; `None` if the agent does not manage its static bindings.
     pub(super) role: Option<Target>,
     /// The number of the port's rows that neighsteer wrote.
     pub(super) ours: usize,

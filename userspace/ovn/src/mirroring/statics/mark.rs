@@ -9,7 +9,7 @@
 
 use crate::{ids::Mac, ovsdb::Uuid};
 
-/// Bytes 6 to 9 of the UUID of each static row that neighsteer inserts. They mark the row as ours.
+/// Bytes 6 to 9 of the UUID of each static binding that neighsteer inserts. They mark the row as ours.
 const TAG: [u8; 4] = [0x8e, 0x65, 0xa9, 0x67];
 
 /// Who wrote a row.
@@ -23,7 +23,7 @@ pub enum Owner {
     Foreign,
 }
 
-/// A new UUID that marks a static row as neighsteer's: six random bytes, a fixed tag, then `mac`.
+/// A new UUID that marks a static binding as neighsteer's: six random bytes, a fixed tag, then `mac`.
 #[must_use]
 pub fn marked_uuid(mac: Mac) -> Uuid {
     let mut bytes = Uuid::random().0.into_bytes();
@@ -40,7 +40,7 @@ pub fn marked_mac(uuid: Uuid) -> Option<String> {
     head.ends_with(&TAG).then(|| spelling(Mac(*mac)))
 }
 
-/// A MAC in upper case, as in our static rows. OVN-Kubernetes writes lower case, so its updates can be detected.
+/// A MAC in upper case, as in our static bindings. OVN-Kubernetes writes lower case, so its updates can be detected.
 pub(super) fn spelling(mac: Mac) -> String {
     mac.to_string().to_ascii_uppercase()
 }

@@ -1,7 +1,7 @@
 //! A node that has another MAC on the wire than in its Node object, as after a failover of its bond.
 //!
 //! A frame that claims a node's address for another MAC changes nothing by itself: any host can send one. It
-//! starts a [`Probe`], and the static rows get the new MAC only if the present one does not answer.
+//! starts a [`Probe`], and the static bindings get the new MAC only if the present one does not answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ struct Address {
     node: Mac,
     /// The MAC that the rows get instead of `node`; `None` if the address has not failed over.
     wire: Option<Mac>,
-    /// Whether `wire` was taken from the static rows of an earlier run, and no probe has ended since.
+    /// Whether `wire` was taken from the static bindings of an earlier run, and no probe has ended since.
     is_inherited: bool,
     /// The last other MAC that has claimed the address, until a probe starts.
     claimant: Option<Mac>,
@@ -118,11 +118,11 @@ pub struct Failover {
     pub ip: IpAddr,
     /// The MAC in the Node object.
     pub node: Mac,
-    /// The MAC that answers, and that the static rows have.
+    /// The MAC that answers, and that the static bindings have.
     pub wire: Mac,
 }
 
-/// Tracks at which MAC each node with static rows really answers, and schedules the probes. Its
+/// Tracks at which MAC each node with static bindings really answers, and schedules the probes. Its
 /// size is bounded by the nodes' addresses.
 #[derive(Clone, Debug, Default)]
 pub struct Failovers {

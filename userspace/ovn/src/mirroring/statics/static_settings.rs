@@ -1,10 +1,10 @@
-//! The settings and the mode of static rows.
+//! The settings and the mode of static bindings.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{mirroring::writer::Retry, model::masquerade::Masquerade};
 
-/// The delays, the transaction size and the excluded addresses for writing static rows. All times in ms.
+/// The delays, the transaction size and the excluded addresses for writing static bindings. All times in ms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Changes are written once no further one has come for this long.
@@ -35,7 +35,7 @@ impl Default for Settings {
     }
 }
 
-/// Whether the agent writes all needed static rows, only maintains the existing ones, or deletes its rows.
+/// Whether the agent writes all needed static bindings, only maintains the existing ones, or deletes its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {

@@ -1,4 +1,4 @@
-//! The state of static rows, as `status` and the metrics show it.
+//! The state of static bindings, as `status` and the metrics show it.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Treatment, static_settings::Mode, write_counters::Counters};
 
-/// The mode, the numbers of ports and static rows, and the counters, for `neighsteer status` and the metrics.
+/// The mode, the numbers of ports and static bindings, and the counters, for `neighsteer status` and the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -14,10 +14,10 @@ pub struct Status {
     pub synced: bool,
     /// Whether the nodes are known.
     pub nodes_known: bool,
-    /// Whether the agent writes all needed static rows, only maintains the existing ones, or deletes its rows.
+    /// Whether the agent writes all needed static bindings, only maintains the existing ones, or deletes its rows.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub mode: Mode,
-    /// The number of router ports whose static rows the agent manages, by `Treatment`, such as follower or paused.
+    /// The number of router ports whose static bindings the agent manages, by `Treatment`, such as follower or paused.
     #[serde(deserialize_with = "crate::base::lenient::known_keys")]
     pub targets: BTreeMap<Treatment, usize>,
     /// The number of monitored rows of any owner, without the `unreadable` ones.

@@ -1,4 +1,4 @@
-//! Writes of static rows, their reasons, and their OVSDB operations.
+//! Writes of static bindings, their reasons, and their OVSDB operations.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -26,7 +26,7 @@ pub enum Reason {
     NoOverride,
     /// Another row is for the same address, spelt differently.
     Double,
-    /// The address is to have no static row: for example, no node has it, or a proxy answers for it.
+    /// The address is to have no static binding: for example, no node has it, or a proxy answers for it.
     NoNode,
     /// The port belongs to the default network's router, which learns by itself.
     DefaultSource,
@@ -76,9 +76,9 @@ impl RowWrite {
     }
 }
 
-/// One static row to insert or delete, with its port, its address and the reason.
+/// One static binding to insert or delete, with its port, its address and the reason.
 pub type RowOperation = writer::RowOperation<RowWrite, Reason>;
-/// The static rows of one transaction, which commits only if each router port that gets a new row still exists.
+/// The static bindings of one transaction, which commits only if each router port that gets a new row still exists.
 pub type Batch = writer::Batch<RowWrite, Reason>;
 
 impl RowChange for RowWrite {

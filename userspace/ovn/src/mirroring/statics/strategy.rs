@@ -1,4 +1,4 @@
-//! Decides whether followers get static rows of node IPs, or resolve nodes themselves.
+//! Decides whether followers get static bindings of node IPs, or resolve nodes themselves.
 
 use std::{fmt, sync::Arc};
 
@@ -13,7 +13,7 @@ pub enum Strategy {
     /// Northbound `Static_MAC_Binding` rows, which never age.
     #[default]
     Static,
-    /// No static rows: each gateway router resolves a node when it needs it.
+    /// No static bindings: each gateway router resolves a node when it needs it.
     Asked,
 }
 
@@ -26,34 +26,34 @@ impl fmt::Display for Strategy {
     }
 }
 
-/// The default limit of static rows before OVN 25.03. With 10,000 rows, one loop of such a northd
+/// The default limit of static bindings before OVN 25.03. With 10,000 rows, one loop of such a northd
 /// takes four seconds; with 50,000, a hundred.
 pub const BOUND: usize = 5_000;
 
-/// Why followers get static rows for node IPs, or resolve nodes themselves.
+/// Why followers get static bindings for node IPs, or resolve nodes themselves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case", tag = "why")]
 pub enum Why {
     /// `--node-bindings asked` is configured.
     #[error("--node-bindings is asked")]
     Configured,
-    /// This northd's time grows only linearly with the static rows, so there is no limit.
+    /// This northd's time grows only linearly with the static bindings, so there is no limit.
     #[error("--node-bindings is static, and OVN {version} needs no limit of rows")]
     NewOvn {
         /// `northd_internal_version`.
         version: String,
     },
-    /// The static rows are within the limit.
-    #[error("{rows} static rows are within the bound of {bound}")]
+    /// The static bindings are within the limit.
+    #[error("{rows} static bindings are within the bound of {bound}")]
     FewRows {
         /// How many rows are wanted.
         rows: usize,
         /// The limit in effect: a fifth below the configured one if the strategy was `asked`.
         bound: usize,
     },
-    /// The static rows exceed the limit, and this northd's time may grow with their square.
+    /// The static bindings exceed the limit, and this northd's time may grow with their square.
     #[error(
-        "{rows} static rows are beyond the bound of {bound}, and {} slows down with the square of their number (OVN 25.03 does not)",
+        "{rows} static bindings are beyond the bound of {bound}, and {} slows down with the square of their number (OVN 25.03 does not)",
         version_text(version.as_deref())
     )]
     ManyRows {
@@ -81,12 +81,12 @@ pub fn northd_version(rows: &Rows) -> Option<&Arc<str>> {
     roots.find_map(|root| root.options.get("northd_internal_version"))
 }
 
-/// Whether followers get static rows for node IPs or resolve nodes themselves, and why.
+/// Whether followers get static bindings for node IPs or resolve nodes themselves, and why.
 ///
-/// `wanted` is the configured strategy, `rows` the number of static rows that it needs, and `bound`
+/// `wanted` is the configured strategy, `rows` the number of static bindings that it needs, and `bound`
 /// their limit before OVN 25.03. A missing or unreadable `version` counts as old: routers can
-/// resolve nodes with any version, while many static rows make an old northd useless. `current` is
-/// the strategy in force: static rows come back only if they are a fifth below the limit, so that
+/// resolve nodes with any version, while many static bindings make an old northd useless. `current` is
+/// the strategy in force: static bindings come back only if they are a fifth below the limit, so that
 /// one node more or less does not rewrite everything.
 #[must_use]
 pub fn strategy(
@@ -120,8 +120,8 @@ pub fn strategy(
     }
 }
 
-/// Whether northd's time grows only linearly with the static rows. It does from OVN 25.03 on, which
-/// gives a static row the same UUID in both databases.
+/// Whether northd's time grows only linearly with the static bindings. It does from OVN 25.03 on, which
+/// gives a static binding the same UUID in both databases.
 fn is_linear(version: &str) -> bool {
     let mut parts = version.trim().split(['.', '-']);
     let mut number = || parts.next()?.parse::<u32>().ok();
@@ -192,7 +192,7 @@ mod tests {
         );
         assert_eq!(
             say(None),
-            "9000 static rows are beyond the bound of 5000, and OVN of an unknown version perhaps \
+            "9000 static bindings are beyond the bound of 5000, and OVN of an unknown version perhaps \
              slows down with the square of their number (OVN 25.03 does not)"
         );
     }

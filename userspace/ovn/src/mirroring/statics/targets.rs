@@ -15,7 +15,7 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// A router port's role, which decides whether our static rows there are inserted, only maintained, left or deleted.
+/// A router port's role, which decides whether our static bindings there are inserted, only maintained, left or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Treatment {
@@ -53,7 +53,7 @@ impl Treatment {
     }
 }
 
-/// A gateway router's external port that has, or may get, static rows from neighsteer.
+/// A gateway router's external port that has, or may get, static bindings from neighsteer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The router port's name, `logical_port` of its rows.
@@ -63,7 +63,7 @@ pub struct Target {
     /// The bridge for whose nodes the port gets rows; `None` if no bridge mapping names one, or no gateway router of
     /// this chassis has the port.
     pub bridge: Option<Arc<str>>,
-    /// Whether our static rows at the port are inserted, only maintained, left or deleted.
+    /// Whether our static bindings at the port are inserted, only maintained, left or deleted.
     pub treatment: Treatment,
 }
 

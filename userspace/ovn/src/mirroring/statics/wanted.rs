@@ -46,7 +46,7 @@ impl BridgeBindings {
         self.bound().count()
     }
 
-    /// The addresses that the mirror leaves alone: this node's own, and those that get static rows.
+    /// The addresses that the mirror leaves alone: this node's own, and those that get static bindings.
     #[must_use]
     pub fn not_mirrored(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
         let bound = self.bound().filter(|_| strategy == Strategy::Static);
@@ -368,7 +368,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// How many static rows are wanted. [`Treatment::Held`] routers count too: they are followers again
+/// How many static bindings are wanted. [`Treatment::Held`] routers count too: they are followers again
 /// once ovs-vswitchd has their ports, and its restarts should not change the strategy.
 #[must_use]
 pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {

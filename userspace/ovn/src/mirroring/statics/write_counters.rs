@@ -1,11 +1,11 @@
-//! Counters of static rows and their transactions.
+//! Counters of static bindings and their transactions.
 
 use serde::{Deserialize, Serialize};
 
 use super::static_write::{Reason, RowWrite};
 use crate::mirroring::writer::Errors;
 
-/// The numbers of committed writes of static rows, by kind.
+/// The numbers of committed writes of static bindings, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Writes {
@@ -42,7 +42,7 @@ impl Writes {
     }
 }
 
-/// The counters of static rows since the agent's start.
+/// The counters of static bindings since the agent's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {

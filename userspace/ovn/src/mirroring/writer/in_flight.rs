@@ -199,7 +199,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// The UUIDs of the rows that the operations at the positions `missed` did not match. Such a row is gone, or is a
-    /// static row that another program has taken over.
+    /// static binding that another program has taken over.
     pub(crate) fn missed(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
         let rows = self.rows(id);
         let missed = missed.iter().filter_map(|position| rows.get(*position));

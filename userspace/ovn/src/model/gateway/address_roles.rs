@@ -1,4 +1,4 @@
-//! Finds the [`Role`] of an address: the node's own, a next hop, another neighbor, or remote.
+//! Finds the [`Role`] of an address: the node's own, a next hop, another neighbour, or remote.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -15,7 +15,7 @@ use crate::{
 static DEFAULT_MASQUERADE: LazyLock<Masquerade> = LazyLock::new(Masquerade::default);
 
 impl Gateway {
-    /// Classifies an address as the gateway routers see it: their own, a next hop, another neighbor, or remote.
+    /// Classifies an address as the gateway routers see it: their own, a next hop, another neighbour, or remote.
     #[must_use]
     pub fn role(&self, ip: IpAddr) -> Role {
         let is_broadcast = ip == Ipv4Addr::BROADCAST;

@@ -33,15 +33,15 @@ pub struct Received {
 /// The kinds of ARP and NDP messages for which OVN has different rules of learning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// An ARP reply, gratuitous or not, or a neighbor advertisement that is no [`Form::UnsolicitedAdvertisement`].
+    /// An ARP reply, gratuitous or not, or a neighbour advertisement that is no [`Form::UnsolicitedAdvertisement`].
     Reply,
-    /// A neighbor advertisement from a link-local address to a multicast group.
+    /// A neighbour advertisement from a link-local address to a multicast group.
     UnsolicitedAdvertisement,
     /// An ARP request for the sender's own address.
     GratuitousRequest,
     /// An ARP request that is not gratuitous, with its target address.
     Request(Ipv4Addr),
-    /// A neighbor solicitation.
+    /// A neighbour solicitation.
     Solicitation,
 }
 
@@ -61,7 +61,7 @@ pub enum Rejection {
     OtherVlan(u16),
     /// The frame is unicast to another MAC than the routers'. Holds that destination MAC.
     OtherDestination(Mac),
-    /// The sender's IP address is no neighbor's. Holds the role that the address has instead.
+    /// The sender's IP address is no neighbour's. Holds the role that the address has instead.
     NoNeighbor(Role),
 }
 
@@ -106,10 +106,10 @@ impl fmt::Display for Form {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Reply => "a reply",
-            Self::UnsolicitedAdvertisement => "an unsolicited neighbor advertisement",
+            Self::UnsolicitedAdvertisement => "an unsolicited neighbour advertisement",
             Self::GratuitousRequest => "a gratuitous ARP request",
             Self::Request(_) => "an ARP request",
-            Self::Solicitation => "a neighbor solicitation",
+            Self::Solicitation => "a neighbour solicitation",
         })
     }
 }
@@ -118,7 +118,7 @@ impl Gateway {
     /// Checks that the routers can have a MAC binding for a sender with this address in this VLAN (0 for none).
     ///
     /// # Errors
-    /// If the routers are in another VLAN, or the address is no neighbor's.
+    /// If the routers are in another VLAN, or the address is no neighbour's.
     pub fn accepts(&self, vlan: u16, address: IpAddr) -> Result<(), Rejection> {
         match self.role(address) {
             role if !role.is_neighbor() => Err(Rejection::NoNeighbor(role)),
@@ -127,7 +127,7 @@ impl Gateway {
         }
     }
 
-    /// Whether routers learn from the requests of a neighbor, gratuitous or not. OVN ignores ARP requests from outside the
+    /// Whether routers learn from the requests of a neighbour, gratuitous or not. OVN ignores ARP requests from outside the
     /// port's networks, as from the gateway of a node with a /32.
     pub(crate) fn learns_from_requests_of(&self, address: IpAddr) -> bool {
         address.is_ipv6()

@@ -1,6 +1,6 @@
 //! What OVN's gateway routers do on a bridge: their addresses, what they learn, and where they send a pod's packets.
 //!
-//! * [`Gateway::role`]: whether an address is the node's, a neighbor's or remote.
+//! * [`Gateway::role`]: whether an address is the node's, a neighbour's or remote.
 //! * [`Gateway::accepts`], [`Gateway::learns_from`]: which ARP and NDP frames make a MAC binding.
 //! * [`Northbound::path`]: where a pod's packet goes, by routes and policies.
 //! * [`network_name`], [`network_of_router`]: networks by their names in Kubernetes.

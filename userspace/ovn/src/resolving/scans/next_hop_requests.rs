@@ -15,7 +15,7 @@ use crate::model::{
 const MAX_NEXT_HOPS: usize = 16;
 
 /// The ARP requests for up to 16 IPv4 next hops of a group, as its source would send them. The masquerade subnet's next
-/// hop is left out: it has a static row, and never answers.
+/// hop is left out: it has a static binding, and never answers.
 #[must_use]
 pub fn next_hop_requests(group: &BridgeGroup, masquerade: &Masquerade) -> Vec<Vec<u8>> {
     let next_hops = group.on_link.next_hops();

@@ -1,4 +1,4 @@
-//! Finds the ports that static rows name and no router has. It only reads.
+//! Finds the ports that static bindings name and no router has. It only reads.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,7 +13,7 @@ use crate::{
     rows::Table,
 };
 
-/// External ports of gateway routers that northbound static rows name, but that no router has. Such a row is of no use,
+/// External ports of gateway routers that northbound static bindings name, but that no router has. Such a row is of no use,
 /// and stops an ovn-northd older than 25.03.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Writes the static rows for node IPs to the northbound database.
+//! Writes the static bindings for node IPs to the northbound database.
 
 pub mod missing_ports;
 pub(crate) mod survey;
@@ -33,7 +33,7 @@ use crate::{
 /// The most conflicting rows of other programs that the log and `status` list.
 const MAX_LISTED_ROWS: usize = 10;
 
-/// A finished transaction of static rows, or a change of the northbound lock.
+/// A finished transaction of static bindings, or a change of the northbound lock.
 pub type Done = transact::Done<(), RowWrite, Reason>;
 
 /// The rows of earlier runs that the northbound database had at the agent's start, or at a later
@@ -42,7 +42,7 @@ pub type Done = transact::Done<(), RowWrite, Reason>;
 pub(crate) struct Inherited {
     /// The ports with rows of ours. Emptied once the state machine has got its targets.
     pub(crate) ports: BTreeSet<Arc<str>>,
-    /// The static rows that an earlier release wrote without our mark in their UUID, with their MACs.
+    /// The static bindings that an earlier release wrote without our mark in their UUID, with their MACs.
     pub(crate) earlier: BTreeMap<Uuid, Option<Mac>>,
     /// Whether an earlier release's port list in the state file can be emptied once the rows in `earlier` are gone.
     pub(crate) ends_record: bool,
@@ -187,7 +187,7 @@ impl StaticRows {
         self.machine.expedite(ip);
     }
 
-    /// Lets `confirmations` and `failovers` adopt the addresses and MACs of an earlier run's static rows, if the rows
+    /// Lets `confirmations` and `failovers` adopt the addresses and MACs of an earlier run's static bindings, if the rows
     /// of all target ports have arrived. Returns whether to plan again.
     pub(crate) fn pass_macs_to(
         &self,
@@ -385,7 +385,7 @@ impl StaticRows {
         self.targeted && self.writing.covered.are_known() && self.machine.is_idle()
     }
 
-    /// The mode, and the counts of target ports, static rows and transactions, for `neighsteer status`.
+    /// The mode, and the counts of target ports, static bindings and transactions, for `neighsteer status`.
     #[must_use]
     pub fn status(&self) -> Status {
         self.machine.status(self.now())
@@ -399,7 +399,7 @@ impl StaticRows {
 
     /// Always `None`: rows are written whether or not the state file can be.
     #[must_use]
-    #[deprecated(note = "static rows no longer depend on the state file")]
+    #[deprecated(note = "static bindings no longer depend on the state file")]
     pub const fn state_error(&self) -> Option<&str> {
         None
     }

@@ -1,4 +1,4 @@
-//! Reads which static rows are ours: for the agent, a dry run, `cleanup` and `doctor`.
+//! Reads which static bindings are ours: for the agent, a dry run, `cleanup` and `doctor`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -82,7 +82,7 @@ pub(crate) fn unknown(gates: &BTreeMap<Arc<str>, Gate>) -> BTreeSet<Arc<str>> {
     unknown.map(|(bridge, _)| Arc::clone(bridge)).collect()
 }
 
-/// The static rows at the external ports of this node's gateway routers, and at those that no router has.
+/// The static bindings at the external ports of this node's gateway routers, and at those that no router has.
 #[derive(Debug)]
 pub(crate) struct Survey {
     /// The rows, sorted by port and address.
@@ -98,7 +98,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Reads the static rows, and determines which are ours. `recorded` are the ports that an earlier release listed in
+    /// Reads the static bindings, and determines which are ours. `recorded` are the ports that an earlier release listed in
     /// the state file.
     ///
     /// # Errors
@@ -184,7 +184,7 @@ pub(crate) async fn marked_ports(
     Ok(marked.filter(|port| ports.matters(port)).collect())
 }
 
-/// A request for static rows and router ports in one snapshot, so that a port that is newer than
+/// A request for static bindings and router ports in one snapshot, so that a port that is newer than
 /// the model does not count as gone.
 fn request(columns: &[&'static str]) -> MonitorRequest {
     MonitorRequest::new()

@@ -69,7 +69,7 @@ pub(super) async fn check(
     }
 }
 
-/// The error text for static rows whose router ports are deleted; `None` if `rows` is empty.
+/// The error text for static bindings whose router ports are deleted; `None` if `rows` is empty.
 fn orphans(rows: &[&StaticRow]) -> Option<String> {
     let ports: BTreeSet<&Arc<str>> = rows.iter().map(|row| &row.port).collect();
     Some(format!(

@@ -102,13 +102,13 @@ mod tests {
     #[test]
     fn the_strategy_is_shown_with_its_reason() {
         let status = read(json!({"steering_gate": true, "groups": [{}], "nodes": {
-            "source": null, "strategy": "asked", "why": "9000 static rows are too many", "warnings": [],
+            "source": null, "strategy": "asked", "why": "9000 static bindings are too many", "warnings": [],
             "lock": "held", "static_rows": {"ours": 6, "rows": 10, "counters": {"transactions": 1}},
         }}));
         let lines = lines(&status);
         assert_eq!(
             lines[1],
-            "node IPs: each gateway router resolves them by ARP or NDP, because 9000 static rows are too many"
+            "node IPs: each gateway router resolves them by ARP or NDP, because 9000 static bindings are too many"
         );
         assert!(lines[2].contains("owns 6 of 10 rows"), "{lines:?}");
         assert!(problems(&status).is_empty());
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn no_strategy_is_in_force_while_nothing_is_written() {
         let nodes = json!({"source": null, "withdraws": true, "strategy": "static",
-            "why": "6 static rows are few", "lock": "held", "static_rows": {"ours": 0, "rows": 0}});
+            "why": "6 static bindings are few", "lock": "held", "static_rows": {"ours": 0, "rows": 0}});
         for (gate, paused) in [(true, true), (false, false)] {
             let status = read(json!({"steering_gate": gate, "paused": paused, "nodes": nodes}));
             assert!(lines(&status)[1].starts_with("node IPs: no bindings"));

@@ -1,4 +1,4 @@
-//! Gathers the evidence about one neighbor: rows, a probe, and traces. Only the probe can change anything.
+//! Gathers the evidence about one neighbour: rows, a probe, and traces. Only the probe can change anything.
 
 use std::{
     io,
@@ -58,7 +58,7 @@ pub(super) struct Examiner<'a> {
 }
 
 impl<'a> Examiner<'a> {
-    /// Checks one neighbor of the router, with a probe unless that is off or impossible. `source` is the source IP of
+    /// Checks one neighbour of the router, with a probe unless that is off or impossible. `source` is the source IP of
     /// the router's packets; `None` stands for the node's address.
     pub(super) async fn examine(
         &self,
@@ -255,7 +255,7 @@ impl<'a> Examiner<'a> {
         checks
     }
 
-    /// Sends ARP requests or NS for the neighbor, except with `--passive` or a bundle. Returns the result, and the
+    /// Sends ARP requests or NS for the neighbour, except with `--passive` or a bundle. Returns the result, and the
     /// reply's bytes if it came in by the uplink. `bound` is the MAC in the router's binding.
     pub(super) async fn wire(
         &self,
@@ -367,7 +367,7 @@ impl<'a> Examiner<'a> {
         Ok((wire, None))
     }
 
-    /// The MACs that the router and the source have for the neighbor in `MAC_Binding`, in this order.
+    /// The MACs that the router and the source have for the neighbour in `MAC_Binding`, in this order.
     async fn bindings(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
         let mut members = GroupMembers::of(self.group, Arc::default());
         members
@@ -378,7 +378,7 @@ impl<'a> Examiner<'a> {
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbor)))
     }
 
-    /// Whether the router has a learnt or static row for the neighbor.
+    /// Whether the router has a learnt or static binding for the neighbour.
     pub(super) async fn has_binding(&self, neighbor: IpAddr) -> anyhow::Result<bool> {
         let [learnt, _] = self.bindings(neighbor).await?;
         Ok(learnt.is_some() || self.static_binding(neighbor).await?.is_some())

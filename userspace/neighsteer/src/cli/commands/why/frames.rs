@@ -1,4 +1,4 @@
-//! The frames that are traced for a router and a neighbor.
+//! The frames that are traced for a router and a neighbour.
 
 use std::net::IpAddr;
 
@@ -11,24 +11,24 @@ use crate::{
     topology::{BridgeGroup, GatewayRouter, Prefix},
 };
 
-/// Stands in for a neighbor's MAC that is not known: a locally administered address.
+/// Stands in for a neighbour's MAC that is not known: a locally administered address.
 const ANY_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
 /// The input of one `ofproto/trace`: the ingress port and the frame's header fields.
 pub(super) type Frame = (Port, Fields);
 
-/// Builds the frames that `why` traces between one router and one neighbor: request, reply and ping. Nothing is sent.
+/// Builds the frames that `why` traces between one router and one neighbour: request, reply and ping. Nothing is sent.
 pub(super) struct Frames<'a> {
     group: &'a BridgeGroup,
     patch: Port,
     neighbor: IpAddr,
     mac: Mac,
-    /// The port of the FDB entry for the neighbor's MAC; `None` if the MAC is unknown or has no entry.
+    /// The port of the FDB entry for the neighbour's MAC; `None` if the MAC is unknown or has no entry.
     pub(super) port: Option<Port>,
 }
 
 impl<'a> Frames<'a> {
-    /// Prepares the frames for a neighbor and its MAC, if known. `fdb` has the entries of the routers' VLAN.
+    /// Prepares the frames for a neighbour and its MAC, if known. `fdb` has the entries of the routers' VLAN.
     pub(super) fn new(
         (group, router): (&'a BridgeGroup, &GatewayRouter),
         (neighbor, mac): (IpAddr, Option<Mac>),
@@ -44,7 +44,7 @@ impl<'a> Frames<'a> {
         }
     }
 
-    /// The router's ping to `destination`, sent to the neighbor's MAC. `source` defaults to the node's address.
+    /// The router's ping to `destination`, sent to the neighbour's MAC. `source` defaults to the node's address.
     pub(super) fn packet(&self, source: Option<IpAddr>, destination: IpAddr) -> Frame {
         let Self { group, mac, .. } = self;
         let (protocol, from, to, kind) = match destination {
@@ -64,19 +64,19 @@ impl<'a> Frames<'a> {
         (self.patch, fields)
     }
 
-    /// The router's ARP request or neighbor solicitation.
+    /// The router's ARP request or neighbour solicitation.
     pub(super) fn request(&self) -> Frame {
         let request = probe::request(self.group, self.neighbor, self.group.gateway_vlan);
         (self.patch, Fields::of(&request.unwrap_or_default()))
     }
 
-    /// The source router's ARP request or NS for the neighbor. It leaves by `NORMAL`, like the request that the agent
+    /// The source router's ARP request or NS for the neighbour. It leaves by `NORMAL`, like the request that the agent
     /// sends for a follower.
     pub(super) fn request_of_source(&self) -> Frame {
         (Port::Number(self.group.source.ofport), self.request().1)
     }
 
-    /// The neighbor's reply: the `received` frame, or else a typical one.
+    /// The neighbour's reply: the `received` frame, or else a typical one.
     pub(super) fn reply(&self, received: Option<Vec<u8>>) -> anyhow::Result<Frame> {
         let group = self.group;
         let usual = || Neighbour::answer(group, self.neighbor, self.mac).to_frame();

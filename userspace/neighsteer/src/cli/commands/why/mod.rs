@@ -40,7 +40,7 @@ use crate::{
 /// The flags of `neighsteer why`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-This command probes the neighbor as arping and ndisc6 do: up to three requests from the node's address, which
+This command probes the neighbour as arping and ndisc6 do: up to three requests from the node's address, which
 needs the capability NET_RAW. If the reply has another MAC than the router, up to seven more show whether routers
 share load. OVN may learn from the replies; the output then says so. --passive sends nothing, and --from implies it.
 
@@ -117,7 +117,7 @@ pub(crate) fn passive(
     })
 }
 
-/// Runs the checks up to the first failure. Returns the report, and the route's neighbors: its next hops, or the
+/// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its next hops, or the
 /// address itself if it is on-link.
 async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Vec<IpAddr>)> {
     let address = args.address;

@@ -1,4 +1,4 @@
-//! Adds the faults of the node itself to the checks of one neighbor.
+//! Adds the faults of the node itself to the checks of one neighbour.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Sends ARP requests or neighbor solicitations for a neighbor, as arping and ndisc6 do.
+//! Sends ARP requests or neighbour solicitations for a neighbour, as arping and ndisc6 do.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
 /// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the MAC of the router's
 /// binding among up to eight hosts that share load.
 const MORE_REQUESTS: usize = 7;
-/// If only one MAC has replied after this many extra requests, probing stops: the neighbor has a new MAC.
+/// If only one MAC has replied after this many extra requests, probing stops: the neighbour has a new MAC.
 const MORE_IF_SAME: usize = 3;
 /// How long each extra request waits for replies, in ms. At this pace OVN's control-plane rate limit drops no reply.
 const MORE_TIMEOUT_MS: u64 = 150;
@@ -34,7 +34,7 @@ const CONFIRMATION_MS: u64 = 250;
 /// Maximum number of distinct ARP or NDP frames that a probe returns. Later ones are left out.
 const MAX_FRAMES: usize = 16;
 
-/// A frame that claims the neighbor's address.
+/// A frame that claims the neighbour's address.
 pub(super) struct Claim {
     pub(super) received: Received,
     /// The frame's bytes, if it came in by the uplink and its VLAN tag needs no translation.
@@ -42,7 +42,7 @@ pub(super) struct Claim {
 }
 
 /// Builds an ARP request or NS from the node's address, tagged with `vlan`. `None` if the node has no address of the
-/// neighbor's family.
+/// neighbour's family.
 pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
     let request = Neighbour {
         message: match neighbor {

@@ -34,7 +34,7 @@ pub(super) const REMOTE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 77)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 0x77)),
 ];
-/// A bundle has traces for at most this many neighbors from open incidents, and as many others (last seen first).
+/// A bundle has traces for at most this many neighbours from open incidents, and as many others (last seen first).
 /// `--address` and next hops do not count.
 const MAX_NEIGHBORS: usize = 32;
 
@@ -62,7 +62,7 @@ pub(crate) async fn frames(
     let usual = usual.chain(subjects.take(MAX_NEIGHBORS));
     let mut others = Vec::from_iter(&node.listed);
     others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
-    // Without an agent, only the routers know neighbors.
+    // Without an agent, only the routers know neighbours.
     let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbors);
     let others = others.iter().map(|entry| entry.address);
     let others = others.chain(learnt.copied());
@@ -119,7 +119,7 @@ struct Bridge<'a> {
     gateway: Gateway,
     fdb: Vec<FdbEntry>,
     has_our_flows: bool,
-    /// The external ports of the routers whose learnt and static rows the bundle has.
+    /// The external ports of the routers whose learnt and static bindings the bundle has.
     ports: BTreeSet<Arc<str>>,
     statics: Macs,
     learnt: BindingTable,

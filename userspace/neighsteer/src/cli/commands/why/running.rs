@@ -35,7 +35,7 @@ pub(super) async fn state(source: &Source, group: &BridgeGroup) -> (Agent, bool)
     )
 }
 
-/// An informational line of the report for each active failover redirect of these neighbors.
+/// An informational line of the report for each active failover redirect of these neighbours.
 pub(super) async fn redirects(
     source: &Source,
     group: &BridgeGroup,
@@ -71,7 +71,7 @@ async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect>
     here.map(|status| status.active).unwrap_or_default()
 }
 
-/// A neighbor's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address.
+/// A neighbour's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address.
 /// If that MAC shares load with `bound` (the router's binding), returns `bound`.
 pub(super) async fn last_seen(
     source: &Source,
@@ -88,7 +88,7 @@ pub(super) async fn last_seen(
     last_mac(&listed.ok()?, group, neighbor, bound)
 }
 
-/// Like [`last_seen`], from a neighbor list that was already fetched, and without regard to redirects.
+/// Like [`last_seen`], from a neighbour list that was already fetched, and without regard to redirects.
 pub(super) fn last_mac(
     listed: &[Neighbor],
     group: &BridgeGroup,

@@ -13,7 +13,7 @@ use crate::{
 const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
-/// The checks of a follower's healthy neighbor on a recorded node, after a change of the evidence.
+/// The checks of a follower's healthy neighbour on a recorded node, after a change of the evidence.
 fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let topology = Recorded::EGRESS_IP.topology();
     let group = &topology.groups[0];

@@ -118,7 +118,7 @@ fn the_external_address_of_a_service_of_another_network_is_named_as_that_network
         (
             &group.source,
             ["172.18.0.50", "fd00:172:18::50"],
-            "plain/ext: no neighbor on br-ex is resolved for it",
+            "plain/ext: no neighbour on br-ex is resolved for it",
         ),
     ] {
         for address in addresses {

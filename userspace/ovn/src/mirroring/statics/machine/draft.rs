@@ -193,7 +193,7 @@ impl StaticBindings {
         Some((port, rule))
     }
 
-    /// Whether the static rows for `ip` on a port's bridge get a MAC or stay as they are; `None` if they are to be
+    /// Whether the static bindings for `ip` on a port's bridge get a MAC or stay as they are; `None` if they are to be
     /// deleted.
     pub(super) fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
         let known = self.wanted.as_ref().zip(role.bridge.as_ref());

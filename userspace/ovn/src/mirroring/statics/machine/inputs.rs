@@ -27,7 +27,7 @@ use crate::{
 const MAX_CONTESTS: usize = 10_000;
 
 impl StaticBindings {
-    /// Replaces the router ports whose static rows are managed. The rows of new ports must be known by then, or they
+    /// Replaces the router ports whose static bindings are managed. The rows of new ports must be known by then, or they
     /// would be inserted again.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
@@ -86,7 +86,7 @@ impl StaticBindings {
         }
     }
 
-    /// Sets whether static rows are written, retained or deleted. [`Mode::Withdraw`] takes effect at once, other modes
+    /// Sets whether static bindings are written, retained or deleted. [`Mode::Withdraw`] takes effect at once, other modes
     /// after the delay of `Settings::gather_ms`.
     pub fn set_mode(&mut self, mode: Mode, now: Millis) {
         if self.mode == mode {

@@ -1,4 +1,4 @@
-//! The state machine of static rows: targets, node IPs and rows in, transactions out.
+//! The state machine of static bindings: targets, node IPs and rows in, transactions out.
 
 mod draft;
 mod in_the_way;
@@ -139,7 +139,7 @@ impl StaticBindings {
         next.is_some_and(|key| key.port == port)
     }
 
-    /// The addresses for which every follower on a bridge has a static row, whatever its owner and MAC. For a bridge
+    /// The addresses for which every follower on a bridge has a static binding, whatever its owner and MAC. For a bridge
     /// without followers, all addresses that have a row at any port.
     #[must_use]
     pub fn written(&self, bridge: &str) -> BTreeSet<IpAddr> {
@@ -159,7 +159,7 @@ impl StaticBindings {
         self.table.ips().filter(has_all).collect()
     }
 
-    /// A MAC other than `mac` in a static row for `ip` on a bridge. Only rows with `Owner::Ours` count.
+    /// A MAC other than `mac` in a static binding for `ip` on a bridge. Only rows with `Owner::Ours` count.
     #[must_use]
     pub fn other_mac(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<Mac> {
         self.table.rows_for(ip).iter().find_map(|(port, row)| {
@@ -210,7 +210,7 @@ impl StaticBindings {
         self.mode == Mode::Write || self.ports.by_id.values().any(|port| port.ours > 0)
     }
 
-    /// The mode, the numbers of ports and static rows, and the counters, for `neighsteer status` and the metrics.
+    /// The mode, the numbers of ports and static bindings, and the counters, for `neighsteer status` and the metrics.
     #[must_use]
     pub fn status(&self, now: Millis) -> Status {
         let mut targets = BTreeMap::new();

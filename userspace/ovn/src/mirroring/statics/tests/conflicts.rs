@@ -125,7 +125,7 @@ fn other_nodes_addresses_on_the_nodes_own_subnets_are_bound_to_their_macs() {
         "fd00::4",
     ];
     assert_eq!(bindings.not_mirrored(Strategy::Static), ips(&with_rows));
-    // Without static rows this node's own addresses alone are left out.
+    // Without static bindings this node's own addresses alone are left out.
     assert_eq!(bindings.not_mirrored(Strategy::Asked), bindings.own);
 }
 

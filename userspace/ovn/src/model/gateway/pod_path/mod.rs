@@ -18,7 +18,7 @@ use crate::model::prefix::Prefix;
 pub enum Path {
     /// The packet leaves by the gateway router's external port.
     External {
-        /// The neighbors that may get the packet: its destination if that is on-link, else all next hops of the best
+        /// The neighbours that may get the packet: its destination if that is on-link, else all next hops of the best
         /// routes.
         next_hops: Vec<IpAddr>,
         /// The packet's source address after the router's SNAT, if that is known.

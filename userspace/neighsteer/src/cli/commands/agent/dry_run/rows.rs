@@ -1,4 +1,4 @@
-//! The database rows of a dry run, listed or only counted: 500 networks on 500 nodes have 250,000 static rows.
+//! The database rows of a dry run, listed or only counted: 500 networks on 500 nodes have 250,000 static bindings.
 
 use serde::{Serialize, Serializer};
 
