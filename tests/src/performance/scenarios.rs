@@ -51,7 +51,7 @@ const PAIRS: &str = "UDNs × neighbours";
 const STATIC: &str = "static bindings";
 
 /// The rows of the report's first table: a chart, and its title outside its scenario.
-pub(super) const SUMMARY: [(&str, &str); 10] = [
+pub(super) const SUMMARY: [(&str, &str); 9] = [
     ("lookups", "Resubmits for one ARP reply"),
     ("routers", "Gateway routers that learn a new neighbour"),
     ("ping-new-nothing", "First ping to a new neighbour"),
@@ -73,7 +73,6 @@ pub(super) const SUMMARY: [(&str, &str); 10] = [
         "vswitchd-cpu-new",
         "ovs-vswitchd CPU for 1,000 new neighbours, within the budget",
     ),
-    ("cpu-daemons", "CPU of the four daemons for mirroring"),
 ];
 
 /// The charts of README.md.
