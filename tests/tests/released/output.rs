@@ -13,7 +13,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     frames,
-    lab::{BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, Network, wait_until},
+    lab::{BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Network, wait_until},
     monitoring::http_get,
 };
 use serde_json::Value;
@@ -203,6 +203,9 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     let (manifests, peer) = (lab.manifests().unwrap(), lab.add_peer_node(1).unwrap());
     manifests.put(&peer).unwrap();
     (lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())).unwrap();
+    // `neighbors` prints the host's entry for the gateway, which the host otherwise has only by chance.
+    let gateway = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
+    lab.host_resolves(BRIDGE, gateway, GATEWAY_MAC).unwrap();
     let nodes = manifests
         .directory()
         .strip_prefix(lab.directory())
