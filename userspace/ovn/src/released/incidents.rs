@@ -112,8 +112,8 @@ macro_rules! convert {
     };
 }
 
-convert!(it: live::Diagnosis => Diagnosis { cause: it.cause.into() } bridge subject what effect advice);
-convert!(it: Diagnosis => live::Diagnosis { cause: it.cause.into() } bridge subject what effect advice);
+convert!(it: live::Diagnosis => Diagnosis { cause: it.cause.into(), subject: it.subject.into() } bridge what effect advice);
+convert!(it: Diagnosis => live::Diagnosis { cause: it.cause.into(), subject: it.subject.into() } bridge what effect advice);
 convert!(it: Diagnosis => Finding { diagnosis: it, figures: None });
 convert!(it: live::Finding => Finding { diagnosis: it.diagnosis.into() } figures);
 convert!(it: Finding => live::Finding {

@@ -74,7 +74,7 @@ fn write(incident: &Incident) {
     let issue = &incident.issue;
     let (bridge, cause) = (issue.bridge.as_deref(), incident.cause().to_string());
     if incident.is_over {
-        let subject = &issue.subject;
+        let subject = &*issue.subject;
         let seconds = (incident.last_ms - incident.since_ms) / 1_000;
         tracing::info!(bridge, cause, subject, seconds, "incident is over");
     } else {

@@ -157,7 +157,7 @@ fn has_incident(neighbour: &Neighbor, open: &[Incident]) -> bool {
         .iter()
         .filter(|incident| incident.issue.bridge.as_ref() == Some(&neighbour.bridge));
     neighbour.is_disputed
-        || here.any(|incident| incident.issue.subject.parse() == Ok(neighbour.address))
+        || here.any(|incident| incident.issue.subject.address() == Some(neighbour.address))
 }
 
 impl View {

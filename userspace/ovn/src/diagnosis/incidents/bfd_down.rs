@@ -21,7 +21,7 @@ impl Inspection<'_> {
     pub(super) fn routes(&self, found: &mut Vec<Finding>) {
         let mut dead = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {
-            let (Cause::NoAnswer | Cause::SilentHost, Ok(address)) = (diagnosis.cause, diagnosis.subject.parse()) else {
+            let (Cause::NoAnswer | Cause::SilentHost, Some(address)) = (diagnosis.cause, diagnosis.subject.address()) else {
                 return true;
             };
             dead.insert(address);
@@ -62,7 +62,7 @@ impl Inspection<'_> {
             ),
             effect: REROUTED.to_owned(),
             advice: "check the BFD daemon of each next hop, and that UDP port 3784 passes; `ovn-nbctl list BFD` shows the sessions".to_owned(),
-            ..self.about(Cause::BfdDown, hops.first()?)
+            ..self.about(Cause::BfdDown, *hops.first()?)
         };
         Some(diagnosis.with(Figures {
             seconds: Some(self.now.at.since(outage.since) / 1_000),

@@ -145,7 +145,7 @@ impl WrongOption {
         let diagnosis = Diagnosis {
             cause: Cause::BindingTableGrows,
             bridge: Some(Arc::clone(&group.bridge)),
-            subject: option.to_owned(),
+            subject: option.into(),
             what: format!(
                 "MAC_Binding has {at_least}{} for {} with {state}: {}",
                 counted(rows, "row"),

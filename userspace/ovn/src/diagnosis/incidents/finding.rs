@@ -4,7 +4,7 @@ use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::Cause;
+use super::{Affected, Cause};
 use crate::ids::Mac;
 
 /// Maximum length of the lists of addresses and MACs in [`Figures`].
@@ -19,7 +19,7 @@ pub struct Diagnosis {
     /// The affected bridge; `None` if the fault concerns the whole node.
     pub bridge: Option<Arc<str>>,
     /// The affected address, router or table. Cause, bridge and subject together identify an incident.
-    pub subject: String,
+    pub subject: Affected,
     /// A sentence that says what is wrong.
     pub what: String,
     /// A sentence that says how pods are affected.

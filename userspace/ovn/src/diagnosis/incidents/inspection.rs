@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    Attempts, Bindings, Cause, Diagnosis, Finding, Forwarding, NeighborTable, Neighbour,
+    Affected, Attempts, Bindings, Cause, Diagnosis, Finding, Forwarding, NeighborTable, Neighbour,
     OwnAddresses, RequestTable, VlanAddress, merge_findings::merge_by_cause,
 };
 use crate::{
@@ -122,11 +122,11 @@ impl Inspection<'_> {
     }
 
     /// A diagnosis for this bridge with empty texts, for the caller to fill in.
-    pub(super) fn about(&self, cause: Cause, subject: impl ToString) -> Diagnosis {
+    pub(super) fn about(&self, cause: Cause, subject: impl Into<Affected>) -> Diagnosis {
         Diagnosis {
             cause,
             bridge: Some(Arc::clone(&self.evidence.group.bridge)),
-            subject: subject.to_string(),
+            subject: subject.into(),
             what: String::new(),
             effect: String::new(),
             advice: String::new(),

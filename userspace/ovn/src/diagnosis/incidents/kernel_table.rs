@@ -101,7 +101,7 @@ impl KernelTableUse {
         let diagnosis = Diagnosis {
             cause: Cause::KernelTableFull,
             bridge: None,
-            subject: family.to_owned(),
+            subject: family.into(),
             what: format!("the host's {family} neighbour table has {self}"),
             effect: format!(
                 "{condition}neither this node nor its pods can reach new neighbours: all network namespaces share this table"

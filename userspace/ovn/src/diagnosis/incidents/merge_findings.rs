@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Diagnosis, Figures, Finding, finding::MAX_LISTED};
+use super::{Affected, Diagnosis, Figures, Finding, finding::MAX_LISTED};
 use crate::base::text::names;
 
 /// More findings than this with the same cause are merged into one incident.
@@ -17,8 +17,8 @@ pub(super) fn merge_by_cause(
     found.sort_by_key(Finding::cause);
     // A next hop affects all pods that send through it, so its findings are never merged.
     let (mut hops, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|finding| {
-        let address = finding.diagnosis.subject.parse();
-        address.is_ok_and(&is_next_hop)
+        let address = finding.diagnosis.subject.address();
+        address.is_some_and(&is_next_hop)
     });
     for figures in hops
         .iter_mut()
@@ -40,7 +40,7 @@ fn merged(findings: &[Finding]) -> Vec<Finding> {
     let count = findings.len();
     let subjects = names(findings.iter().map(|finding| &finding.diagnosis.subject));
     let diagnosis = Diagnosis {
-        subject: "many".to_owned(),
+        subject: "many".into(),
         what: format!(
             "{count} at the same time: {subjects}. The first: {}",
             first.diagnosis.what
@@ -57,8 +57,8 @@ fn merged(findings: &[Finding]) -> Vec<Finding> {
         .iter()
         .filter_map(|finding| finding.figures.as_ref());
     let merged = diagnosis.with(Figures {
-        addresses: subjects().flat_map(|subject| subject.parse()).collect(),
-        macs: subjects().flat_map(|subject| subject.parse()).collect(),
+        addresses: subjects().filter_map(Affected::address).collect(),
+        macs: subjects().filter_map(Affected::mac).collect(),
         is_past: figures.all(|figures| figures.is_past),
         ..Figures::of(count, "subjects")
     });

@@ -5,6 +5,7 @@
 
 mod address_conflicts;
 mod advice;
+mod affected;
 mod bfd_down;
 mod binding_growth;
 mod cause;
@@ -32,15 +33,8 @@ mod unrepaired;
 
 pub(super) use self::rate_limit::limits_family_of;
 
-#[doc(hidden)]
 pub use self::{
-    binding_growth::{BindingGrowth, RowCounts},
-    kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
-    neighbor_record::Record,
-    no_carrier::{Carrier, LinkState},
-    unrepaired::Unrepaired,
-};
-pub use self::{
+    affected::Affected,
     cause::Cause,
     finding::{Diagnosis, Figures, Finding},
     inspection::{AgentMode, Evidence, Inspection},
@@ -48,6 +42,14 @@ pub use self::{
     neighbor_list::{Listed, ListedClaim, Role},
     rate_limit::{MeterDrops, MeterHistory},
     tracker::{Incident, Incidents},
+};
+#[doc(hidden)]
+pub use self::{
+    binding_growth::{BindingGrowth, RowCounts},
+    kernel_table::{BusiestInterface, HostEntries, KernelTableUse},
+    neighbor_record::Record,
+    no_carrier::{Carrier, LinkState},
+    unrepaired::Unrepaired,
 };
 pub use super::evidence::{
     Attempts, BindingTable, Bindings, Claim, FdbKey, FdbSnapshot, Forwarding, InterfaceSenders,

@@ -173,7 +173,7 @@ impl Carrier {
         let diagnosis = Diagnosis {
             cause: Cause::NoCarrier,
             bridge: Some(Arc::clone(&group.bridge)),
-            subject: uplink.to_string(),
+            subject: uplink.to_string().into(),
             what: format!("the uplink {uplink}{behind} {what}"),
             effect: "all networks on this bridge, and the host, lose their packets to and from other machines".to_owned(),
             advice,

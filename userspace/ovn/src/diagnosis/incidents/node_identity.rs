@@ -35,10 +35,10 @@ impl Inspection<'_> {
             }
             found.retain(|finding| {
                 let subject = &finding.diagnosis.subject;
-                subject.parse() != Ok(mac)
+                subject.mac() != Some(mac)
                     && !subject
-                        .parse()
-                        .is_ok_and(|ip| clones.addresses.contains(&ip))
+                        .address()
+                        .is_some_and(|ip| clones.addresses.contains(&ip))
             });
             found.push(self.mac_taken(mac, &clones));
         }

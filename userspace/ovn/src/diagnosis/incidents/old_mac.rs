@@ -156,7 +156,7 @@ impl From<Failover> for Diagnosis {
         Self {
             cause: Cause::OldMac,
             bridge: Some(bridge),
-            subject: ip.to_string(),
+            subject: ip.into(),
             what: format!("{ip} answers at {wire}, and not at {node}, which its Node object has"),
             effect: format!("its static bindings have {wire} until {node} answers again or the object changes"),
             advice: "restart ovnkube-node on that node, which writes k8s.ovn.org/l3-gateway-config; if the node is down, another host has taken its address".to_owned(),

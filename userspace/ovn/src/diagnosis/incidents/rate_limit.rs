@@ -196,7 +196,7 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
             .figures
             .iter()
             .flat_map(|figures| &figures.addresses);
-        let mut addresses = listed.copied().chain(finding.diagnosis.subject.parse());
+        let mut addresses = listed.copied().chain(finding.diagnosis.subject.address());
         addresses.any(|address| limits_family_of(meter, address))
     };
     let causes = others
@@ -274,7 +274,7 @@ impl Drops {
         let diagnosis = Diagnosis {
             cause: Cause::RateLimit,
             bridge: None,
-            subject: meter.to_owned(),
+            subject: meter.into(),
             what: format!(
                 "OVN's meter {meter}{} dropped {} in {seconds} s",
                 rate.unwrap_or_default(),

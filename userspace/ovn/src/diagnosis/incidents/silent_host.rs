@@ -80,10 +80,9 @@ impl Inspection<'_> {
             }
         }
         silent.retain(|address, _| {
-            let subject = address.to_string();
             !found
                 .iter()
-                .any(|finding| finding.diagnosis.subject == subject)
+                .any(|finding| finding.diagnosis.subject.address() == Some(*address))
         });
         let findings = silent.iter();
         found.extend(

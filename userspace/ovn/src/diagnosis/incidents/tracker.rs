@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Diagnosis, Figures, Finding, silent_host};
+use super::{Affected, Cause, Diagnosis, Figures, Finding, silent_host};
 use crate::base::time::{Millis, Now};
 
 /// Maximum number of open incidents.
@@ -49,7 +49,7 @@ impl Incident {
 }
 
 /// Cause, bridge and subject.
-type Key = (Cause, Option<Arc<str>>, String);
+type Key = (Cause, Option<Arc<str>>, Affected);
 
 /// The incidents that are open, and the last ones that are over.
 #[derive(Clone, Debug, Default)]

@@ -29,7 +29,7 @@ impl Unrepaired {
         let last_reading = std::mem::replace(&mut self.last_reading, now);
         let mut former = std::mem::take(&mut self.kept);
         for finding in &*found {
-            let Ok(address) = finding.diagnosis.subject.parse() else {
+            let Some(address) = finding.diagnosis.subject.address() else {
                 continue;
             };
             let count = |finding: &Finding| finding.figures.as_ref().map(|figures| figures.count);

@@ -92,7 +92,7 @@ impl From<Fault> for Finding {
             diagnosis: Diagnosis {
                 cause: fault.cause,
                 bridge: fault.bridge,
-                subject: fault.subject,
+                subject: fault.subject.into(),
                 what: fault.what,
                 effect: fault.effect,
                 advice: fault.advice,
@@ -112,7 +112,7 @@ impl From<Incident> for Fault {
         Self {
             cause: incident.cause(),
             bridge: incident.issue.bridge,
-            subject: incident.issue.subject,
+            subject: incident.issue.subject.into(),
             what: incident.issue.what,
             effect: incident.issue.effect,
             advice: incident.issue.advice,

@@ -62,10 +62,11 @@ impl CheckedPath<'_> {
     fn check(&self, incident: &Incident) -> Option<Check> {
         let (cause, issue, none) = (incident.cause(), &incident.issue, Figures::default());
         let figures = incident.figures.as_ref().unwrap_or(&none);
-        let is_about =
-            |address| issue.subject.parse() == Ok(address) || figures.addresses.contains(&address);
+        let is_about = |address| {
+            issue.subject.address() == Some(address) || figures.addresses.contains(&address)
+        };
         let is_about_mac = |mac| {
-            issue.subject.parse() == Ok(mac)
+            issue.subject.mac() == Some(mac)
                 || issue.subject == "many" && figures.macs.contains(&mac)
         };
         let hop = self
@@ -87,8 +88,7 @@ impl CheckedPath<'_> {
             // The incident outlasts the loss, and a reply shows that the carrier is back.
             Cause::NoCarrier => (leaves && !has_reply, true),
             Cause::NodeAddressTaken => {
-                let is_used =
-                    issue.subject.parse::<Mac>().is_ok() || self.source().is_some_and(is_about);
+                let is_used = issue.subject.mac().is_some() || self.source().is_some_and(is_about);
                 (leaves && is_used && !(figures.is_past && has_reply), true)
             }
             Cause::AddressDisputed => (

@@ -55,7 +55,7 @@ pub(crate) async fn frames(
     let incidents = incidents.unwrap_or_default().open;
     let subjects = incidents
         .iter()
-        .flat_map(|incident| incident.issue.subject.parse());
+        .filter_map(|incident| incident.issue.subject.address());
     let routes = model.rows().routes.values();
     let next_hops: BTreeSet<IpAddr> = routes.flat_map(|route| route.next_hop.parse()).collect();
     let usual = REMOTE.into_iter().chain(next_hops);

@@ -56,7 +56,7 @@ impl Uplink {
         let effects = effects.map(|(cause, subject)| Diagnosis {
             cause,
             bridge: Some(Arc::clone(&self.group.bridge)),
-            subject: subject.to_owned(),
+            subject: subject.into(),
             ..Diagnosis::default()
         });
         let effects = effects.into_iter().filter(|_| self.has_effects);

@@ -220,7 +220,7 @@ fn an_incident_that_changes_says_when_and_is_not_logged_again() {
         let issue = Diagnosis {
             cause: Cause::NoAnswer,
             bridge: None,
-            subject: String::new(),
+            subject: "".into(),
             what: what.to_owned(),
             effect: String::new(),
             advice: String::new(),
@@ -242,7 +242,7 @@ fn incidents_are_bounded() {
     let issues = (0..1_000).map(|number| Diagnosis {
         cause: Cause::NoAnswer,
         bridge: None,
-        subject: number.to_string(),
+        subject: number.to_string().into(),
         what: String::new(),
         effect: String::new(),
         advice: String::new(),
