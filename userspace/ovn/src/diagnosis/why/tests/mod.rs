@@ -122,7 +122,7 @@ fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
         let (remote, neighbor, outcome) = if is_local {
             ("gateway mode local", "gateway mode local", Outcome::Unknown)
         } else {
-            ("through 172.18.0.1 on", "is a neighbor", Outcome::Ok)
+            ("through 172.18.0.1 on", "is a neighbour", Outcome::Ok)
         };
         for (address, found, outcome) in [
             ("192.0.2.1", remote, outcome),
