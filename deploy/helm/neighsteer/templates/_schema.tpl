@@ -53,9 +53,22 @@ Prints something if the caller must remove the whole value. "path" names the val
 {{- end }}
 {{- end }}
 
+{{- /* `--set nodeSelector.canary=true` gives a boolean. Without that key, the agents would run on all nodes. */}}
+{{- define "neighsteer.quoteLabels" }}
+{{- range $path, $labels := pick .values "nodeSelector" "podLabels" "podAnnotations" "commonLabels" "commonAnnotations" }}
+{{- range $key, $value := kindIs "map" $labels | ternary $labels dict }}
+{{- if has (kindOf $value) (list "bool" "int64" "float64") }}
+{{- $_ := set $labels $key (toJson $value) }}
+{{- $_ := set $.found "warnings" (append $.found.warnings (printf "%q is no string, and is read as %q: put it in quotes, or use --set-string" (print $path "." $key) (toJson $value))) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "neighsteer.dropUnknownValues" }}
 {{- $schema := .Files.Get "known-values.json" | fromJson }}
-{{- $found := dict "faults" list }}
+{{- $found := dict "faults" list "warnings" list }}
+{{- include "neighsteer.quoteLabels" (dict "values" .Values "found" $found) }}
 {{- $volumes := pick .Values "volumes" "extraVolumes" }}
 {{- $policy := .Values.networkPolicy | default dict | deepCopy }}
 {{- include "neighsteer.pruneKeys" (dict "value" .Values "schema" $schema "path" "" "definitions" $schema.definitions "found" $found) }}
@@ -67,7 +80,7 @@ Prints something if the caller must remove the whole value. "path" names the val
 {{- end }}
 {{- /* The default peers would open the port to others than the user meant. */}}
 {{- $_ := set .Values "networkPolicy" $policy }}
-{{- $_ := set .Values "_derived" (dict "warnings" list) }}
+{{- $_ := set .Values "_derived" (pick $found "warnings") }}
 {{- range $found.faults }}
 {{- include "neighsteer.warn" (list $ (print . (hasPrefix `"networkPolicy.from` . | ternary ", which Kubernetes may refuse" ", and is ignored"))) }}
 {{- end }}

@@ -65,3 +65,7 @@
 - { values: "enabled: false", warns: parent chart }
 - { values: "{steer: true, global: {neighsteer: {settings: {disable-udn-arp-ndp-flood: false}}}}", warns: contradicts }
 - { values: "{steer: true, neighsteer-node: {settings: {enable-network-segmentation: false}}}" }
+- values: "nodeSelector: {canary: true, rack: 7}"
+  warns: nodeSelector.canary
+  gives: { /spec/template/spec/nodeSelector: { kubernetes.io/os: linux, canary: "true", rack: "7" } }
+- { values: "podAnnotations: {port: 9478}", warns: podAnnotations.port, gives: { /spec/template/metadata/annotations/port: "9478" } }
