@@ -50,6 +50,11 @@
 {{- $warnings = append $warnings (printf "%s.type=%s can keep the agent from loading or pinning its eBPF programs: remove it" $key $confined) }}
 {{- end }}
 {{- end }}
+{{- range $key, $list := pick .Values "extraArgs" "extraEnv" }}
+{{- if regexMatch `(?i)"(--|NEIGHSTEER_)(steer|disable.udn.arp.ndp.flood)["=]` (toJson $list) }}
+{{- $warnings = append $warnings (printf "%s decides whether the agents steer, so steer=false cannot stop them: use the value steer instead" $key) }}
+{{- end }}
+{{- end }}
 {{- $probe := .Values.readinessProbe | default dict }}
 {{- if and (hasKey $probe "initialDelaySeconds") (lt (int $probe.initialDelaySeconds) 40) }}
 {{- $warnings = append $warnings "readinessProbe.initialDelaySeconds is below 40, so an upgrade may end the old agent before a new one fails" }}

@@ -95,7 +95,7 @@ spec:
         - name: {{ $command }}
           image: {{ toYaml $image.reference }}
           imagePullPolicy: {{ $image.pullPolicy }}
-          args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"{{ range eq $command "agent" | ternary $top.extraArgs list }}, {{ toJson . }}{{ end }}]
+          args: ["{{ $command }}", "--config", "/etc/neighsteer/config.toml"{{ range $shared.remove | empty | ternary $top.extraArgs list }}, {{ toJson . }}{{ end }}]
           env:
             {{- if $hostsSecret }}
             {{- range list "KUBERNETES_SERVICE_HOST" "KUBERNETES_SERVICE_PORT" }}

@@ -69,3 +69,6 @@
   warns: nodeSelector.canary
   gives: { /spec/template/spec/nodeSelector: { kubernetes.io/os: linux, canary: "true", rack: "7" } }
 - { values: "podAnnotations: {port: 9478}", warns: podAnnotations.port, gives: { /spec/template/metadata/annotations/port: "9478" } }
+- values: "{extraArgs: [--steer], global: {neighsteer: {remove: true}}}"
+  warns: extraArgs
+  gives: { /spec/template/spec/containers/0/args/3: null }
