@@ -3,6 +3,7 @@
 {{- /* The image, as JSON. Below another chart, `global.image` is that chart's program. */}}
 {{- define "neighsteer.image" }}
 {{- $image := dict "repository" "neighsteer" "tag" .Chart.AppVersion "pullPolicy" "IfNotPresent" }}
+{{- $default := $image.repository }}
 {{- range $given := list (.Chart.IsRoot | ternary .Values.global.image nil) .Values.global.neighsteer.image .Values.image }}
 {{- range $key, $value := $given }}
 {{- /* A number of a values file is a float, which would print as 2.0261227e+07. */}}
@@ -11,8 +12,9 @@
 {{- end }}
 {{- end }}
 {{- $own := .Values.image | default dict }}
-{{- if and $own.registry (or $own.repository (eq $image.repository "neighsteer")) }}
-{{- $_ := set $image "repository" (print $own.registry "/" $image.repository) }}
+{{- if and $own.registry (or $own.repository (eq $image.repository $default)) }}
+{{- /* The default of a published chart begins with a registry. */}}
+{{- $_ := set $image "repository" (print (trimSuffix "/" $own.registry) "/" ($own.repository | default (regexReplaceAll "^[^/]*/" $default ""))) }}
 {{- end }}
 {{- /* Only image.tag can be a digest: the tags in `global` render as they were released. */}}
 {{- $isDigest := regexMatch "^@?sha[0-9]+:" (toString $own.tag) }}

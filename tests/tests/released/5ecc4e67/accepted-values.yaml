@@ -72,3 +72,4 @@
 - values: "{extraArgs: [--steer], global: {neighsteer: {remove: true}}}"
   warns: extraArgs
   gives: { /spec/template/spec/containers/0/args/3: null }
+- { values: "image: {registry: r.example/, tag: b}", gives: { /spec/template/spec/containers/0/image: "r.example/neighsteer:b" } }
