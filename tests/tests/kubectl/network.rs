@@ -105,6 +105,8 @@ impl Network {
                 notes.lock().unwrap().push(SERVED.to_owned());
             } else if request.contains("Basic YTpi") {
                 notes.lock().unwrap().push("login a:b".to_owned());
+            } else if request.contains("Basic YTo=") {
+                notes.lock().unwrap().push("login a:".to_owned());
             }
             let body = r#"{"kind":"List","apiVersion":"v1","metadata":{"resourceVersion":"1"},"items":[]}"#;
             let length = body.len();

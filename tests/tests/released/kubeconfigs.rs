@@ -66,6 +66,7 @@ fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
     let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
     network.write("marked.crt", &format!("\u{feff}{pem}"));
     network.write("indented.crt", &format!("\n{pem}").replace('\n', "\r\n  "));
+    network.write("header.crt", &pem.replacen('\n', "\nComment: a\n\n", 1));
     let trusted = &*format!("certificate-authority-data: {certificate}");
     let both = &*format!("{trusted}, certificate-authority: other.crt");
     let identity = format!("client-certificate-data: {certificate}, client-key-data: {key}");
@@ -84,6 +85,7 @@ fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
         ("insecure-skip-tls-verify: 'true'", "", "in quotes"),
         ("certificate-authority: marked.crt", "", "byte order mark"),
         ("certificate-authority: indented.crt", "", "other text"),
+        ("certificate-authority: header.crt", "", "header line"),
         (both, "", "certificate-authority-data"),
         (
             trusted,
@@ -132,6 +134,7 @@ fn a_user_has_the_credentials_of_0_1_0_or_a_warning_says_how_to_get_them() {
             &[],
             "exec gave no token",
         ),
+        ("username: a, password: ''", &["login a:"], "empty password"),
         // 0.2.0 contradicts 0.1.0 in these two, and wins.
         (
             "token: old, tokenFile: token",

@@ -129,6 +129,12 @@ fn warn_of_contradictions(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
             user.token.is_some() && login[0] != login[1],
             "the kubeconfig has token with username or password, and token is used: remove the other",
         ),
+        (
+            user.password
+                .as_ref()
+                .is_some_and(|secret| secret.expose_secret().is_empty()),
+            "the kubeconfig has username and an empty password, and both are sent: to send neither, remove username",
+        ),
     ] {
         if applies {
             warn(warning);
@@ -144,7 +150,11 @@ fn authorities(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
     let certificates = parts.clone().zip(parts.skip(1)).filter_map(|(before, block)| {
         let prefix = before.rsplit('\n').next().filter(|text| !text.contains('#'))?;
         let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
-        let der = STANDARD.decode(String::from_iter(base64.split_whitespace())).ok()?;
+        let lines = base64.lines().filter(|line| !line.contains(':'));
+        let der = STANDARD.decode(String::from_iter(lines.flat_map(str::split_whitespace))).ok()?;
+        if base64.contains(':') {
+            warn("certificate-authority has a header line after a BEGIN CERTIFICATE: remove that line");
+        }
         if !prefix.is_empty() {
             warn("certificate-authority has a byte order mark or other text before a BEGIN CERTIFICATE: remove that text");
         }
@@ -168,12 +178,17 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
         &mut user.impersonate,
         &mut user.impersonate_uid,
     ]);
-    for secret in [
-        &mut user.token,
-        &mut user.password,
-        &mut user.client_key_data,
-    ] {
+    for secret in [&mut user.token, &mut user.client_key_data] {
         secret.take_if(|secret| secret.expose_secret().is_empty());
+    }
+    // An empty password counts only if the user name is the only other login.
+    if user.username.is_none()
+        || user.token.is_some()
+        || user.token_file.is_some()
+        || user.exec.is_some()
+    {
+        user.password
+            .take_if(|secret| secret.expose_secret().is_empty());
     }
     // kubectl ignores a key without a certificate.
     if user.client_certificate.is_none() && user.client_certificate_data.is_none() {

@@ -6,7 +6,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
@@ -20,6 +20,8 @@ use tokio_rustls::rustls::{
 };
 
 use super::certificate::{Certificate, Role};
+
+const NO_AUTHORITY: &str = "the certificate authority lacks CA:TRUE or keyCertSign: issue it again, or put the server's own certificate into certificate-authority";
 
 /// The verifier of the API server's certificate.
 #[derive(Debug)]
@@ -41,9 +43,15 @@ impl Verifier {
         let intermediates = Vec::from_iter(intermediates.iter().filter_map(|der| issuer(der)));
         let sent = Vec::from_iter(intermediates.iter().chain([server]));
         let (mut anchors, mut unusable) = (RootCertStore::empty(), None);
-        for root in self.roots.iter().flatten().filter_map(|der| issuer(der)) {
-            if root.is_authority && sent.iter().any(|sent| sent.issuer == root.subject) {
-                let added = check_trusted(&root, now).and_then(|()| anchors.add(root.copy));
+        let roots = self.roots.iter().flatten();
+        for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
+            if sent.iter().any(|sent| sent.issuer == root.subject) {
+                let added = if root.is_authority && root.may_sign {
+                    check_trusted(&root, now).and_then(|()| anchors.add(root.copy))
+                } else {
+                    let error = Box::<dyn std::error::Error + Send + Sync>::from(NO_AUTHORITY);
+                    Err(CertificateError::Other(OtherError(error.into())).into())
+                };
                 unusable = unusable.or(added.err());
             }
         }
