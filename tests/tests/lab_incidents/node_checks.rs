@@ -383,6 +383,16 @@ fn a_flow_that_drops_replies_inside_the_integration_bridge_is_named() {
 }
 
 #[test]
+fn replies_that_one_follower_of_a_steered_bridge_loses_are_named() {
+    let (rig, _agent) = released(Mode::Steering);
+    let port = Network(1).external_port();
+    rig.nbctl(&["lrp-set-enabled", &port, "disabled"]);
+    is_named_everywhere(&rig, "frames-dropped", "do not reach network tenant-1");
+    rig.nbctl(&["lrp-set-enabled", &port, "enabled"]);
+    wait_for_green(&rig);
+}
+
+#[test]
 fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
     let (rig, _agent) = released(Mode::Steering);
     let port = rig.lab.ofport(&Network(2).patch_port()).unwrap();

@@ -29,8 +29,8 @@ impl Tracing for UnixCtlSession {
     }
 }
 
-/// Traces each frame of one bridge only once.
-pub(crate) struct Cached<'a, T>(&'a mut T, BTreeMap<String, String>);
+/// Traces each frame only once.
+pub(crate) struct Cached<'a, T>(&'a mut T, BTreeMap<[String; 2], String>);
 
 impl<'a, T> Cached<'a, T> {
     pub(crate) const fn new(control: &'a mut T) -> Self {
@@ -40,11 +40,12 @@ impl<'a, T> Cached<'a, T> {
 
 impl<T: Tracing> Tracing for Cached<'_, T> {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
-        if let Some(text) = self.1.get(flow) {
+        let key = [bridge, flow].map(str::to_owned);
+        if let Some(text) = self.1.get(&key) {
             return Ok(text.clone());
         }
         let text = self.0.trace_text(bridge, flow).await?;
-        self.1.insert(flow.to_owned(), text.clone());
+        self.1.insert(key, text.clone());
         Ok(text)
     }
 }
@@ -136,6 +137,17 @@ pub(crate) async fn trace_probes(
             let (translation, deliveries) = translated.await?;
             budget = budget.saturating_sub(translation.lookups);
             traces.insert(subject, probe, &translation, &deliveries);
+        }
+    }
+    for reply in traces.follower_replies(subject) {
+        for (kind, fields) in &reply.frames {
+            let (bridge, flow) = (&reply.bridge, flow(reply.port.into(), fields));
+            let text = control.trace_text(bridge, &flow).await;
+            let text =
+                text.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
+            if !traces.insert_follower(&reply, *kind, &Translation::parse(&text)) {
+                break;
+            }
         }
     }
     Ok(())

@@ -116,6 +116,15 @@ impl PortNames {
         Some(Port::Number(*port))
     }
 
+    /// The bridge and the number of the other end of a patch port of this bridge.
+    pub(crate) fn peer_of(&self, patch: &str) -> Option<(Arc<str>, OfPort)> {
+        let (peer, _) = self.peers.iter().find(|(_, own)| &***own == patch)?;
+        self.names.iter().find_map(|(bridge, names)| {
+            let (port, _) = names.iter().find(|(_, name)| *name == peer)?;
+            Some((Arc::clone(bridge), *port))
+        })
+    }
+
     /// The port on this bridge whose other end has this name on another bridge.
     #[must_use]
     pub fn behind(&self, peer: &str) -> Option<&Arc<str>> {

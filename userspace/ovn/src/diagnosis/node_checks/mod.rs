@@ -6,6 +6,7 @@
 
 mod daemons;
 mod fault;
+mod follower_replies;
 mod history;
 mod mirroring;
 mod ports;
@@ -19,6 +20,7 @@ mod verdict;
 pub use self::{
     daemons::{Daemon, DaemonState},
     fault::Fault,
+    follower_replies::FollowerReply,
     history::{Check, FaultHistory},
     mirroring::not_mirrored,
     ports::{KnownPorts, flow_matches, port_faults},

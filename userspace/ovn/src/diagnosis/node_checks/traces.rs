@@ -8,6 +8,7 @@ use std::{
 use super::{
     Fault, Probe, Resubmits, Subject,
     fault::{listed, networks_of},
+    follower_replies::{FollowerReplies, FollowerReply},
     resubmits::{is_near, on_vlan},
 };
 use crate::{
@@ -75,6 +76,7 @@ impl Traced {
 pub struct Traces {
     traced: BTreeMap<Probe, Traced>,
     turns: u64,
+    followers: FollowerReplies,
 }
 
 impl Traces {
@@ -151,6 +153,26 @@ impl Traces {
         };
         self.traced.insert(probe, traced);
         self.turns += 1;
+    }
+
+    /// The replies to trace behind followers' patch ports in this check; none unless the bridge is steered.
+    pub fn follower_replies(&mut self, subject: &Subject) -> Vec<FollowerReply> {
+        if self.of_uplink().any(|(_, traced)| traced.is_steered) {
+            self.followers.start(subject)
+        } else {
+            self.followers = FollowerReplies::default();
+            Vec::new()
+        }
+    }
+
+    /// Stores the trace of one of these replies, and returns whether the reply is lost.
+    pub fn insert_follower(
+        &mut self,
+        reply: &FollowerReply,
+        kind: TrafficKind,
+        translation: &Translation,
+    ) -> bool {
+        self.followers.insert(reply, kind, translation)
     }
 
     /// The routers that need a probe's frame and lose it. On a steered bridge, followers need no frame from the uplink.
@@ -263,8 +285,24 @@ impl Traces {
     ) {
         let group = &subject.group;
         let of_ports = faults.len();
-        for (&probe, traced) in &self.traced {
-            let mut losers = self.losers(group, probe, traced);
+        let behind_patch = Traced {
+            is_lost_behind_patch: true,
+            ..Traced::default()
+        };
+        let of_followers = [TrafficKind::UnicastArp, TrafficKind::UnicastNa].map(|kind| {
+            let probe = Probe {
+                router: None,
+                kind,
+                vlan: group.gateway_vlan,
+            };
+            let losers = group
+                .routers()
+                .filter(|router| self.followers.is_lost(router, kind));
+            (probe, &behind_patch, losers.collect())
+        });
+        let all = (self.traced.iter())
+            .map(|(&probe, traced)| (probe, traced, self.losers(group, probe, traced)));
+        for (probe, traced, mut losers) in all.chain(of_followers) {
             let fault = if traced.is_over_limit {
                 localnet_flood(subject, probe, traced, losers)
             } else {
@@ -315,7 +353,7 @@ fn dropped(
         effect: format!("their gateway routers resolve no new {family} neighbour"),
         advice: match &traced.flow {
             _ if traced.is_lost_behind_patch => {
-                "the frames are lost behind the patch port: look for a foreign flow with `neighsteer trace`, or else read the log of ovn-controller, and restart it".to_owned()
+                "the frames are lost behind the patch port: look for a foreign flow on br-int and for a disabled router port, or else read the log of ovn-controller, and restart it".to_owned()
             }
             Some(flow) => format!("they take the flow `{flow}`: remove it if it is foreign, or else restart ovnkube-node"),
             None => "no flow matches them: restart ovnkube-node".to_owned(),

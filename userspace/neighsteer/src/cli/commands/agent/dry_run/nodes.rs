@@ -48,7 +48,7 @@ pub(super) struct PlannedNodes {
     wanted: Option<WantedBindings>,
 }
 
-/// Plans the static bindings from one read of the nodes and the static bindings; `None` without a source of nodes and
+/// Plans the static bindings from one read of the nodes and the existing rows; `None` without a source of nodes and
 /// without rows of an earlier run. `left_to_others` are the bridges that another program steers.
 pub(super) async fn plan(
     config: &AgentConfig,
