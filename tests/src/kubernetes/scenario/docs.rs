@@ -6,7 +6,8 @@ pub(super) const STEER_ONE: &str =
     "helm upgrade … --set steer=true --set neighsteer-node.updateStrategy=OnDelete";
 pub(super) const STEER_ALL: &str =
     "helm upgrade … --set neighsteer-node.updateStrategy=RollingUpdate";
-pub(super) const OBSERVE: &str = "helm upgrade … --set steer=false";
+pub(super) const OBSERVE: &str =
+    "helm upgrade … --set steer=false --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const UPGRADE: &str = "helm upgrade … --set image.tag=TAG";
 pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
 pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";

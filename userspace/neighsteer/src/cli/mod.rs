@@ -122,7 +122,7 @@ enum Command {
     /// This command reads the databases once and writes nothing. A running agent adds how the followers resolve
     /// node IPs.
     Topology(commands::topology::TopologyArgs),
-    /// Compare each bridge with the design
+    /// Check each bridge against the resubmit limit and the design
     ///
     /// The design is OKEP-6691 with steering on. This command reads flows (with any cookie), port flags, the
     /// forwarding table and addresses of every bridge that gateway routers share. It traces the fields of four
