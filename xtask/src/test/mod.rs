@@ -177,7 +177,7 @@ fn run_tier(
         .args(["--show-output", "--format", "pretty"])
         .arg(format!("--test-threads={THREADS}"))
         .args(filter)
-        .env("NEIGHSTEER_COUNTS_SKIPS", "true")
+        .env("XTASK_COUNTS_SKIPS", "true")
         .env(seed::VARIABLE, seed.to_string());
     if run.tier == Tier::Newest {
         cargo.env(lab::VERSION_VARIABLE, "newest");
