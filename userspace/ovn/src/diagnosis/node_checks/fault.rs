@@ -1,6 +1,6 @@
 //! A fault of the node itself.
 
-use std::{fmt::Display, sync::Arc};
+use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
@@ -15,6 +15,10 @@ use crate::{
         topology::{BridgeGroup, GatewayRouter},
     },
 };
+
+/// The subjects of `frames-dropped` for replies.
+pub(super) const ARP_REPLIES: &str = "ARP replies";
+pub(super) const ADVERTISEMENTS: &str = "neighbour advertisements";
 
 /// A fault of the node itself, at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -69,6 +73,17 @@ impl Fault {
     #[must_use]
     pub fn is(&self, cause: Cause) -> bool {
         self.cause == cause
+    }
+
+    /// Whether the fault loses the replies of this neighbour's IP family.
+    #[must_use]
+    pub fn loses_replies_of(&self, neighbour: IpAddr) -> bool {
+        self.subject
+            == if neighbour.is_ipv4() {
+                ARP_REPLIES
+            } else {
+                ADVERTISEMENTS
+            }
     }
 
     /// Whether the fault concerns this router's network.

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     Fault, Probe, Resubmits, Subject,
-    fault::{listed, networks_of},
+    fault::{ADVERTISEMENTS, ARP_REPLIES, listed, networks_of},
     follower_replies::{FollowerReplies, FollowerReply},
     resubmits::{is_near, on_vlan},
 };
@@ -337,8 +337,8 @@ fn dropped(
 ) -> Option<Fault> {
     let (frames, family) = match (probe.router, probe.kind) {
         _ if routers.is_empty() => return None,
-        (None, TrafficKind::UnicastArp) => ("ARP replies", "IPv4"),
-        (None, TrafficKind::UnicastNa) => ("neighbour advertisements", "IPv6"),
+        (None, TrafficKind::UnicastArp) => (ARP_REPLIES, "IPv4"),
+        (None, TrafficKind::UnicastNa) => (ADVERTISEMENTS, "IPv6"),
         (Some(_), TrafficKind::BroadcastArp) => ("ARP requests", "IPv4"),
         (Some(_), _) => ("neighbour solicitations", "IPv6"),
         // A first packet needs no announcement; `old-mac` reports a missed one.

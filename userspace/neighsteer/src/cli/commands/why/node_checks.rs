@@ -48,6 +48,20 @@ pub(super) async fn explain(
             _ => false,
         });
     }
+    // On a steered bridge, the trace of a reply does not enter a follower, so the agent's check decides.
+    let mut dropped = open_faults(source, Cause::FramesDropped).await.into_iter();
+    let dropped = dropped.find(|fault| {
+        fault.bridge.as_ref() == Some(&group.bridge)
+            && fault.affects(router)
+            && fault.loses_replies_of(neighbor)
+    });
+    let has_failed = checks.iter().any(|check| check.outcome == Outcome::Wrong);
+    if let Some(fault) = dropped.filter(|_| !has_failed) {
+        let must_learn = !examiner.has_binding(neighbor).await?;
+        report(checks, &fault, |check| {
+            must_learn && check.part == Part::Answer
+        });
+    }
     let mut unmirrored = open_faults(source, Cause::NotMirrored).await.into_iter();
     let unmirrored = unmirrored
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));
