@@ -10,6 +10,9 @@ use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// How long OVN may take to make a row of a reply, ms.
 const LEARNING_MS: u64 = 2_000;
+/// For how much of that time the rows of other routers wait, ms. If OVN's meter has dropped requests, their routers
+/// still get a copy before TCP's first retry.
+const OTHERS_WAIT_MS: u64 = 500;
 /// The size of a router's token bucket: for how many new addresses in a burst its requests are tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
@@ -88,6 +91,15 @@ impl Requests {
         let request = self.waiting.get(&key)?;
         let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
         is_waiting.then_some(request.learns_until)
+    }
+
+    /// The neighbours that a router waits for, if it has requested them or they came up within `OTHERS_WAIT_MS`.
+    pub(super) fn recent(&self, now: Millis) -> impl Iterator<Item = IpAddr> {
+        let waiting = self.waiting.iter().filter(move |(_, request)| {
+            request.learns_until.since(now) > LEARNING_MS - OTHERS_WAIT_MS
+                && now.since(request.last) < BUFFER_TIMEOUT_MS
+        });
+        waiting.map(|(key, _)| key.ip)
     }
 
     /// Whether any router waits for a neighbour.

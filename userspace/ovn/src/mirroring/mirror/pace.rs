@@ -10,8 +10,8 @@ const UPDATE_US: u64 = 500;
 const BURST_MS: u64 = 1_300;
 /// The pause once the burst is used up, ms. Rows come in groups, because each loop of OVN's daemons has a fixed cost.
 const GROUP_MS: u64 = 250;
-/// After a follower's request, writes that are not urgent wait 1 ms for each follower, within these bounds. OVN needs
-/// less than that to resolve a neighbour.
+/// After a follower's request, writes that are not urgent wait 1 ms for each follower, within these bounds. On an idle
+/// node, OVN needs less than that to resolve a neighbour.
 const QUIET_MS: (u64, u64) = (20, 100);
 /// The longest pause while requests keep coming, ms. Writes then go on for the same time.
 const MAX_PAUSE_MS: u64 = 1_000;
@@ -39,6 +39,16 @@ impl Pace {
         self.quiet_from = now.after((followers as u64).clamp(QUIET_MS.0, QUIET_MS.1));
     }
 
+    /// Whether `QUIET_MS` have passed since the last request.
+    pub(super) fn is_quiet(self, now: Millis) -> bool {
+        now >= self.quiet_from
+    }
+
+    /// Ends the pause because no write waits. Idle time must not count towards `MAX_PAUSE_MS`.
+    pub(super) const fn end_pause(&mut self) {
+        self.held_since = None;
+    }
+
     /// Records a transaction that no packet waits for. `speed` multiplies the pace.
     pub(super) fn wrote(&mut self, inserts: usize, updates: usize, speed: usize, now: Millis) {
         let us = inserts as u64 * INSERT_US + updates as u64 * UPDATE_US;
@@ -57,7 +67,7 @@ impl Pace {
 
     /// Whether writes that are not urgent must wait now. Starts or ends a pause.
     pub(super) fn holds_back(&mut self, now: Millis) -> bool {
-        if now < self.quiet_from && now >= self.free_until {
+        if !self.is_quiet(now) && now >= self.free_until {
             let since = *self.held_since.get_or_insert(now);
             if now.since(since) < MAX_PAUSE_MS {
                 return true;

@@ -44,6 +44,15 @@ impl Mirror {
         known.filter(|_| is_new)
     }
 
+    /// Extends the pause after a request while OVN is still making the row. On a busy node, further routers' requests are
+    /// queued in ovs-vswitchd then. A copy for one of those would fail ovn-controller's transaction, with all its rows.
+    pub(super) fn extend_pause(&mut self, now: Now) {
+        let is_copied = |ip| self.is_for_all(ip) && self.table.source_binding(ip).is_some();
+        if self.pace.is_quiet(now.at) && self.requests.recent(now.at).any(is_copied) {
+            self.pace.request(self.group.followers.len(), now.at);
+        }
+    }
+
     /// Notes a follower's broadcast request for a neighbour that the source knows. Without steering, the follower would
     /// have had a row, so no router would have seen the replies. That does not hold if its row was deleted.
     pub(crate) fn expect_replies(&mut self, port: &str, ip: IpAddr, now: Now) {

@@ -138,6 +138,11 @@ impl Mirror {
             self.take_lane(Lane::Urgent, now, taken);
             return true;
         }
+        if !others {
+            self.pace.end_pause();
+            return false;
+        }
+        self.extend_pause(now);
         if self.pace.holds_back(now.at) {
             return false;
         }

@@ -39,6 +39,49 @@ fn a_router_with_a_pending_request_is_left_alone_and_the_others_follow_when_it_h
     assert_eq!(bench.mirror.status(bench.now).unanswered, 0);
 }
 
+#[test]
+fn on_a_busy_node_no_copy_overtakes_a_request_that_is_still_on_its_way() {
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b", "c"]);
+    request(&mut bench, "a", IP);
+    bench.learn("src", IP, MAC_A);
+    bench.pass(200);
+    assert_eq!(bench.settle(), []);
+    request(&mut bench, "b", IP);
+    made_by_ovn(&mut bench, "a");
+    bench.pass(200);
+    assert_eq!(bench.settle(), []);
+    made_by_ovn(&mut bench, "b");
+    assert_eq!(bench.mirror.next_deadline(), Some(bench.now.at.after(20)));
+    bench.pass(20);
+    assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
+}
+
+#[test]
+fn a_router_that_learns_nothing_delays_the_others_by_half_a_second_and_a_scan_does_not() {
+    for (requested, delay) in [(IP, 500), ("192.0.2.9", 20)] {
+        let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
+        request(&mut bench, "a", requested);
+        bench.learn("src", IP, MAC_A);
+        let start = bench.now.at;
+        while bench.settle().is_empty() {
+            bench.pass(bench.mirror.next_deadline().unwrap().since(bench.now.at));
+        }
+        assert!(bench.row("b", IP).is_some());
+        assert_eq!(bench.now.at.since(start), delay);
+    }
+}
+
+#[test]
+fn a_request_that_delayed_no_write_does_not_shorten_the_next_pause() {
+    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
+    request(&mut bench, "a", "192.0.2.9");
+    assert_eq!(bench.settle(), []);
+    bench.pass(1_200);
+    request(&mut bench, "a", IP);
+    bench.learn("src", IP, MAC_A);
+    assert_eq!(bench.settle(), []);
+}
+
 /// As if OVN's meter has dropped the reply.
 #[test]
 fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
