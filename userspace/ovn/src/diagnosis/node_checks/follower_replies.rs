@@ -1,6 +1,9 @@
 //! `frames-dropped` behind a follower's patch port. On a steered bridge, no trace from the uplink enters a follower.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::Subject;
 use crate::{
@@ -27,7 +30,7 @@ pub struct FollowerReply {
 /// The followers whose last traced reply caused no packet-in.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReplies {
-    lost: BTreeMap<Arc<str>, Vec<TrafficKind>>,
+    lost: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
     /// The index of the follower whose turn is next.
     next: usize,
 }
@@ -35,7 +38,7 @@ pub(super) struct FollowerReplies {
 impl FollowerReplies {
     /// Starts a check, and returns its replies: those that were lost, then those of other followers in turn.
     pub(super) fn start(&mut self, subject: &Subject) -> Vec<FollowerReply> {
-        let (followers, lost) = (&subject.group.followers, std::mem::take(&mut self.lost));
+        let (followers, lost) = (&subject.group.followers, &self.lost);
         let mut frames = probes(&subject.group);
         frames.retain(|(kind, _)| !kind.is_multicast());
         let turns = MAX_TRACED.saturating_sub(lost.len());
@@ -46,7 +49,8 @@ impl FollowerReplies {
             0
         };
         let due = followers.iter().enumerate();
-        due.filter(|(index, router)| in_turn.contains(index) || lost.contains_key(&router.name))
+        let replies: Vec<_> = due
+            .filter(|(index, router)| in_turn.contains(index) || lost.contains_key(&router.name))
             .filter_map(|(_, router)| {
                 let (bridge, port) = subject.names.peer_of(&router.patch_port)?;
                 Some(FollowerReply {
@@ -59,7 +63,13 @@ impl FollowerReplies {
                     router: Arc::clone(&router.name),
                 })
             })
-            .collect()
+            .collect();
+        // A trace can fail, so a reply stays lost until a trace shows the repair, or it is no longer traced.
+        self.lost.retain(|router, kinds| {
+            kinds.retain(|kind| frames.iter().any(|(traced, _)| traced == kind));
+            !kinds.is_empty() && replies.iter().any(|reply| reply.router == *router)
+        });
+        replies
     }
 
     pub(super) fn insert(
@@ -75,11 +85,17 @@ impl FollowerReplies {
                 .visits
                 .iter()
                 .all(|visit| visit.to_controller == 0);
+        let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
+        // After a reply that arrives, no further one is traced.
+        let earlier = reply.frames.iter().map(|(other, _)| *other);
+        let earlier = Vec::from_iter(earlier.take_while(|other| *other != kind));
         if is_lost {
-            self.lost
-                .entry(Arc::clone(&reply.router))
-                .or_default()
-                .push(kind);
+            kinds.insert(kind);
+        } else {
+            kinds.retain(|other| earlier.contains(other));
+        }
+        if !kinds.is_empty() {
+            self.lost.insert(Arc::clone(&reply.router), kinds);
         }
         is_lost
     }
@@ -88,5 +104,48 @@ impl FollowerReplies {
         self.lost
             .get(&router.name)
             .is_some_and(|kinds| kinds.contains(&kind))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::Recorded;
+
+    /// A recorded node, whose first follower is repeated under 20 names.
+    fn subject() -> Subject {
+        let mut group = Recorded::STEERED.topology().groups[0].clone();
+        group.followers = Vec::from_iter((0..20).map(|number| GatewayRouter {
+            name: number.to_string().into(),
+            ..group.followers[0].clone()
+        }));
+        Subject::new(&group, &Recorded::STEERED.rows())
+    }
+
+    #[test]
+    fn each_check_traces_eight_followers_until_all_have_had_their_turn() {
+        let (subject, mut replies) = (subject(), FollowerReplies::default());
+        for expected in [0..8, 8..16, 16..20, 0..8] {
+            let traced = replies.start(&subject).into_iter();
+            let traced = traced.map(|reply| reply.router.parse::<u8>().unwrap());
+            assert_eq!(Vec::from_iter(traced), Vec::from_iter(expected));
+        }
+    }
+
+    #[test]
+    fn a_follower_stays_lost_through_failed_checks_until_a_trace_differs() {
+        let (subject, mut replies) = (subject(), FollowerReplies::default());
+        let reply = replies.start(&subject).remove(0);
+        let dropped = Translation::parse("Datapath actions: drop\n");
+        for (kind, _) in &reply.frames {
+            assert!(replies.insert(&reply, *kind, &dropped));
+        }
+        let first = reply.frames[0].0;
+        for _ in 0..3 {
+            assert_eq!(replies.start(&subject)[0].router, reply.router);
+            assert!(replies.is_lost(&subject.group.followers[0], first));
+        }
+        assert!(!replies.insert(&reply, first, &Translation::parse("")));
+        assert!(replies.lost.is_empty());
     }
 }
