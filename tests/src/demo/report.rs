@@ -232,15 +232,12 @@ impl Display for Report {
                 writeln!(formatter, "{}", "─".repeat(first + second + third + 6))?;
             }
         }
-        let mode = if self.mirrors_all {
-            "all: every router gets every binding"
+        let rows = if self.mirrors_all {
+            "every router gets every binding that fits the row budget"
         } else {
-            "asked: a router gets the bindings that it uses"
+            "a router gets the bindings that it uses"
         };
-        writeln!(
-            formatter,
-            "the agent's default settings chose --mirror {mode}"
-        )?;
+        writeln!(formatter, "with the agent's default settings, {rows}")?;
         if let Some(latency) = self.mirror_latency.filter(|_| self.mirrors_all) {
             writeln!(
                 formatter,
