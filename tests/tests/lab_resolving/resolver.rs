@@ -25,7 +25,8 @@ use crate::{
 };
 
 /// Waits until OVN's meters have their whole burst again: they allow 25 packets a second.
-fn wait_for_meters(last_use: Instant) {
+fn wait_for_meters() {
+    let last_use = Instant::now();
     let is_full = || (last_use.elapsed() > Duration::from_millis(1_100)).then_some(());
     eventually("full meters", || is_full().ok_or("not yet"));
 }
@@ -38,20 +39,25 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
     let _agent = rig.steering_agent_with(&STEER);
     let capture = rig.lab.capture_outside().unwrap();
     let mut hosts = (1..=40).flat_map(|host| [IpAddr::from(ipv4(host)), ipv6(host.into()).into()]);
-    let mut last_use = Instant::now();
+    let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
     for (networks, each) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
         let networks = Vec::from_iter((1..=networks).map(Network));
         let mut families = [true, false].into_iter().peekable();
         while let Some(is_ipv4) = families.peek() {
             let host = hosts.find(|host| host.is_ipv4() == *is_ipv4).unwrap();
             rig.lab.add_external_host(host).unwrap();
-            wait_for_meters(last_use);
+            let announced = announcements();
+            wait_for_meters();
             rig.wait_for_lease(true);
             let times = rig
                 .lab
                 .connect_together(&networks, each, host, PING)
                 .unwrap();
-            last_use = Instant::now();
+            // New routers of OVN 25.03 send five gratuitous ARP requests each, which can use up OVN's meter, with or
+            // without the agent. The trial is repeated then.
+            if announcements() > announced {
+                continue;
+            }
             let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
             assert!(times.iter().all(is_in_time), "{host}: {times:?}");
             let requests = capture.count(|frame| is_request(frame, host));
