@@ -34,7 +34,10 @@ const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
 pub(crate) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
 
 /// Binaries whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
-const WAITING: [&str; 2] = ["--test=lab_incidents", "--test=lab_mirroring"];
+pub(crate) const WAITING: [&str; 2] = ["--test=lab_incidents", "--test=lab_mirroring"];
+
+/// Binaries whose tests need replies within milliseconds, or a flood at full rate. They start after the virtual machines.
+pub(crate) const TIMED: [&str; 1] = ["--test=lab_resolving"];
 
 impl Tier {
     /// The tier of an integration test's binary.
@@ -67,12 +70,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Takes the tests out that mostly wait, as a call to run beside all others.
-    pub(crate) fn take_waiting(&mut self) -> Option<Self> {
-        let waiting = self
+    /// Takes these binaries out, as a call of their own.
+    pub(crate) fn take(&mut self, binaries: &[&str]) -> Option<Self> {
+        let taken = self
             .selection
-            .extract_if(.., |flag| WAITING.contains(&flag.as_str()));
-        let (tier, selection): (_, Vec<_>) = (self.tier, waiting.collect());
+            .extract_if(.., |flag| binaries.contains(&flag.as_str()));
+        let (tier, selection): (_, Vec<_>) = (self.tier, taken.collect());
         (!selection.is_empty()).then_some(Self { tier, selection })
     }
 }

@@ -113,7 +113,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let machines = machines.transpose()?;
     let mut rows = Vec::new();
     let mut runs = tiers::plan(&workspace.targets, &tiers);
-    let waiting: Vec<_> = runs.iter_mut().filter_map(Run::take_waiting).collect();
+    let [waiting, timed] = [&tiers::WAITING[..], &tiers::TIMED]
+        .map(|binaries| Vec::from_iter(runs.iter_mut().filter_map(|run| run.take(binaries))));
     // Without a selection cargo would run all tests.
     runs.retain(|run| !run.selection.is_empty());
     // Many tests mostly wait: the virtual machines have the processors meanwhile.
@@ -143,15 +144,18 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         for run in runs {
             rows.push(row_of(run)?);
         }
+        if let Some(emulated) = emulated {
+            let ended = emulated.join();
+            rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
+        }
+        for run in timed {
+            rows.push(row_of(run)?);
+        }
         for row in waiting
             .join()
             .unwrap_or_else(|panic| panic::resume_unwind(panic))
         {
             rows.push(row?);
-        }
-        if let Some(emulated) = emulated {
-            let ended = emulated.join();
-            rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
         }
         anyhow::Ok(())
     })?;
