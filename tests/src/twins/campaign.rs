@@ -129,7 +129,7 @@ impl Campaign {
                     let unconfirmed = found.false_ones.extract_if(.., |(step, _)| {
                         again.iter().all(|(repeated, _)| repeated != step)
                     });
-                    found.unconfirmed = unconfirmed.count();
+                    found.unconfirmed = unconfirmed.collect();
                 }
                 report(case, &found);
                 sum += found;

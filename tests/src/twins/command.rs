@@ -136,6 +136,9 @@ impl Options {
                 for (step, text) in &found.false_ones {
                     println!("  FALSE at step {}: {text}", step + 1);
                 }
+                for (step, text) in &found.unconfirmed {
+                    println!("  not confirmed at step {}: {text}", step + 1);
+                }
                 if !found.false_ones.is_empty() {
                     let history = &case.history;
                     let command = command(self.ovnkube);

@@ -35,7 +35,7 @@ pub struct Diagnoses {
     /// Each statement that was false or missing, with its step's index.
     pub false_ones: Vec<(usize, String)>,
     /// False ones that a rerun did not show.
-    pub unconfirmed: usize,
+    pub unconfirmed: Vec<(usize, String)>,
 }
 
 impl AddAssign for Diagnoses {
@@ -44,7 +44,7 @@ impl AddAssign for Diagnoses {
             *sum += count;
         }
         self.named_losses += other.named_losses;
-        self.unconfirmed += other.unconfirmed;
+        self.unconfirmed.extend(other.unconfirmed);
         self.false_ones.extend(other.false_ones);
     }
 }
@@ -56,7 +56,7 @@ impl fmt::Display for Diagnoses {
         write!(
             f,
             "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; false: {count}, and {} not confirmed",
-            self.unconfirmed
+            self.unconfirmed.len()
         )
     }
 }
