@@ -76,6 +76,8 @@ pub struct RequestTable {
     /// The number of requests and the time of the last one, by address, at the last reading; `None` before the first.
     counted: Option<BTreeMap<IpAddr, (u64, Millis)>>,
     targets: BTreeMap<IpAddr, Target>,
+    /// How many of the binding table's deletions have been read.
+    deletions_read: usize,
 }
 
 impl RequestTable {
@@ -88,6 +90,14 @@ impl RequestTable {
         bindings: Option<Bindings<'_>>,
         now: Millis,
     ) {
+        if let Some(bindings) = bindings {
+            // A row that came and went since the last reading shows that OVN has learnt from a reply.
+            for address in bindings.table().deletions.since(&mut self.deletions_read) {
+                if let Some(target) = self.targets.get_mut(&address) {
+                    target.unlearnt = None;
+                }
+            }
+        }
         let counts = counts.into_iter();
         let counts = counts.filter(|counts| {
             gateway

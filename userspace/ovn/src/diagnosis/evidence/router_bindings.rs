@@ -141,9 +141,14 @@ impl<'a> Bindings<'a> {
     #[doc(hidden)]
     #[must_use]
     pub fn rows_by_port(self) -> BTreeMap<Arc<str>, usize> {
+        self.table().rows_by_port()
+    }
+
+    /// The rows of this bridge, and possibly of others.
+    pub(super) const fn table(self) -> &'a Table {
         match self.origin {
-            Origin::Mirror(mirror) => mirror.table().rows_by_port(),
-            Origin::Table(table, _) => table.rows_by_port(),
+            Origin::Mirror(mirror) => mirror.table(),
+            Origin::Table(table, _) => &table.table,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The one store of `MAC_Binding` rows: of each mirror, of an agent that only observes, and of the commands.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     net::IpAddr,
     sync::Arc,
 };
@@ -12,6 +12,33 @@ use super::{
     row_key::{Key, Slot},
 };
 use crate::{ids::Mac, mirroring::writer, ovsdb::Uuid};
+
+/// Maximum number of addresses in [`Deletions`].
+const MAX_DELETIONS: usize = 4_096;
+
+/// The latest addresses whose last row was deleted. A reader that polls the table would miss a short-lived row.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deletions {
+    /// Newest first.
+    latest: VecDeque<IpAddr>,
+    total: usize,
+}
+
+impl Deletions {
+    fn push(&mut self, ip: IpAddr) {
+        self.latest.truncate(MAX_DELETIONS - 1);
+        self.latest.push_front(ip);
+        self.total = self.total.wrapping_add(1);
+    }
+
+    /// The addresses that were added since the last call with this cursor.
+    pub(crate) fn since(&self, cursor: &mut usize) -> impl Iterator<Item = IpAddr> + use<'_> {
+        // If the cursor is ahead, it is that of a former table, and all addresses are new.
+        let new = self.total.wrapping_sub(*cursor);
+        *cursor = self.total;
+        self.latest.iter().copied().take(new)
+    }
+}
 
 /// `MAC_Binding` rows, by neighbour and by UUID. A port has one row for a neighbour, unless its rows spell the address
 /// in several ways.
@@ -25,6 +52,7 @@ pub(crate) struct Table {
     texts: BTreeMap<Uuid, Arc<str>>,
     /// The slot of the source's port, and the source's datapath.
     pub(super) source: Option<(Slot, Uuid)>,
+    pub(crate) deletions: Deletions,
 }
 
 impl Table {
@@ -226,6 +254,31 @@ impl Table {
     /// Removes the row with this UUID, if the table has it.
     pub(crate) fn remove(&mut self, uuid: Uuid) {
         self.texts.remove(&uuid);
-        self.rows.remove(uuid);
+        if let Some((_, ip)) = self.rows.remove(uuid)
+            && self.rows.rows_for(ip).is_empty()
+        {
+            self.deletions.push(ip);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    #[test]
+    fn only_the_latest_deletions_are_kept_and_each_is_read_once() {
+        let ip = |bits| IpAddr::from(Ipv4Addr::from_bits(bits));
+        let (mut deletions, mut cursor) = (Deletions::default(), 0);
+        (0..5_000).for_each(|bits| deletions.push(ip(bits)));
+        let latest = (0..5_000).rev().take(MAX_DELETIONS).map(ip);
+        assert!(deletions.since(&mut cursor).eq(latest));
+        assert_eq!(deletions.since(&mut cursor).count(), 0);
+
+        let mut of_new_table = Deletions::default();
+        of_new_table.push(ip(7));
+        assert_eq!(Vec::from_iter(of_new_table.since(&mut cursor)), [ip(7)]);
     }
 }

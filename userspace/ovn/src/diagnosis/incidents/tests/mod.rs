@@ -168,8 +168,9 @@ impl Segment {
         self.requested.insert(address, counts);
     }
 
-    /// The first so many routers get a row.
-    fn learn(&mut self, address: &str, mac: Mac, routers: usize) {
+    /// The first so many routers get a row. Returns the rows' UUIDs.
+    fn learn(&mut self, address: &str, mac: Mac, routers: usize) -> Vec<crate::ovsdb::Uuid> {
+        let mut rows = Vec::new();
         for (number, router) in self.group.routers().take(routers).enumerate() {
             let row = BindingRow {
                 uuid: crate::fixtures::uuid(
@@ -189,7 +190,9 @@ impl Segment {
                 timestamp: self.now.wall_ms,
             };
             self.mirror.upsert(&row, self.now);
+            rows.push(row.uuid);
         }
+        rows
     }
 
     /// So many periods pass. Returns what was said in the log.

@@ -116,6 +116,26 @@ fn a_host_that_only_announces_itself_is_named_with_that_form() {
 }
 
 #[test]
+fn rows_that_are_deleted_between_readings_show_that_replies_arrive() {
+    let mut segment = Segment::new();
+    let mut resolve = |learnt: &str| {
+        segment.request(ip(HOST), 1);
+        segment.answer(HOST, A, 1);
+        for row in segment.learn(learnt, A, 3) {
+            segment.mirror.remove(row, segment.now);
+        }
+        segment.pass(1);
+        Vec::from_iter(segment.open().iter().map(|incident| incident.0))
+    };
+    for _ in 0..10 {
+        assert_eq!(resolve(HOST), []);
+    }
+    // Neither earlier deletions nor those of another address hide a fault.
+    assert_eq!(resolve("172.18.0.222"), []);
+    assert_eq!(resolve("172.18.0.222"), [Cause::AnswerLost]);
+}
+
+#[test]
 fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
     let mut segment = Segment::new();
     let hop = ip("10.255.255.1");
