@@ -19,7 +19,7 @@ use crate::{
     frames::arp_reply,
     lab::{
         AgentProcess, BRIDGE, BRIDGE_MAC, Builder, Family, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab,
-        NODE_IPV4, Network, OvnVersion, wait_until,
+        NODE_IPV4, Network, wait_until,
     },
     tools::stdout,
 };
@@ -64,14 +64,14 @@ impl Drop for Rig {
 }
 
 impl Rig {
-    /// A lab as by default, whose followers get every neighbour.
+    /// A lab as by default.
     pub fn start(udns: u16, pods: &[u16]) -> Self {
-        Self::build(Lab::builder(), udns, pods).mirroring_to_all()
+        Self::build(Lab::builder(), udns, pods)
     }
 
     /// A lab whose flows nothing replaces: for tests that count writes, or look at flows that no agent restores.
     pub fn unmanaged(udns: u16, pods: &[u16]) -> Self {
-        Self::build(Lab::builder().manager(false), udns, pods).mirroring_to_all()
+        Self::build(Lab::builder().manager(false), udns, pods)
     }
 
     /// A lab of this builder, with so many UDNs, and pods in these networks.
@@ -93,9 +93,9 @@ impl Rig {
         }
     }
 
-    /// Has followers get every neighbour also on an OVN after 25.03, on which `auto` may choose `asked`.
+    /// Gives its agents `--mirror all`: for tests of rows that no pod uses.
     pub fn mirroring_to_all(mut self) -> Self {
-        self.mirror = (self.lab.state().ovn > OvnVersion::V25_03).then_some("all");
+        self.mirror = Some("all");
         self
     }
 
