@@ -27,7 +27,7 @@ use neighsteer_tests::{
     frames::{arp_announcement, arp_reply},
     lab::{
         BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, FlowSet, GATEWAY_IPV4, Lab, NODE_IPV4, Namespace,
-        Network,
+        Network, wait_until,
     },
     monitoring::{http_get, queries},
     rig,
@@ -320,7 +320,15 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
     rig.wait_for_status("an agent that observes", observes);
     assert_eq!(open(&rig), [""; 0]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for(&rig, &["lookup-limit uplink".to_owned()], || {});
+    // At this size, the agent reads the flows about every 25 s.
+    let wait_for_check = |expected: &[&str]| {
+        wait_until(rig::TIMEOUT * 2, "a check of the flows", || {
+            let open = open(&rig);
+            (open == expected).then_some(()).ok_or(format!("{open:?}"))
+        })
+        .unwrap();
+    };
+    wait_for_check(&["lookup-limit uplink"]);
     let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
     assert!(what.contains(" of 101") && what.contains("more"), "{what}");
@@ -331,7 +339,7 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
     );
     assert_eq!(wrong(&rig, &["default", &gateway]), None);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
-    wait_for(&rig, &[], || {});
+    wait_for_check(&[]);
 }
 
 #[test]

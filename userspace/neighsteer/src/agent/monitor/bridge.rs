@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovn::node_checks::Urgency;
+
 use super::{
     counters::{BridgeReading, Counted, claimed},
     frame_log::Events,
@@ -39,7 +41,9 @@ pub(super) struct Bridge {
     /// `configured`, plus the host's addresses, the service addresses and the routes' next hops as of the last reading.
     pub(super) gateway: Gateway,
     /// The addresses of services, as last read.
-    pub(super) services: Arc<BTreeSet<IpAddr>>,
+    services: Arc<BTreeSet<IpAddr>>,
+    /// The addresses with unanswered requests. Each has whether `services` was read since.
+    unanswered: BTreeMap<IpAddr, bool>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
     /// This node's ARP requests and NS; `None` if they or their replies cannot be counted on the uplink.
@@ -66,6 +70,7 @@ impl Bridge {
             configured: Gateway::of(group),
             gateway: Gateway::of(group),
             services: Arc::default(),
+            unanswered: BTreeMap::new(),
             next_hops: NextHops::default(),
             neighbors: NeighborTable::default(),
             requests: None,
@@ -180,6 +185,30 @@ impl Bridge {
         self.attempts =
             (self.destinations).evidence(&self.gateway, self.requests.as_ref(), read_at);
         self.counted = counted;
+    }
+
+    /// Stores the addresses with unanswered requests, and returns how soon they need a read of the
+    /// service addresses: a request for one of these must not open `no-answer`.
+    pub(super) fn note_unanswered(&mut self, addresses: Vec<IpAddr>) -> Option<Urgency> {
+        let is_checked = |address| self.unanswered.get(&address) == Some(&true);
+        let addresses = addresses.into_iter();
+        self.unanswered = addresses
+            .map(|address| (address, is_checked(address)))
+            .collect();
+        if self.unanswered.is_empty() {
+            None
+        } else if self.unanswered.values().all(|is_checked| *is_checked) {
+            Some(Urgency::Timer)
+        } else {
+            Some(Urgency::Evidence)
+        }
+    }
+
+    pub(super) fn set_services(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.services = Arc::new(addresses);
+        for is_checked in self.unanswered.values_mut() {
+            *is_checked = true;
+        }
     }
 
     /// Appends the last reading's rate of incoming ARP and NDP frames to `rates`, and keeps the last `MAX_RATES`.

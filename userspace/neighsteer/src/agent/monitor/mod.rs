@@ -3,6 +3,7 @@
 mod bridge;
 mod counters;
 pub(crate) mod daemons;
+mod flow_check;
 pub(crate) mod frame_log;
 mod incident_log;
 pub(crate) mod kernel;
@@ -16,7 +17,7 @@ pub(super) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer_ovn::node_checks::not_mirrored;
+use neighsteer_ovn::node_checks::{Budget, Read, Urgency, not_mirrored};
 
 use self::{
     bridge::{Bridge, Rates},
@@ -107,6 +108,7 @@ pub struct Neighbours {
     clock: Clock,
     pub(crate) poller: Poller,
     pub(super) node_checks: NodeChecks,
+    budget: Budget,
     pending: Option<Pending>,
     /// A second southbound connection, which only reads `MAC_Binding` rows. It exists while any group is not steered.
     southbound: Option<Southbound>,
@@ -141,6 +143,7 @@ impl Neighbours {
             node_checks: NodeChecks::new(&config.connection, clock.clone()),
             clock,
             poller: Poller::new(config),
+            budget: Budget::default(),
             pending: None,
             southbound: None,
             tls: config.connection.tls.clone(),
@@ -186,7 +189,7 @@ impl Neighbours {
                 self.start_reads(known.topology, rows, mode_of);
                 self.follow_routes(known, routing);
                 self.follow_bindings(known.topology, southbound);
-                self.node_checks.poll_daemons(southbound);
+                self.node_checks.poll_daemons(southbound, &mut self.budget);
                 self.check_rows(known, rows, routing);
             }
             Some(Pending::Poll(PollResult::Reading(reading))) => {
@@ -217,22 +220,42 @@ impl Neighbours {
         self.rates.retain(|name, _| topology.group(name).is_some());
         for group in groups {
             let bridge = self.bridges.entry(Arc::clone(&group.bridge));
-            bridge.or_insert_with(|| Bridge::new(group)).configure(
-                group,
-                rows,
-                mode_of(&group.bridge),
-            );
+            let bridge = bridge.or_insert_with(|| Bridge::new(group));
+            let mode = mode_of(&group.bridge);
+            if bridge.mode != mode {
+                self.node_checks.note_change();
+            }
+            bridge.configure(group, rows, mode);
         }
+        self.budget.ports = rows.interfaces.len();
         self.poller.read_counters(groups);
-        let names = self.bridges.keys().cloned().collect();
-        self.poller.read_switch(names, rows, self.dropped.as_ref());
-        if let Some(missed) = self.node_checks.poll(topology, rows) {
+        self.read_switch(rows);
+        if let Some(missed) = self.node_checks.poll(topology, rows, &mut self.budget) {
             self.apply_trace(missed);
         }
         // On a bridge that the agent steers, a trace may have met a short gap of the steering flows.
         let fanning_out = self.unsteered(topology);
         self.missed
             .retain(|bridge, _| fanning_out.iter().any(|group| group.bridge == *bridge));
+    }
+
+    fn read_switch(&mut self, rows: &Rows) {
+        let now = self.clock.now().at;
+        let has_fdb_fault = self
+            .bridges
+            .values()
+            .any(|bridge| bridge.forwarding.may_have_fault());
+        let is_allowed = |read| {
+            let urgency = match read {
+                Read::Fdb if has_fdb_fault => Urgency::Evidence,
+                Read::Meters if self.meters.has_drops() => Urgency::Evidence,
+                _ => Urgency::Timer,
+            };
+            self.budget.allows(read, urgency, now)
+        };
+        let names = self.bridges.keys().cloned().collect();
+        self.poller
+            .read_switch(names, rows, self.dropped.as_ref(), is_allowed, now);
     }
 
     fn check_rows(&mut self, known: Known<'_>, rows: &Rows, routing: &Routing) {
@@ -293,6 +316,9 @@ impl Neighbours {
         if !stats.tables.is_empty() {
             self.switch_answered = now;
         }
+        for (read, cost) in stats.costs {
+            self.budget.charge(read, cost, self.poller.switch_began);
+        }
         for (name, (mut fdb, entries)) in stats.tables {
             fdb.ports = entries.map(|entries| switch::named(entries, &PortNames::of(rows, &name)));
             if let Some(bridge) = self.bridges.get_mut(&name) {
@@ -301,7 +327,7 @@ impl Neighbours {
         }
         for (name, addresses) in stats.services {
             if let Some(bridge) = self.bridges.get_mut(&name) {
-                bridge.services = Arc::new(addresses);
+                bridge.set_services(addresses);
             }
         }
         if stats.dropped.is_some() {
@@ -346,9 +372,7 @@ impl Neighbours {
             );
             bridge.record_rate(self.rates.entry(name).or_default(), now);
         }
-        self.poller
-            .service_scopes
-            .send_replace(self.service_scopes(known));
+        self.request_services(known, now.at);
         let mut findings: Vec<_> = reading
             .kernel
             .into_iter()
@@ -407,19 +431,32 @@ impl Neighbours {
             }
         }
         let mut changes = self.incidents.update(findings, now);
+        for incident in changes.iter().filter(|incident| !incident.is_over) {
+            self.node_checks.note_incident(incident.cause(), now.at);
+        }
         changes.retain(|incident| self.log.log(incident, now.at));
         changes
     }
 
-    /// The service flows to read, for each bridge with unanswered requests: these may be for a service's address.
-    fn service_scopes(&self, known: Known<'_>) -> services::Scopes {
-        let inspections = self.inspections(known);
-        let groups = inspections
-            .filter(Inspection::has_unanswered_requests)
-            .map(|inspection| inspection.evidence.group);
-        groups
-            .map(|group| (Arc::clone(&group.bridge), ServiceScope::of(group)))
-            .collect()
+    /// Selects the bridges whose service flows the next read of the switch dumps.
+    fn request_services(&mut self, known: Known<'_>, now: Millis) {
+        let unanswered = self.inspections(known).map(|inspection| {
+            (
+                Arc::clone(&inspection.evidence.group.bridge),
+                inspection.unanswered_addresses(),
+            )
+        });
+        let mut scopes = services::Scopes::new();
+        for (name, addresses) in unanswered.collect::<Vec<_>>() {
+            if let Some(group) = known.topology.group(&name)
+                && let Some(bridge) = self.bridges.get_mut(&name)
+                && let Some(urgency) = bridge.note_unanswered(addresses)
+                && self.budget.allows(Read::Services, urgency, now)
+            {
+                scopes.insert(name, ServiceScope::of(group));
+            }
+        }
+        self.poller.service_scopes.send_replace(scopes);
     }
 
     fn binding_growth(&self, known: Known<'_>) -> Vec<Finding> {

@@ -1,66 +1,59 @@
 //! Runs the checks of the node itself in the background. They only read.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use neighsteer_ovn::node_checks::{
-    Check, Daemon, Fault, FaultHistory, KnownPorts, Resubmits, Subject, Traces, flow_matches,
-    port_faults,
+    Budget, Check, Cost, Daemon, Fault, FaultHistory, KnownPorts, Read, Resubmits, Subject, Traces,
+    Urgency,
 };
-use tokio::{task::JoinSet, time::sleep};
+use tokio::task::JoinSet;
 
 use super::{
     daemons::DaemonClient,
-    resubmits::{Missed, trace_probes},
+    flow_check::{Allowance, FlowResults, check_flows},
+    resubmits::Missed,
 };
 use crate::{
-    agent::{clock::Clock, config::Connection, errors::chain},
-    audit::{FollowerNoFlood, RESUBMIT_LIMIT},
-    ids::OfPort,
-    openflow::{Cookie, Switch, unixctl::UnixCtl},
+    agent::{clock::Clock, config::Connection},
+    diagnosis::incidents::Cause,
+    openflow::Switch,
     ovsdb::Remote,
     rows::Rows,
     time::Millis,
-    topology::Topology,
+    topology::{BridgeGroup, Topology},
 };
 
-/// The pause between two checks, in ms. With the monitor's tick of 2 s, a check runs every 6 s.
+/// The shortest pause between two checks, in ms. The monitor's tick rounds it up to 6 s.
 const PAUSE_MS: u64 = 5_000;
-/// The pause after a check of the flows is 20 times its duration, up to this many ms: ovs-vswitchd does nothing else
-/// while it traces.
-const MAX_PAUSE_MS: u64 = 7_000;
+/// How long ovnkube-node and ovn-controller may take to write the flows for a change, in ms.
+const SETTLE_MS: u64 = 16_000;
 /// How long a busy daemon may take to answer, in ms. OVN drops a packet that has waited for 10 s.
 const DAEMON_TIMEOUT_MS: u64 = 9_000;
-
-/// The result of one check of all bridges' flows.
-#[derive(Debug, Default)]
-struct FlowResults {
-    traces: BTreeMap<Arc<str>, Traces>,
-    faults: Vec<Fault>,
-    resubmits: BTreeMap<Arc<str>, Resubmits>,
-    missed: Missed,
-    /// When the check began and ended.
-    span: [Millis; 2],
-}
 
 /// The running checks and their results. No check waits for another.
 #[derive(Debug)]
 pub(crate) struct NodeChecks {
     clock: Clock,
     switch: Switch,
-    /// The clients that no task uses, each with the pause before its next query, in ms.
-    idle: Vec<(DaemonClient, u64)>,
+    /// The clients that no task uses, each with the earliest time of its next query.
+    idle: Vec<(DaemonClient, Millis)>,
     daemons: JoinSet<(DaemonClient, Option<Fault>, [Millis; 2])>,
-    flows: JoinSet<FlowResults>,
+    flows: JoinSet<(FlowResults, [Millis; 2])>,
+    /// The earliest time of the next check of the flows.
     flows_due: Millis,
-    /// The number of checks of the flows so far.
+    /// The number of rounds of traces so far.
     round: usize,
     rows_due: Millis,
-    /// The uplinks' numbers at the last check of the flows.
-    uplinks: BTreeSet<(Arc<str>, OfPort)>,
+    /// The bridges at the last tick.
+    groups: Vec<BridgeGroup>,
+    /// The number of interfaces at the last tick, if a bridge has a localnet network.
+    interfaces: Option<usize>,
+    /// When the flows should have followed the last change of `groups` or `interfaces`.
+    settled: Option<Millis>,
+    /// Whether all traces are outdated, including those of a running check.
+    has_changed: bool,
+    /// Until when a new incident makes the checks urgent.
+    urgent_until: Millis,
     traces: BTreeMap<Arc<str>, Traces>,
     ports: KnownPorts,
     pub(super) history: FaultHistory,
@@ -74,14 +67,23 @@ impl NodeChecks {
             clock,
             switch: Switch::new(&connection.ovs_run_directory),
             idle: Daemon::ALL
-                .map(|daemon| (DaemonClient::new(daemon, connection, timeout), 0))
+                .map(|daemon| {
+                    (
+                        DaemonClient::new(daemon, connection, timeout),
+                        Millis::default(),
+                    )
+                })
                 .into(),
             daemons: JoinSet::new(),
             flows: JoinSet::new(),
             round: 0,
             flows_due: Millis::default(),
             rows_due: Millis::default(),
-            uplinks: BTreeSet::new(),
+            groups: Vec::new(),
+            interfaces: None,
+            settled: None,
+            has_changed: false,
+            urgent_until: Millis::default(),
             traces: BTreeMap::new(),
             ports: KnownPorts::default(),
             history: FaultHistory::default(),
@@ -89,71 +91,133 @@ impl NodeChecks {
         }
     }
 
-    /// Stores the result of a finished check of the flows, and starts the next if it is due. After a check, returns the
-    /// routers that a fan-out misses.
-    pub(super) fn poll(&mut self, topology: &Topology, rows: &Rows) -> Option<Missed> {
-        let missed = self
-            .flows
-            .try_join_next()
-            .and_then(Result::ok)
-            .map(|results| {
-                let [began, ended] = results.span;
-                self.history
-                    .update(&Check::Flows, results.faults, began, ended);
-                self.flows_due =
-                    ended.after((ended.since(began) * 20).clamp(PAUSE_MS, MAX_PAUSE_MS));
-                (self.traces, self.resubmits) = (results.traces, results.resubmits);
-                results.missed
-            });
-        // A new uplink number is checked at once, before its lost packets count against a neighbour.
-        let groups = topology.groups.iter();
-        let uplinks = BTreeSet::from_iter(
-            groups
-                .clone()
-                .map(|group| (Arc::clone(&group.bridge), group.uplink.ofport)),
-        );
-        if self.flows.is_empty()
-            && (self.clock.now().at >= self.flows_due || uplinks != self.uplinks)
-        {
-            self.uplinks = uplinks;
-            self.round = self.round.wrapping_add(1);
-            let mut traces = std::mem::take(&mut self.traces);
-            let bridges = groups.map(|group| {
-                (
-                    Subject::new(group, rows),
-                    traces.remove(&group.bridge).unwrap_or_default(),
-                )
-            });
-            self.flows.spawn(check_flows(
-                self.switch.clone(),
-                bridges.collect(),
-                self.round,
-                self.clock.clone(),
-            ));
+    /// Has all frames traced again, as soon as the budget allows.
+    pub(super) const fn note_change(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// Brings the checks forward, because a fault of the node may explain a new incident.
+    pub(super) fn note_incident(&mut self, cause: Cause, now: Millis) {
+        self.urgent_until = now.after(PAUSE_MS);
+        self.has_changed |= matches!(cause, Cause::AnswerLost | Cause::OldMac | Cause::NotLearnt);
+    }
+
+    fn urgency(&self, check: &Check, now: Millis) -> Urgency {
+        let urgency = self.history.urgency(check);
+        if now < self.urgent_until {
+            urgency.max(Urgency::Change)
+        } else {
+            urgency
+        }
+    }
+
+    /// Stores the result of a finished check of the flows, and starts the next if it is due. After
+    /// a check, returns the routers that a fan-out misses.
+    pub(super) fn poll(
+        &mut self,
+        topology: &Topology,
+        rows: &Rows,
+        budget: &mut Budget,
+    ) -> Option<Missed> {
+        let now = self.clock.now().at;
+        let missed = self.finish_check(budget);
+        if self.flows.is_empty() {
+            self.follow_topology(topology, rows, now);
+            if now >= self.flows_due {
+                self.start_check(rows, budget, now);
+            }
         }
         missed
     }
 
-    /// Stores the states of the daemons that have been queried, and queries them again.
-    pub(super) fn poll_daemons(&mut self, southbound: &[Remote]) {
+    fn finish_check(&mut self, budget: &mut Budget) -> Option<Missed> {
+        let (results, [began, ended]) = self.flows.try_join_next()?.ok()?;
+        budget.charge(Read::Flows, results.costs.flows, began);
+        if let Some(cost) = results.costs.round {
+            budget.charge(Read::Traces, cost, began);
+            self.round = self.round.wrapping_add(1);
+        }
+        budget.charge_reserve(results.costs.retraces, began);
+        self.history
+            .update(&Check::Flows, results.faults, began, ended);
+        self.flows_due = ended.after(PAUSE_MS);
+        (self.traces, self.resubmits) = (results.traces, results.resubmits);
+        Some(results.missed)
+    }
+
+    fn follow_topology(&mut self, topology: &Topology, rows: &Rows, now: Millis) {
+        let groups = &topology.groups;
+        // Each port of a localnet network adds resubmits to a broadcast.
+        let has_localnet = groups.iter().any(|group| !group.secondary.is_empty());
+        let interfaces = has_localnet.then_some(rows.interfaces.len());
+        if *groups == self.groups && interfaces == self.interfaces {
+            self.has_changed |= self.settled.take_if(|at| now >= *at).is_some();
+            return;
+        }
+        // A new uplink number is checked at once, before lost packets count against a neighbour.
+        let uplink = |group: &BridgeGroup| group.uplink.ofport;
+        if groups.iter().map(uplink).ne(self.groups.iter().map(uplink)) {
+            self.flows_due = now;
+        }
+        if !self.groups.is_empty() {
+            self.settled = Some(now.after(SETTLE_MS));
+        }
+        self.groups.clone_from(groups);
+        (self.interfaces, self.has_changed) = (interfaces, true);
+    }
+
+    fn start_check(&mut self, rows: &Rows, budget: &Budget, now: Millis) {
+        let mut urgency = self.urgency(&Check::Flows, now);
+        if self.has_changed || self.traces.values().any(|traces| traces.are_outdated) {
+            urgency = urgency.max(Urgency::Change);
+        }
+        let has_round = budget.allows(Read::Traces, Urgency::Timer, now);
+        if !has_round && !budget.allows(Read::Flows, urgency, now) {
+            return;
+        }
+        let allowance = Allowance {
+            round: has_round.then_some(self.round),
+            may_retrace: budget.has_reserve(Urgency::Change, now),
+        };
+        let has_changed = std::mem::take(&mut self.has_changed);
+        let bridges = self.groups.iter().map(|group| {
+            let mut traces = self.traces.remove(&group.bridge).unwrap_or_default();
+            traces.are_outdated |= has_changed;
+            (Subject::new(group, rows), traces)
+        });
+        let (bridges, switch, clock) = (bridges.collect(), self.switch.clone(), self.clock.clone());
+        self.flows.spawn(async move {
+            let results = check_flows(&switch, bridges, allowance).await;
+            (results, [now, clock.now().at])
+        });
+    }
+
+    /// Stores the states of the daemons that have been queried, and queries those that are due.
+    pub(super) fn poll_daemons(&mut self, southbound: &[Remote], budget: &mut Budget) {
         while let Some(Ok((client, fault, [began, ended]))) = self.daemons.try_join_next() {
+            // The main loops of the other daemons grow with the node too.
+            budget.charge(Read::Daemon(client.daemon), Cost::of_dump(0), began);
             let pause = if fault.is_some() { 0 } else { PAUSE_MS };
             // A query that took longer than its timeout shows a stall of the agent.
             let began = began.max(Millis(ended.0.saturating_sub(DAEMON_TIMEOUT_MS)));
             self.history
                 .update(&Check::Daemon(client.daemon), fault, began, ended);
-            self.idle.push((client, pause));
+            self.idle.push((client, ended.after(pause)));
         }
-        for (mut client, pause) in self.idle.drain(..) {
+        let now = self.clock.now().at;
+        for (mut client, earliest) in std::mem::take(&mut self.idle) {
+            let urgency = self.urgency(&Check::Daemon(client.daemon), now);
+            if now < earliest || !budget.allows(Read::Daemon(client.daemon), urgency, now) {
+                self.idle.push((client, earliest));
+                continue;
+            }
             if client.daemon == Daemon::Southbound {
                 client.remotes = southbound.to_vec();
             }
             let clock = self.clock.clone();
             self.daemons.spawn(async move {
-                sleep(Duration::from_millis(pause)).await;
-                let began = clock.now().at;
                 let fault = client.daemon.fault(client.state().await);
-                (client, fault, [began, clock.now().at])
+                (client, fault, [now, clock.now().at])
             });
         }
     }
@@ -176,59 +240,4 @@ impl NodeChecks {
             self.history.update(&Check::Rows, faults, now, now);
         }
     }
-}
-
-/// Checks each bridge. A bridge that cannot be read keeps its resubmits, and has no other fault: `daemon-down` says why.
-async fn check_flows(
-    switch: Switch,
-    bridges: Vec<(Subject, Traces)>,
-    round: usize,
-    clock: Clock,
-) -> FlowResults {
-    let (mut results, began) = (FlowResults::default(), clock.now().at);
-    for (mut subject, mut traces) in bridges {
-        let checked = check_bridge(&switch, &mut subject, round, &mut traces).await;
-        let bridge = &subject.group.bridge;
-        match checked {
-            Ok(faults) => results.faults.extend(faults),
-            Err(error) => tracing::debug!(%bridge, error = %chain(&*error), "flows not checked"),
-        }
-        results.resubmits.extend(
-            traces
-                .resubmits(&subject)
-                .map(|cost| (Arc::clone(bridge), cost)),
-        );
-        results
-            .missed
-            .insert(Arc::clone(bridge), traces.beyond_limit(&subject.group));
-        results.traces.insert(Arc::clone(bridge), traces);
-    }
-    results.span = [began, clock.now().at];
-    results
-}
-
-async fn check_bridge(
-    switch: &Switch,
-    subject: &mut Subject,
-    round: usize,
-    traces: &mut Traces,
-) -> anyhow::Result<Vec<Fault>> {
-    subject.blocked = switch.blocked_ports(&subject.group.bridge).await?;
-    let (group, bridge) = (&subject.group, &subject.group.bridge);
-    // Most foreign flows have no cookie.
-    let mut flows = switch.dump_flows(bridge, Some(Cookie::default())).await?;
-    for matches in flow_matches(group, round) {
-        flows.extend(switch.dump_flows_matching(bridge, &matches).await?);
-    }
-    let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;
-    trace_probes(subject, &flows, traces, RESUBMIT_LIMIT, &mut control).await?;
-    let (mut faults, mut flags) = (port_faults(subject, &flows), None);
-    if faults.is_empty() && !traces.lost(group).is_empty() {
-        let ports = switch.ports(bridge).await?;
-        if ports.iter().any(|port| port.no_flood) {
-            flags = FollowerNoFlood::find(group, &switch.dump_flows(bridge, None).await?, &ports);
-        }
-    }
-    traces.add_faults(subject, flags.as_ref(), &mut faults);
-    Ok(faults)
 }

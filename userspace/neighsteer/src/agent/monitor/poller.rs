@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use neighsteer_ovn::node_checks::Read;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -12,9 +13,9 @@ use super::{
     counters::{Interfaces, Reading, read_all},
     resubmits::Missed,
     services,
-    switch::{self, Dropped, SwitchStats, integration_bridge},
+    switch::{self, Dropped, FdbReader, SwitchStats, integration_bridge},
 };
-use crate::{agent::config::AgentConfig, rows::Rows, topology::BridgeGroup};
+use crate::{agent::config::AgentConfig, rows::Rows, time::Millis, topology::BridgeGroup};
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -44,7 +45,10 @@ pub(crate) struct Poller {
     counters: JoinSet<PollResult>,
     /// How many ticks have passed since the counters' read began.
     skipped: u32,
-    switch: JoinSet<PollResult>,
+    switch: JoinSet<(FdbReader, SwitchStats)>,
+    fdb: FdbReader,
+    /// When the latest read of the switch was started.
+    pub(super) switch_began: Millis,
     /// The service flows that the next read of the switch dumps. Each reading of the counters sets them.
     pub(super) service_scopes: watch::Sender<services::Scopes>,
 }
@@ -61,6 +65,8 @@ impl Poller {
             counters: JoinSet::new(),
             skipped: 0,
             switch: JoinSet::new(),
+            fdb: FdbReader::default(),
+            switch_began: Millis::default(),
             service_scopes: watch::Sender::default(),
         }
     }
@@ -70,7 +76,10 @@ impl Poller {
         loop {
             let done = tokio::select! {
                 Some(done) = self.counters.join_next() => done,
-                Some(done) = self.switch.join_next() => done,
+                Some(done) = self.switch.join_next() => done.map(|(fdb, stats)| {
+                    self.fdb = fdb;
+                    PollResult::Tables(stats)
+                }),
                 _ = self.tick.tick() => return PollResult::Due,
             };
             match done {
@@ -113,6 +122,8 @@ impl Poller {
         bridges: Vec<Arc<str>>,
         rows: &Rows,
         dropped: Option<&Dropped>,
+        is_allowed: impl Fn(Read) -> bool,
+        now: Millis,
     ) {
         if !self.switch.is_empty() {
             return;
@@ -120,14 +131,23 @@ impl Poller {
         let (integration, dropped) = (integration_bridge(rows), dropped.cloned());
         let run_directory = self.ovs_run_directory.clone();
         let scopes = self.service_scopes.subscribe();
+        let (may_list, may_read_meters) = (is_allowed(Read::Fdb), is_allowed(Read::Meters));
+        let mut fdb = std::mem::take(&mut self.fdb);
+        self.switch_began = now;
         self.switch.spawn(async move {
             // Between two reads of the counters, so that each FDB is compared with frames from before it.
             sleep(PERIOD / 2).await;
-            let mut stats =
-                switch::read(&run_directory, &bridges, &integration, dropped.as_ref()).await;
+            let mut stats = fdb.read(&run_directory, &bridges, may_list).await;
+            if may_read_meters {
+                switch::read_meters(&run_directory, &integration, dropped.as_ref(), &mut stats)
+                    .await;
+            }
             let scopes = scopes.borrow().clone();
-            stats.services = services::read(&run_directory, scopes).await;
-            PollResult::Tables(stats)
+            if !scopes.is_empty() {
+                let cost = stats.costs.entry(Read::Services).or_default();
+                stats.services = services::read(&run_directory, scopes, cost).await;
+            }
+            (fdb, stats)
         });
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_ovn::node_checks::{Subject, Traces};
+use neighsteer_ovn::node_checks::{Cost, Subject, Traces};
 
 use crate::{
     audit::{
@@ -110,22 +110,24 @@ pub(crate) async fn measure_frames(
 /// The external ports of the gateway routers that a fanned-out frame does not reach, by bridge.
 pub(crate) type Missed = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// Traces the probes that a first packet needs, and those that were lost, so that no old trace keeps a fault open. The
-/// other probes take turns, until they have taken `budget` resubmits.
+/// Traces the probes that are new, and those that were lost, so that no old trace keeps a fault
+/// open. The other probes take turns, until they have taken `budget` resubmits.
 pub(crate) async fn trace_probes(
     subject: &Subject,
     flows: &[InstalledFlow],
     traces: &mut Traces,
     mut budget: usize,
     control: &mut impl Tracing,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Cost> {
+    let mut cost = Cost::default();
     let (group, datapath) = (&subject.group, DatapathPorts::default());
     let lost = traces.lost(group);
     let mut probes = subject.probes(flows, &lost);
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
     probes.sort_by_key(|(probe, ..)| traces.turn(*probe));
     for (probe, port, fields) in probes {
-        if budget > 0 || lost.contains(&probe) || traces.is_urgent(probe) {
+        let takes_turns = traces.turn(probe).is_some() && !lost.contains(&probe);
+        if budget > 0 || !takes_turns {
             let translated = translate(
                 group,
                 &subject.names,
@@ -135,7 +137,10 @@ pub(crate) async fn trace_probes(
                 control,
             );
             let (translation, deliveries) = translated.await?;
-            budget = budget.saturating_sub(translation.lookups);
+            if takes_turns {
+                budget = budget.saturating_sub(translation.lookups);
+            }
+            cost += Cost::of_trace(translation.lookups);
             traces.insert(subject, probe, &translation, &deliveries);
         }
     }
@@ -145,12 +150,14 @@ pub(crate) async fn trace_probes(
             let text = control.trace_text(bridge, &flow).await;
             let text =
                 text.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
-            if !traces.insert_follower(&reply, *kind, &Translation::parse(&text)) {
+            let translation = Translation::parse(&text);
+            cost += Cost::of_trace(translation.lookups);
+            if !traces.insert_follower(&reply, *kind, &translation) {
                 break;
             }
         }
     }
-    Ok(())
+    Ok(cost)
 }
 
 /// Traces a frame, and returns its translation and the gateway routers that would get it.

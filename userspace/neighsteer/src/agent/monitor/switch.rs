@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE;
+use neighsteer_ovn::{
+    constants::DEFAULT_INTEGRATION_BRIDGE,
+    node_checks::{Cost, Read},
+};
 
 use crate::{
     agent::{
@@ -13,7 +16,7 @@ use crate::{
     diagnosis::incidents::{FdbKey, FdbSnapshot, MeterDrops},
     openflow::{
         Switch,
-        unixctl::{FdbEntry, UnixCtl},
+        unixctl::{FdbEntry, UnixCtl, UnixCtlSession},
     },
     rows::Rows,
 };
@@ -38,6 +41,18 @@ pub struct SwitchStats {
     /// The external and load-balancer IP addresses of Kubernetes services, by bridge. A bridge whose flows were not
     /// read has no entry.
     pub(super) services: super::services::Addresses,
+    /// The reads that were made.
+    pub(super) costs: BTreeMap<Read, Cost>,
+}
+
+/// What one read of the FDBs leaves for the next.
+#[derive(Debug, Default)]
+pub(super) struct FdbReader {
+    /// Kept open, because each connect and close makes ovs-vswitchd run its whole main loop.
+    session: Option<UnixCtlSession>,
+    /// Each bridge's last listing, with the output of `fdb/stats-show` just before it. That output
+    /// counts learned, expired and moved entries, so the listing holds while the output is equal.
+    listings: BTreeMap<Arc<str>, (String, Vec<FdbEntry>)>,
 }
 
 /// The bridge that ovn-controller writes flows to.
@@ -49,42 +64,71 @@ pub(crate) fn integration_bridge(rows: &Rows) -> Arc<str> {
         .unwrap_or_else(|| DEFAULT_INTEGRATION_BRIDGE.into())
 }
 
-/// Reads the FDBs of `bridges` and the meters of the integration bridge. `dropped` has the meters' totals at the last
-/// read. A part that cannot be read is left out.
-pub(super) async fn read(
-    run_directory: &Path,
-    bridges: &[Arc<str>],
-    integration_bridge: &str,
-    dropped: Option<&Dropped>,
-) -> SwitchStats {
-    let mut found = SwitchStats::default();
-    if let Err(error) = tables(run_directory, bridges, &mut found).await {
-        tracing::debug!(error = %chain(&*error), "forwarding tables not read");
+impl FdbReader {
+    /// Reads the size of each FDB, which also shows that ovs-vswitchd answers. If `may_list`, also
+    /// lists the FDBs that have changed. A bridge that cannot be read is left out.
+    pub(super) async fn read(
+        &mut self,
+        directory: &Path,
+        bridges: &[Arc<str>],
+        may_list: bool,
+    ) -> SwitchStats {
+        let mut found = SwitchStats::default();
+        if let Err(error) = self.tables(directory, bridges, may_list, &mut found).await {
+            tracing::debug!(error = %chain(&*error), "forwarding tables not read");
+        }
+        found
     }
-    if let Err(error) = meters(run_directory, integration_bridge, dropped, &mut found).await {
-        tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
+
+    async fn tables(
+        &mut self,
+        directory: &Path,
+        bridges: &[Arc<str>],
+        may_list: bool,
+        found: &mut SwitchStats,
+    ) -> anyhow::Result<()> {
+        let mut former = std::mem::take(&mut self.listings);
+        let mut control = match self.session.take() {
+            Some(session) => session,
+            None => UnixCtl::of_vswitchd(directory)?.connect().await?,
+        };
+        for bridge in bridges {
+            let stats = control.call("fdb/stats-show", &[bridge]).await?;
+            let Some(size) = fdb_size(&stats) else {
+                continue;
+            };
+            let entries = match former.remove(bridge) {
+                Some((before, entries)) if before == stats => Some(entries),
+                _ if may_list && size.entries <= MAX_LISTED => {
+                    let entries = control.fdb_show(bridge).await?;
+                    let cost = found.costs.entry(Read::Fdb).or_default();
+                    cost.turns += 1;
+                    cost.entries += entries.len();
+                    Some(entries)
+                }
+                _ => None,
+            };
+            if let Some(entries) = &entries {
+                self.listings
+                    .insert(Arc::clone(bridge), (stats, entries.clone()));
+            }
+            found.tables.insert(Arc::clone(bridge), (size, entries));
+        }
+        self.session = Some(control);
+        Ok(())
     }
-    found
 }
 
-async fn tables(
-    directory: &Path,
-    bridges: &[Arc<str>],
+/// Adds the meters of the integration bridge to `found`. `dropped` has their last totals.
+pub(super) async fn read_meters(
+    run_directory: &Path,
+    bridge: &str,
+    dropped: Option<&Dropped>,
     found: &mut SwitchStats,
-) -> anyhow::Result<()> {
-    let mut control = UnixCtl::of_vswitchd(directory)?.connect().await?;
-    for bridge in bridges {
-        let Some(look) = fdb_size(&control.call("fdb/stats-show", &[bridge]).await?) else {
-            continue;
-        };
-        let entries = if look.entries <= MAX_LISTED {
-            Some(control.fdb_show(bridge).await?)
-        } else {
-            None
-        };
-        found.tables.insert(Arc::clone(bridge), (look, entries));
+) {
+    if let Err(error) = meters(run_directory, bridge, dropped, found).await {
+        tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
     }
-    Ok(())
 }
 
 /// Maps FDB entries to the names of their ports.
@@ -118,6 +162,9 @@ async fn meters(
 ) -> anyhow::Result<()> {
     let switch = Switch::new(run_directory);
     let meters = switch.meters(bridge).await?;
+    found
+        .costs
+        .insert(Read::Meters, Cost::of_dump(meters.len()));
     found.dropped = Some(
         meters
             .iter()

@@ -98,7 +98,8 @@ pub(crate) async fn bridge_faults(
     match trace_probes(subject, flows, &mut traces, usize::MAX, control).await {
         // An earlier version has recorded only the first probes.
         Err(error) if error.is::<NotTraced>() => {}
-        traced => traced?,
+        Err(error) => return Err(error),
+        Ok(_) => {}
     }
     let mut faults = port_faults(subject, flows);
     traces.add_faults(subject, flags, &mut faults);

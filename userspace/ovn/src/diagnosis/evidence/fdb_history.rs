@@ -103,6 +103,13 @@ impl Forwarding {
         }
     }
 
+    /// Whether a MAC has moved or is missing, or the table is nearly full.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_fault(&self) -> bool {
+        !self.moving.is_empty() || !self.missing.is_empty() || self.last.is_nearly_full()
+    }
+
     /// The number of entries, and the maximum.
     #[must_use]
     pub const fn size(&self) -> (u64, u64) {

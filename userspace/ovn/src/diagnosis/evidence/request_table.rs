@@ -184,10 +184,12 @@ impl RequestTable {
         series.is_some_and(|series| now.since(series.since) >= RETRY_MS)
     }
 
-    /// Whether any request is still without a reply.
-    pub(crate) fn has_unanswered(&self) -> bool {
-        let mut targets = self.targets.values();
-        targets.any(|target| target.unanswered.is_some())
+    /// The addresses whose request is still without a reply.
+    pub(crate) fn unanswered_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let targets = self.targets.iter();
+        targets
+            .filter(|(_, target)| target.unanswered.is_some())
+            .map(|(address, _)| *address)
     }
 
     /// When the last request for an address left.

@@ -38,13 +38,19 @@ impl Waiting {
 }
 
 impl Inspection<'_> {
-    /// Whether a request of this node has no reply yet, or a follower still waits for its row.
+    /// The addresses for which this node's request has no reply yet, or a follower waits for a row.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_unanswered_requests(&self) -> bool {
-        let mut mirror = self.evidence.mirror.iter();
-        self.requests.is_some_and(RequestTable::has_unanswered)
-            || mirror.any(|mirror| !mirror.unanswered(self.now).is_empty())
+    pub fn unanswered_addresses(&self) -> Vec<IpAddr> {
+        let mirror = self.evidence.mirror.iter();
+        let awaited = mirror.flat_map(|mirror| mirror.unanswered(self.now));
+        let requested = self
+            .requests
+            .into_iter()
+            .flat_map(RequestTable::unanswered_addresses);
+        requested
+            .chain(awaited.map(|(address, ..)| address))
+            .collect()
     }
 
     pub(super) fn resolution(&self, found: &mut Vec<Finding>) {

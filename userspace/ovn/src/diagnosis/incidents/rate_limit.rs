@@ -87,6 +87,13 @@ impl MeterHistory {
         }
     }
 
+    /// Whether a meter for ARP or NDP has dropped packets in the last 10 s.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_drops(&self) -> bool {
+        !self.meters.is_empty()
+    }
+
     /// A finding for each meter with harmful drops since the last call. `busiest` is the table of the bridge with the
     /// most frames.
     pub(crate) fn take_findings(

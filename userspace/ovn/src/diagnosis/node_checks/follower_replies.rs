@@ -100,6 +100,10 @@ impl FollowerReplies {
         is_lost
     }
 
+    pub(super) fn has_losses(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
     pub(super) fn is_lost(&self, router: &GatewayRouter, kind: TrafficKind) -> bool {
         self.lost
             .get(&router.name)

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Daemon, Fault};
+use super::{Daemon, Fault, Urgency};
 use crate::{
     base::time::{Millis, Now},
     diagnosis::incidents::{Cause, Finding, Incidents},
@@ -144,6 +144,23 @@ impl FaultHistory {
                 self.0.insert(key, entry);
             }
         }
+    }
+
+    /// How soon the faults of a check need its next result.
+    #[must_use]
+    pub fn urgency(&self, check: &Check) -> Urgency {
+        let entries = self.0.iter().filter(|(key, _)| key.0 == *check);
+        let urgencies = entries.map(|(_, entry)| {
+            if entry.fault.is(Cause::LookupLimit) {
+                // Only a change of ports or flows ends this fault.
+                Urgency::Timer
+            } else if entry.is_confirmed && entry.repaired.is_none() {
+                Urgency::Fault
+            } else {
+                Urgency::Evidence
+            }
+        });
+        urgencies.max().unwrap_or_default()
     }
 
     /// Removes the findings that a fault explains, even one that may still be a restart, and adds the faults that have

@@ -4,6 +4,7 @@
 //! The agent, `audit`, `doctor` and `why` share these checks. Each check judges one moment; [`FaultHistory`] decides
 //! when a fault has outlasted a restart.
 
+mod budget;
 mod daemons;
 mod fault;
 mod follower_replies;
@@ -18,12 +19,13 @@ mod traces;
 mod verdict;
 
 pub use self::{
+    budget::{Budget, Cost, Read, Urgency},
     daemons::{Daemon, DaemonState},
     fault::Fault,
     follower_replies::FollowerReply,
     history::{Check, FaultHistory},
     mirroring::not_mirrored,
-    ports::{KnownPorts, flow_matches, port_faults},
+    ports::{KnownPorts, common_matches, follower_matches, port_faults},
     probes::{Probe, Subject},
     resubmits::Resubmits,
     traces::Traces,

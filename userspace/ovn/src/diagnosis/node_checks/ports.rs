@@ -16,7 +16,7 @@ use crate::{
     model::{
         gateway::network_name,
         rows::Rows,
-        topology::{BridgeGroup, Topology},
+        topology::{BridgeGroup, GatewayRouter, Topology},
     },
     openflow::{Action, Flow, InstalledFlow, Match, Port},
     steering::plan::{MANAGER_COOKIE, ManagerSigns},
@@ -25,26 +25,35 @@ use crate::{
 const RESTART: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
-/// The number of followers whose flows one check reads completely.
+/// The number of followers whose flows one round reads completely.
 const FOLLOWERS_PER_ROUND: usize = 8;
 /// The priorities of the egress flows that ovnkube-node writes for every router: one for each IP family, and one for
 /// all other frames.
 const EGRESS_PRIORITIES: [u16; 2] = [100, 10];
 
-/// The matches of all flows that [`port_faults`] needs, and of all flows from a few followers, which change with each
-/// `round`. A whole bridge has dozens of flows for each network.
+/// The matches of all flows from a few followers, which change with each `round`. A whole bridge
+/// has dozens of flows for each network.
 #[must_use]
-pub fn flow_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
+pub fn follower_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
     let mut chunks = group.followers.chunks(FOLLOWERS_PER_ROUND);
     let followers = round
         .checked_rem(chunks.len())
         .and_then(|index| chunks.nth(index));
-    let routers = followers.into_iter().flatten().chain([&group.source]);
-    let by_port = routers.map(|router| Match {
+    followers.into_iter().flatten().map(from_router).collect()
+}
+
+fn from_router(router: &GatewayRouter) -> Match {
+    Match {
         in_port: Some(router.ofport.into()),
         ..Match::default()
-    });
-    let by_mac = [
+    }
+}
+
+/// The matches of all flows that [`port_faults`] needs.
+#[must_use]
+pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
+    vec![
+        from_router(&group.source),
         Match {
             dl_dst: Some(group.bridge_mac),
             ..Match::default()
@@ -53,8 +62,7 @@ pub fn flow_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
             dl_src: Some(group.bridge_mac),
             ..Match::default()
         },
-    ];
-    by_port.chain(by_mac).collect()
+    ]
 }
 
 /// Compares the port numbers in ovnkube-node's flows with the bridge's ports.

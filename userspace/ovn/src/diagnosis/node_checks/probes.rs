@@ -44,13 +44,6 @@ pub struct Probe {
     pub(super) vlan: Option<u16>,
 }
 
-impl Probe {
-    /// Whether a pod's first packet needs the frame. It needs no announcement.
-    pub(super) const fn is_essential(self) -> bool {
-        self.router.is_some() || !self.kind.is_multicast()
-    }
-}
-
 impl Subject {
     /// Collects the names and the localnet networks of a group's bridge.
     #[must_use]

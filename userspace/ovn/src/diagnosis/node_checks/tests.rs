@@ -198,3 +198,43 @@ fn the_room_left_is_counted_in_networks_and_is_a_warning_from_80_percent() {
     assert_eq!(room(3_277, false), (819, Some(16), true));
     assert_eq!(room(4_120, true), (0, Some(0), false));
 }
+
+#[test]
+fn a_fault_is_checked_without_delay_until_it_is_confirmed_and_after_its_repair() {
+    let mut history = FaultHistory::default();
+    for (second, state, expected) in [
+        (0, DaemonState::Works, Urgency::Timer),
+        (6, DaemonState::Gone, Urgency::Evidence),
+        (24, DaemonState::Gone, Urgency::Fault),
+        (30, DaemonState::Works, Urgency::Evidence),
+        (48, DaemonState::Works, Urgency::Timer),
+    ] {
+        let (check, now) = (Check::Daemon(Daemon::Switch), at(second).at);
+        history.update(&check, Daemon::Switch.fault(state), now, now);
+        assert_eq!(history.urgency(&check), expected, "{second}");
+        assert_eq!(history.urgency(&Check::Flows), Urgency::Timer);
+    }
+}
+
+#[test]
+fn a_flow_for_arp_outdates_the_traces_but_a_service_or_another_order_does_not() {
+    let (normal, arp) = (
+        "priority=0, actions=NORMAL",
+        "priority=9, arp, actions=drop",
+    );
+    let service = "priority=110, ip, nw_dst=10.0.0.1, actions=output:2";
+    let mut traces = Traces::default();
+    for (flows, expected) in [
+        (&[normal][..], true),
+        (&[normal, service], false),
+        (&[normal, arp], true),
+        (&[arp, normal], false),
+    ] {
+        traces.note_bridge(&parse_dump(&flows.join("\n")).unwrap(), &[]);
+        assert_eq!(
+            std::mem::take(&mut traces.are_outdated),
+            expected,
+            "{flows:?}"
+        );
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
 };
 
@@ -20,6 +21,7 @@ use crate::{
     },
     ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
+    openflow::{InstalledFlow, PortDescription, Protocol},
     steering::plan::STEERING_PRIORITY,
 };
 
@@ -77,9 +79,35 @@ pub struct Traces {
     traced: BTreeMap<Probe, Traced>,
     turns: u64,
     followers: FollowerReplies,
+    /// A hash of the flows and flags at the last check.
+    bridge: Option<u64>,
+    /// Whether something has changed since all probes were last traced.
+    pub are_outdated: bool,
 }
 
 impl Traces {
+    /// Outdates the traces if the no-flood flags, or the flows that ARP and NDP may take, differ
+    /// from those of the last call.
+    pub fn note_bridge(&mut self, flows: &[InstalledFlow], ports: &[PortDescription]) {
+        let mut hashes = BTreeSet::new();
+        for InstalledFlow { flow, .. } in flows {
+            // These change with each service. A trace on the timer finds one that affects NDP.
+            if !matches!(flow.matches.protocol, Some(Protocol::Ip | Protocol::Ipv6)) {
+                let mut hasher = DefaultHasher::new();
+                flow.hash(&mut hasher);
+                hashes.insert(hasher.finish());
+            }
+        }
+        let mut hasher = DefaultHasher::new();
+        hashes.hash(&mut hasher);
+        for port in ports.iter().filter(|port| port.no_flood) {
+            port.ofport.hash(&mut hasher);
+        }
+        let bridge = Some(hasher.finish());
+        self.are_outdated |= self.bridge != bridge;
+        self.bridge = bridge;
+    }
+
     /// Forgets the traces of all other probes.
     pub fn retain(&mut self, probes: &BTreeSet<Probe>) {
         self.traced.retain(|probe, _| probes.contains(probe));
@@ -91,7 +119,7 @@ impl Traces {
         self.traced.get(&probe).map(|traced| traced.turn)
     }
 
-    /// Stores a probe's trace in place of its last one.
+    /// Stores a probe's trace in place of its last one. If they differ, the others are outdated.
     pub fn insert(
         &mut self,
         subject: &Subject,
@@ -151,6 +179,9 @@ impl Traces {
                 .collect(),
             flow: output.or(last).and_then(|step| flow_text(step)),
         };
+        if let Some(last) = self.traced.get(&probe) {
+            self.are_outdated |= last.lookups != traced.lookups || last.missed != traced.missed;
+        }
         self.traced.insert(probe, traced);
         self.turns += 1;
     }
@@ -204,12 +235,10 @@ impl Traces {
         lost.map(|(probe, _)| *probe).collect()
     }
 
-    /// Whether a probe is traced at every check. A frame over the limit is too expensive, and is already an incident.
+    /// Whether a probe or a follower's reply is lost. Each check traces these again.
     #[must_use]
-    pub fn is_urgent(&self, probe: Probe) -> bool {
-        let mut traced = self.traced.iter();
-        probe.is_essential()
-            && !traced.any(|(other, traced)| other.is_essential() && traced.is_over_limit)
+    pub fn has_losses(&self, group: &BridgeGroup) -> bool {
+        self.followers.has_losses() || !self.lost(group).is_empty()
     }
 
     fn of_uplink(&self) -> impl DoubleEndedIterator<Item = (&Probe, &Traced)> {

@@ -1,0 +1,151 @@
+//! One check of the bridges' flows: dumps them, and traces as much as the budget allows.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use neighsteer_ovn::node_checks::{
+    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, port_faults,
+};
+use tokio::task::JoinSet;
+
+use super::resubmits::{Missed, trace_probes};
+use crate::{
+    agent::errors::chain,
+    audit::FollowerNoFlood,
+    openflow::{Cookie, InstalledFlow, Match, Switch, unixctl::UnixCtl},
+};
+
+/// A round begins no further trace after this many resubmits. That is enough for all frames of a
+/// steered bridge, and for one frame through a large fan-out.
+const ROUND_RESUBMITS: usize = 1_000;
+
+/// What a check may do besides dumping the common flows and tracing the frames that were lost.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    /// The number of this round, if the timer of the traces is due.
+    pub(super) round: Option<usize>,
+    /// Whether all frames of a bridge are traced if its traces are outdated.
+    pub(super) may_retrace: bool,
+}
+
+/// The result of one check of all bridges.
+#[derive(Debug, Default)]
+pub(super) struct FlowResults {
+    pub(super) traces: BTreeMap<Arc<str>, Traces>,
+    pub(super) faults: Vec<Fault>,
+    pub(super) resubmits: BTreeMap<Arc<str>, Resubmits>,
+    pub(super) missed: Missed,
+    pub(super) costs: Costs,
+}
+
+/// The cost of each part of a check.
+#[derive(Debug, Default)]
+pub(super) struct Costs {
+    pub(super) flows: Cost,
+    pub(super) round: Option<Cost>,
+    pub(super) retraces: Cost,
+}
+
+/// Checks each bridge. A bridge that cannot be read keeps its resubmits, and has no other fault:
+/// `daemon-down` says why.
+pub(super) async fn check_flows(
+    switch: &Switch,
+    bridges: Vec<(Subject, Traces)>,
+    allowance: Allowance,
+) -> FlowResults {
+    let mut results = FlowResults::default();
+    for (mut subject, mut traces) in bridges {
+        let costs = &mut results.costs;
+        let checked = check_bridge(switch, &mut subject, &mut traces, allowance, costs).await;
+        let bridge = &subject.group.bridge;
+        match checked {
+            Ok(faults) => results.faults.extend(faults),
+            Err(error) => tracing::debug!(%bridge, error = %chain(&*error), "flows not checked"),
+        }
+        if let Some(resubmits) = traces.resubmits(&subject) {
+            results.resubmits.insert(Arc::clone(bridge), resubmits);
+        }
+        let missed = traces.beyond_limit(&subject.group);
+        results.missed.insert(Arc::clone(bridge), missed);
+        results.traces.insert(Arc::clone(bridge), traces);
+    }
+    results
+}
+
+async fn check_bridge(
+    switch: &Switch,
+    subject: &mut Subject,
+    traces: &mut Traces,
+    allowance: Allowance,
+    costs: &mut Costs,
+) -> anyhow::Result<Vec<Fault>> {
+    let (group, bridge) = (&subject.group, &subject.group.bridge);
+    let (blocked, ports, foreign, flows) = tokio::join!(
+        switch.blocked_ports(bridge),
+        switch.ports(bridge),
+        // Most foreign flows have no cookie.
+        switch.dump_flows(bridge, Some(Cookie::default())),
+        dump(switch, bridge, common_matches(group), &mut costs.flows),
+    );
+    subject.blocked = blocked?;
+    let (ports, foreign, mut flows) = (ports?, foreign?, flows?);
+    costs.flows += Cost::of_dump(2 * ports.len() + foreign.len());
+    flows.extend(foreign);
+    traces.note_bridge(&flows, &ports);
+
+    let (mut resubmits, mut cost) = (0, &mut costs.flows);
+    if let Some(round) = allowance.round {
+        (resubmits, cost) = (ROUND_RESUBMITS, costs.round.get_or_insert_default());
+        flows.extend(dump(switch, bridge, follower_matches(group, round), cost).await?);
+    }
+    let is_retrace = traces.are_outdated && allowance.may_retrace;
+    if is_retrace {
+        (resubmits, cost) = (usize::MAX, &mut costs.retraces);
+    }
+    if resubmits > 0 || traces.has_losses(group) {
+        let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;
+        *cost += trace_probes(subject, &flows, traces, resubmits, &mut control).await?;
+    }
+    if is_retrace {
+        traces.are_outdated = false;
+    }
+
+    let (mut faults, mut flags) = (port_faults(subject, &flows), None);
+    let has_flags = ports.iter().any(|port| port.no_flood);
+    if has_flags && faults.is_empty() && !traces.lost(group).is_empty() {
+        let all = switch.dump_flows(bridge, None).await?;
+        costs.flows += Cost::of_dump(entries(&all));
+        flags = FollowerNoFlood::find(group, &all, &ports);
+    }
+    traces.add_faults(subject, flags.as_ref(), &mut faults);
+    Ok(faults)
+}
+
+/// Dumps the flows of all matches at once, so that the connections share iterations of
+/// ovs-vswitchd's main loop.
+pub(super) async fn dump(
+    switch: &Switch,
+    bridge: &Arc<str>,
+    all: Vec<Match>,
+    cost: &mut Cost,
+) -> anyhow::Result<Vec<InstalledFlow>> {
+    let mut dumps = JoinSet::new();
+    cost.turns += all.len().saturating_sub(1);
+    for matches in all {
+        let (switch, bridge) = (switch.clone(), Arc::clone(bridge));
+        dumps.spawn(async move { switch.dump_flows_matching(&bridge, &matches).await });
+    }
+    let mut flows = Vec::new();
+    while let Some(dumped) = dumps.join_next().await {
+        flows.extend(dumped??);
+    }
+    *cost += Cost::of_dump(entries(&flows));
+    Ok(flows)
+}
+
+/// The size of a dump. A flow that outputs to every router counts as several entries.
+fn entries(flows: &[InstalledFlow]) -> usize {
+    let sizes = flows
+        .iter()
+        .map(|installed| 1 + installed.flow.actions.len() / 32);
+    sizes.sum()
+}
