@@ -42,7 +42,7 @@ fn style(name: &str) -> (RGBColor, Vec<(i32, i32)>) {
             (1, &[(-4, -4), (4, -4), (4, 4), (-4, 4)])
         }
         variant::ASKED | "neighsteer, XDP" => (3, &[(0, -6), (6, 0), (0, 6), (-6, 0)]),
-        variant::ROWS_ALONE | variant::BUDGET_FULL => (4, &[(-4, -5), (6, 0), (-4, 5)]),
+        variant::ROWS_ALONE | variant::OBSERVER => (4, &[(-4, -5), (6, 0), (-4, 5)]),
         _ if variant::BASELINES.contains(&name) => (4, &[(0, 6), (5, -4), (-5, -4)]),
         _ => (2, &[(-2, -4), (2, -4), (5, 0), (2, 4), (-2, 4), (-5, 0)]),
     };

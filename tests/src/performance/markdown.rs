@@ -14,7 +14,7 @@ use super::{
 };
 
 const ORIGIN: &str = "\
-`cargo xtask bench --report --docs` generates this page from [one run](performance/run.json).
+`cargo xtask bench --report --docs` generates this page from [its data](performance/run.json).
 [Benchmarks](../contributing/benchmarks.md) explains how to measure on your own machine.
 
 ";
@@ -24,7 +24,7 @@ const VARIANTS: &str = "\
 | --- | --- |
 | legacy | OVN-Kubernetes' flows, which copy ARP and NDP to every gateway router. No agent |
 | neighsteer (default) | A steering agent with its default settings |
-| neighsteer (budget full) | The same agent, once its budget of rows is used up |
+| neighsteer (observer) | An agent that does not steer |
 | neighsteer (asked) | The agent with `--mirror asked` |
 | neighsteer (rows alone) | The agent with `--no-redirect` |
 | reference mirror | The benchmark's own model of the mirror in newer sources of OVN-Kubernetes. The model monitors whole tables, and writes one transaction for each neighbour. One worker handles new neighbours, and one handles refreshes |
@@ -77,6 +77,7 @@ fn report(
     if let Some(warning) = run.warning() {
         writeln!(text, "**{warning}**\n")?;
     }
+    write_version(&mut text, run)?;
     write_summary(&mut text, run)?;
     write!(text, "## Method\n\n{origin}| | |\n| --- | --- |\n")?;
     for (name, value) in run.facts() {
@@ -87,6 +88,9 @@ fn report(
         let Scenario { name, title, .. } = scenario;
         writeln!(text, "\n## {title}\n\n{}", scenario.text)?;
         writeln!(text, "\n`cargo xtask bench {name}` runs this scenario.")?;
+        if let Some(origin) = run.origin(scenario) {
+            writeln!(text, "\n**{}**", escape(&origin))?;
+        }
         for failure in run
             .failures
             .iter()
@@ -104,6 +108,26 @@ fn report(
         }
     }
     Ok(text)
+}
+
+fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
+    write!(
+        text,
+        "These figures were measured with {}.",
+        escape(&run.machine.code())
+    )?;
+    let mut earlier = BTreeMap::<_, Vec<_>>::new();
+    for (scenario, machine) in &run.earlier {
+        earlier
+            .entry(machine.code())
+            .or_default()
+            .push(scenario.as_str());
+    }
+    for (code, scenarios) in earlier {
+        let (code, scenarios) = (escape(&code), escape(&scenarios.join(", ")));
+        write!(text, " Scenarios kept from {code}: {scenarios}.")?;
+    }
+    writeln!(text, "\n")
 }
 
 /// The default settings beside the alternatives, at the largest size of each chart.

@@ -64,6 +64,45 @@ impl Run {
         self
     }
 
+    /// Adds the figures of an earlier run for each scenario that this run has not tried.
+    pub fn keep(&mut self, earlier: &Self) {
+        for scenario in earlier.scenarios() {
+            if self.scenarios().any(|own| own.name == scenario.name) {
+                continue;
+            }
+            for table in table::tables(earlier, scenario) {
+                self.figures.extend(table.figures.into_iter().cloned());
+            }
+            let failures = earlier
+                .failures
+                .iter()
+                .filter(|failure| failure.section == scenario.name);
+            self.failures.extend(failures.cloned());
+            let machine = earlier
+                .earlier
+                .get(scenario.name)
+                .unwrap_or(&earlier.machine);
+            self.earlier
+                .insert(scenario.name.to_owned(), machine.clone());
+        }
+    }
+
+    /// A sentence for a scenario whose figures are from an earlier run.
+    fn origin(&self, scenario: &Scenario) -> Option<String> {
+        let machine = self.earlier.get(scenario.name)?;
+        let Machine {
+            date,
+            processors,
+            processor,
+            ovn,
+            ..
+        } = machine;
+        let code = machine.code();
+        Some(format!(
+            "From an earlier run: {code}, {date}, {processors} × {processor}, OVN {ovn}."
+        ))
+    }
+
     /// All tables, for a terminal.
     #[must_use]
     pub fn text(&self) -> String {

@@ -1,5 +1,7 @@
 //! The schema of `run.json`, and where the committed run is.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::figure::Figure;
@@ -23,6 +25,9 @@ pub struct Run {
     pub figures: Vec<Figure>,
     /// What could not be measured.
     pub failures: Vec<Failure>,
+    /// The scenarios whose figures were kept from an earlier run, with what that ran on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub earlier: BTreeMap<String, Machine>,
 }
 
 /// What a run ran on.
@@ -30,6 +35,9 @@ pub struct Run {
 pub struct Machine {
     /// The day, as 2026-12-31.
     pub date: String,
+    /// The version that was measured; none in old runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
     /// The commit that was measured.
     pub commit: String,
     /// The processor's model.
@@ -51,6 +59,16 @@ pub struct Machine {
     pub ovnkube: String,
     /// How busy the processors were before the run began, %.
     pub busy: f64,
+}
+
+impl Machine {
+    /// The code that was measured.
+    pub(super) fn code(&self) -> String {
+        match &self.version {
+            Some(version) => format!("neighsteer {version} (commit {})", self.commit),
+            None => format!("commit {}", self.commit),
+        }
+    }
 }
 
 /// The bridge of a run that names none.

@@ -51,9 +51,8 @@ const PAIRS: &str = "UDNs × neighbours";
 const STATIC: &str = "static bindings";
 
 /// The rows of the report's first table: a chart, and its title outside its scenario.
-pub(super) const SUMMARY: [(&str, &str); 9] = [
+pub(super) const SUMMARY: [(&str, &str); 8] = [
     ("lookups", "Resubmits for one ARP reply"),
-    ("routers", "Gateway routers that learn a new neighbour"),
     ("ping-new-nothing", "First ping to a new neighbour"),
     (
         "ping-together-nothing",
@@ -71,7 +70,7 @@ pub(super) const SUMMARY: [(&str, &str); 9] = [
     ),
     (
         "vswitchd-cpu-new",
-        "ovs-vswitchd CPU for 1,000 new neighbours, within the budget",
+        "ovs-vswitchd CPU for 1,000 new neighbours",
     ),
 ];
 
@@ -94,16 +93,15 @@ pub const SCENARIOS: &[Scenario] = &[
         text: "External hosts send unicast ARP replies to the node. Open vSwitch stops a frame after 4,096 resubmits, and the \
                remaining gateway routers do not learn the host. CPU times are measured over 50 replies, and scaled to 1,000. No \
                row ages or is renewed meanwhile.\n\n\
-               A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. Within \
-               its budget of rows, the agent gives every router the binding. If the 50 neighbours fill the budget, 50 more show \
-               the cost beyond the budget. On a large node, legacy does only a part of this work.\n\n\
+               A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. \
+               On a large node, legacy does only a part of this work.\n\n\
                Known neighbours send the same replies a second time. With legacy, OVN's meter has kept most routers from \
                learning the first replies, so the figure for known neighbours still includes new bindings.\n\n\
                An ARP request for a service's external address matches a separate flow. The measured service belongs to a UDN, \
                so the source also gets the request.",
         charts: &[
             lines("lookups", "Resubmits for one ARP reply", UDNS),
-            bars("routers", "Gateway routers that learn the neighbour", UDNS),
+            bars("routers", "Routers that get a row (the agent needs one)", UDNS),
             lines("vswitchd-cpu", "ovs-vswitchd CPU for 1,000 replies of known neighbours", UDNS),
             lines("vswitchd-cpu-new", "ovs-vswitchd CPU for 1,000 new neighbours", UDNS),
             lines("lookups-service", "Resubmits for an ARP request for a service", UDNS),
@@ -114,8 +112,7 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["asking", "versions"],
         title: "First ping to a neighbour",
         text: "A pod pings a host for the first time. The variants differ only in the program that writes the routers' MAC \
-               bindings, and take turns in each round. In a run with the default sizes, all neighbours fit into the \
-               agent's budget of rows.\n\n\
+               bindings, and take turns in each round.\n\n\
                Simultaneous connections use TCP, and come from the first seven UDNs, which the fan-out reaches at any size. The \
                connection during a burst uses TCP too, and the burst exceeds OVN's meter. The time of a connection runs until \
                the host's reset, and includes retries.\n\n\
@@ -141,8 +138,8 @@ pub const SCENARIOS: &[Scenario] = &[
         text: "A tenth of the UDNs send to all neighbours, and the other UDNs are idle. Rows are refreshed and expire faster \
                than on a real node. The report scales writes and CPU time back to real time, which understates the work that a \
                daemon does on a timer. \
-               All neighbours fit into the agent's budget. The measurement begins half an age threshold after the first packet, \
-               so it includes renewals of young copies. OVN 26.03 probes the reference mirror's unused rows, which adds to that \
+               The measurement begins half an age threshold after the first packet. \
+               OVN 26.03 probes the reference mirror's unused rows, which adds to that \
                mirror's cost.",
         charts: &[
             bars("rows", "Size of MAC_Binding", PAIRS),
@@ -161,25 +158,40 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
     },
     Scenario {
-        name: "budget",
-        aliases: &[],
-        title: "More neighbours than the budget holds",
-        text: "On the run's largest node, a fifth more hosts appear than fit into the agent's budget of rows. Below 500 UDNs, \
-               `--mirror-neighbours` lets only as many hosts fit as at 500. The reference mirror has no budget. Rows age in real time. \
-               Pods open TCP connections in four phases.\n\n\
-               In *filling*, the last UDN's pod connects to a new neighbour about every 2 s, until the mirror has written as \
-               many rows as the budget holds. In *full*, the pod goes on for 56 s, while the agent renews its young copies. The \
-               reference mirror's writes can saturate the southbound database. In *known*, the pod connects to three neighbours \
-               that the source has learnt after the budget was full. In *together*, one UDN uses a further neighbour for 10 s, \
-               and then up to 100 UDNs connect to that neighbour at once.",
+        name: "hosts",
+        aliases: &["budget"],
+        title: "Many networks and many hosts",
+        text: "On the run's largest node, the source learns as many hosts as there are UDNs, and at least 30. Half of them \
+               have IPv6. The pods of five UDNs then open 20 pools of 20 simultaneous TCP connections, each to a host that \
+               its network has never used. These 20 pairs stay in use for another 8 s. CPU time covers all of this. \
+               The table should have a row for each host, for each of the two next hops on each router, and for each pair.\n\n\
+               At the end, the pods ping ten other known hosts once. The reference mirror learns only these ten, because it \
+               copies every host to every router.",
         charts: &[
-            bars("budget-retries", "Connections that take a second or more", "phase"),
-            bars("budget-connect", "Time of a connection", "phase"),
-            bars("budget-fill", "Until OVN has applied the budget's rows", UDNS),
-            bars("budget-rows", "Size of MAC_Binding at the end", UDNS),
-            bars("budget-cpu-filling", "CPU while the budget fills", "daemon"),
-            bars("budget-cpu-full", "CPU in 56 s with a full budget", "daemon"),
-            bars("budget-memory", "Memory at the end", "daemon"),
+            bars("hosts-retries", "Connections of 200 that take a second or more", "family"),
+            bars("hosts-connect", "Time of a connection", "family"),
+            bars("hosts-rows", "Size of MAC_Binding", "phase"),
+            bars("hosts-cpu", "CPU time", "daemon"),
+            bars("hosts-memory", "Memory at the end", "daemon"),
+            bars("hosts-ping", "First ping to a known host", UDNS),
+        ],
+    },
+    Scenario {
+        name: "rest",
+        aliases: &[],
+        title: "Cost at rest",
+        text: "No pod sends, and the bridge's manager syncs unchanged flows every 15 s. The lab with services has 1,000 service \
+               addresses. Each agent is measured for a minute, or 30 s with `--quick`. On a large node, some checks are rarer \
+               than that, so a run may have one of them or none.\n\n\
+               The main thread of ovs-vswitchd also serves OVN's packet-ins and flow changes. Its longest stall is the most \
+               CPU time that it uses without a pause of 10 ms. That can be several requests in a row, between which the thread \
+               serves others, and it includes the manager's syncs.",
+        charts: &[
+            bars("rest-vswitchd", "CPU: ovs-vswitchd", UDNS),
+            bars("rest-main", "CPU: main thread of ovs-vswitchd", UDNS),
+            bars("rest-stall", "Longest stall of that thread", UDNS),
+            bars("rest-agent-cpu", "CPU: the agent", UDNS),
+            bars("rest-agent-memory", "Memory: the agent", UDNS),
         ],
     },
     Scenario {
@@ -220,7 +232,7 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &[],
         title: "Agent startup",
         text: "The agent starts on the run's largest node. `MAC_Binding` is either empty, or already has \
-               all the rows that the agent would write.",
+               rows of every router for the same neighbours.",
         charts: &[bars("start", "Time since the process started", "phase")],
     },
     Scenario {

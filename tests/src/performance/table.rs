@@ -119,6 +119,9 @@ pub(super) fn text(run: &Run) -> String {
     }
     for scenario in run.scenarios() {
         let _ = writeln!(text, "\n== {}: {} ==", scenario.name, scenario.title);
+        if let Some(origin) = run.origin(scenario) {
+            let _ = writeln!(text, "{origin}");
+        }
         for table in tables(run, scenario) {
             let _ = writeln!(text, "\n{}", table.title());
             let rows = table.rows();

@@ -8,8 +8,8 @@ pub const OVN_ALONE: &str = "OVN alone";
 pub const REFERENCE: &str = "reference mirror";
 /// The agent with its default settings.
 pub const DEFAULT: &str = "neighsteer (default)";
-/// The same, once its budget of rows is used up.
-pub const BUDGET_FULL: &str = "neighsteer (budget full)";
+/// An agent that does not steer.
+pub const OBSERVER: &str = "neighsteer (observer)";
 /// The agent with `--mirror all`: a label of earlier runs.
 pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
@@ -41,7 +41,7 @@ pub(super) const BASELINES: [&str; 7] = [
 pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
     let first = match chart {
         "failover" => Some(REFERENCE),
-        "budget-memory" => Some(NO_ROWS),
+        _ if chart.starts_with("hosts-") => Some(ASKED),
         _ => None,
     };
     first.into_iter().chain(BASELINES)
@@ -49,7 +49,7 @@ pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
 
 /// The order of variants in tables and legends. Others follow in the order of the data.
 pub(super) fn rank(chart: &str, variant: &str) -> usize {
-    let order = baselines(chart).chain([ROWS_ALONE, DEFAULT, BUDGET_FULL, ALL, ASKED]);
+    let order = baselines(chart).chain([OBSERVER, ROWS_ALONE, DEFAULT, ALL, ASKED]);
     order.take_while(|other| *other != variant).count()
 }
 

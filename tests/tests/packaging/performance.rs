@@ -95,6 +95,29 @@ fn a_failover_is_compared_with_rows_alone_and_is_in_the_readmes_chart() {
 }
 
 #[test]
+fn a_scenario_that_is_kept_from_an_earlier_run_names_that_run() {
+    let mut run = Run::parse(SMALL).unwrap();
+    for commit in ["second", "third"] {
+        let earlier = run.clone();
+        run.machine.commit = commit.to_owned();
+        run.figures = vec![Figure::new(
+            "lookups",
+            variant::DEFAULT,
+            5_u16,
+            "",
+            vec![7.0],
+        )];
+        run.earlier.clear();
+        run.keep(&earlier);
+    }
+    let page = &run.documents().unwrap()["docs/reference/performance.md"];
+    let versions = "commit third. Scenarios kept from commit abc1234: gateway, programs.";
+    assert!(page.contains(versions), "{page}");
+    assert_eq!(page.matches("an earlier run: commit abc1234").count(), 2);
+    assert!(page.contains("31.5") && !page.contains("91.2"), "{page}");
+}
+
+#[test]
 fn a_name_a_part_of_it_or_a_former_benchs_name_selects_a_scenario() {
     let selected = |name: &str| Vec::from_iter(select(&[name.to_owned()]).unwrap());
     for scenario in SCENARIOS {
@@ -104,6 +127,7 @@ fn a_name_a_part_of_it_or_a_former_benchs_name_selects_a_scenario() {
         ("gate", "gateway"),
         ("asking", "pings"),
         ("bpf", "programs"),
+        ("budget", "hosts"),
         ("mirror", "rows"),
         ("ovsdb", "rows"),
         ("steering", "frames"),
@@ -174,13 +198,10 @@ fn the_readme_has_the_figures_of_the_committed_run() {
     let readme = read("README.md");
     for (chart, variant, unit) in [
         ("lookups", variant::DEFAULT, ""),
-        ("routers", variant::LEGACY, " %"),
-        ("routers", variant::DEFAULT, " %"),
         ("failover", variant::LEGACY, " ms"),
         ("failover", variant::DEFAULT, " ms"),
-        ("vswitchd-cpu-new", variant::LEGACY, " s"),
-        ("vswitchd-cpu-new", variant::DEFAULT, " s"),
-        ("vswitchd-cpu-new", variant::BUDGET_FULL, " s"),
+        ("vswitchd-cpu", variant::LEGACY, " s"),
+        ("vswitchd-cpu", variant::DEFAULT, " s"),
     ] {
         let is_shown = |figure: &&Figure| {
             figure.scenario == chart && figure.variant == variant && figure.x == 500_u16.into()

@@ -12,6 +12,7 @@ pub(crate) fn read(ovnkube: Release) -> anyhow::Result<Machine> {
     let kilobytes = memory.split(' ').next().unwrap_or_default();
     Ok(Machine {
         date: stdout("date", &["-u", "+%F"])?,
+        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         commit: stdout("git", &["describe", "--always", "--dirty"])
             .unwrap_or_else(|_| "unknown".to_owned()),
         processor: value(&file("/proc/cpuinfo")?, "model name", ':'),

@@ -31,7 +31,7 @@ const PARTIAL: &str = "partial.json";
 #[derive(Parser)]
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
 struct Args {
-    /// Run only the scenarios whose name contains this text: frames, pings, rows, budget, programs, gateway, start, nodes, churn, zone
+    /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest, programs, gateway, start, nodes, churn, zone
     #[arg(value_name = "SCENARIO", value_delimiter = ',')]
     names: Vec<String>,
     /// The same as SCENARIO
@@ -64,6 +64,9 @@ struct Args {
     /// Read an earlier run from this file instead of measuring
     #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "only", "networks", "ovn", "ovnkube"])]
     from: Option<PathBuf>,
+    /// Keep the scenarios of this earlier run that the new run lacks; the report names their version
+    #[arg(long, value_name = "FILE")]
+    keep: Option<PathBuf>,
 }
 
 impl Args {
@@ -87,10 +90,15 @@ fn main() -> anyhow::Result<ExitCode> {
         _ => {}
     }
     let args = Args::parse_from(words);
-    let (run, data) = match &args.from {
+    let earlier = args.keep.as_deref().map(read).transpose()?;
+    let (mut run, mut data) = match &args.from {
         Some(file) => read(file)?,
         None => measure(&args)?,
     };
+    if let Some((earlier, _)) = earlier {
+        run.keep(&earlier);
+        data = file_text(&run)?;
+    }
     // Before the page, so that a folder that cannot be written does not lose the run.
     if args.output == Output::Json {
         println!("{}", serde_json::to_string(&run)?);
@@ -126,7 +134,7 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     let mut scenarios = select(&names)?;
     if args.quick && names.is_empty() && args.networks.is_empty() {
         // These do not fit into the 10 minutes.
-        scenarios.retain(|name| !["budget", "nodes", "churn", "zone"].contains(name));
+        scenarios.retain(|name| !["hosts", "rest", "nodes", "churn", "zone"].contains(name));
     }
     let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
     let partial = args.folder().join(PARTIAL);
@@ -141,8 +149,12 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
         scenarios,
         save,
     )?;
-    let data = format!("{}\n", serde_json::to_string_pretty(&run)?);
+    let data = file_text(&run)?;
     Ok((run, data))
+}
+
+fn file_text(run: &Run) -> serde_json::Result<String> {
+    Ok(serde_json::to_string_pretty(run)? + "\n")
 }
 
 /// Writes the page and the documents; returns the page's path.

@@ -1,5 +1,7 @@
 //! The mirrors that the scenarios compare.
 
+use std::net::IpAddr;
+
 use neighsteer_tests::{
     lab::{AgentProcess, FlowSet, Lab},
     performance::variant,
@@ -56,16 +58,6 @@ pub(crate) enum Mirror<'a> {
 impl<'a> Mirror<'a> {
     /// Resets the node, starts the mirror for rows with an age threshold of `age` seconds, and waits until it is idle.
     pub(crate) fn start(lab: &'a Lab, kind: Kind, age: u32) -> anyhow::Result<Self> {
-        Self::with_flags(lab, kind, age, &[])
-    }
-
-    /// The same with more flags for an agent.
-    pub(crate) fn with_flags(
-        lab: &'a Lab,
-        kind: Kind,
-        age: u32,
-        flags: &[&str],
-    ) -> anyhow::Result<Self> {
         let flows = match kind {
             Kind::None | Kind::Reference => FlowSet::Steering,
             Kind::Legacy | Kind::Default | Kind::Asked | Kind::RowsAlone => FlowSet::Legacy,
@@ -75,7 +67,7 @@ impl<'a> Mirror<'a> {
             Kind::Legacy | Kind::None => Self::None,
             Kind::Reference => Self::Reference(Reference::start(lab, age)?),
             Kind::Default | Kind::Asked | Kind::RowsAlone => {
-                Self::Agent(lab, node::agent(lab, &[kind.flags(), flags].concat())?)
+                Self::Agent(lab, node::agent(lab, kind.flags())?)
             }
         })
     }
@@ -98,12 +90,12 @@ impl<'a> Mirror<'a> {
         })
     }
 
-    /// Its rows, without a query that would cost the database CPU time. For the reference mirror this holds until
-    /// the first refresh.
-    pub(crate) fn rows(&mut self) -> anyhow::Result<u64> {
+    /// Waits until followers can use the source's binding of a host, if this mirror lets them.
+    pub(crate) fn wait_until_shared(&self, lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
         match self {
-            Self::Agent(lab, _) => Ok(node::mirror(lab)?.rows.try_into()?),
-            _ => self.written(),
+            Self::None => Ok(()),
+            Self::Reference(_) => node::wait_for_copies(lab, host),
+            Self::Agent(..) => node::wait_for_shared_lookup(lab),
         }
     }
 

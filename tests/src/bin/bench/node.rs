@@ -12,10 +12,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
 use neighsteer_tests::{
-    lab::{
-        AgentProcess, BRIDGE, Daemon, FlowSet, Lab, LabError, Network, Release, memory_bytes,
-        wait_until,
-    },
+    lab::{AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, memory_bytes, wait_until},
     southbound::now,
 };
 use serde::Deserialize;
@@ -27,8 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) const AGE_S: u32 = 300;
 /// An age threshold with which no row needs a refresh during a scenario.
 pub(crate) const LONG_AGE_S: u32 = 36_000;
-/// How long the copies of one neighbour may take.
-const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// For how long new routers announce their addresses.
+pub(crate) const ANNOUNCEMENTS: Duration = Duration::from_secs(35);
 /// The daemons that work for each row, by their names in figures.
 pub(crate) const DAEMONS: [(&str, Daemon); 4] = [
     ("southbound", Daemon::Southbound),
@@ -111,6 +108,12 @@ pub(crate) fn resident_mb(pid: u32) -> anyhow::Result<f64> {
     Ok(f64::from(u32::try_from(kilobytes)?) / 1e3)
 }
 
+/// Starts an agent that only observes, with its eBPF program.
+pub(crate) fn spawn_observer(lab: &Lab) -> anyhow::Result<AgentProcess> {
+    bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
+    Ok(lab.agent([pins(lab)])?)
+}
+
 /// Starts a steering agent with its eBPF program.
 pub(crate) fn spawn_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
@@ -173,18 +176,27 @@ pub(crate) fn mirror(lab: &Lab) -> anyhow::Result<MirrorStatus> {
     mirror.context("the agent does not mirror")
 }
 
-/// Waits until every router has a neighbour's row. A timeout is no error: the neighbour may be beyond the budget.
+/// Waits until every router has a neighbour's row.
 pub(crate) fn wait_for_copies(lab: &Lab, host: IpAddr) -> anyhow::Result<()> {
-    let waited = wait_until(COPY_TIMEOUT, "a neighbour's copies", || {
+    wait_until(TIMEOUT, "a neighbour's copies", || {
         match lab.mac_bindings(host) {
             Ok(rows) if rows.len() < lab.networks().count() => Err(rows.len()),
             result => Ok(result),
         }
-    });
-    if !matches!(waited, Err(LabError::Deadline { .. })) {
-        waited??;
-    }
+    })??;
     Ok(())
+}
+
+/// Waits until the agent's shared lookup is active, unless the agent's settings have none.
+pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> anyhow::Result<()> {
+    Ok(wait_until(TIMEOUT, "the shared lookup", || {
+        let status = lab.status().map_err(|error| error.to_string())?;
+        let lookup = &status["shared_lookup"][BRIDGE];
+        match lookup["state"].as_str() {
+            Some("active" | "off") => Ok(()),
+            _ => Err(lookup.to_string()),
+        }
+    })?)
 }
 
 /// Waits until the agent is idle, and its mirror is as wanted.

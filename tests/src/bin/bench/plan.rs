@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use neighsteer_tests::lab::{OvnVersion, Release};
 
-/// The agent's default budget of rows.
-pub(crate) const BUDGET_ROWS: u16 = 25_000;
+/// The service addresses of one lab in `rest`.
+const SERVICES: u16 = 1_000;
 /// The UDNs of the largest node.
-pub(crate) const MAX_UDNS: u16 = 500;
+const MAX_UDNS: u16 = 500;
 /// Followers and other nodes of the scenario `nodes`.
 const NODES: [(u16, u16); 2] = [(50, 50), (200, 200)];
 /// With more, northd 23.03 takes minutes.
@@ -29,6 +29,10 @@ pub(crate) struct Plan {
     pub(crate) nodes: Vec<(OvnVersion, u16, u16)>,
     /// The networks, and as many nodes, of the large cluster in `zone`.
     pub(crate) zone: u16,
+    /// The UDNs and service addresses for `rest`, one lab each.
+    pub(crate) rest: Vec<(u16, u16)>,
+    /// For how long `rest` measures an agent. Half of it is a multiple of the manager's 15 s.
+    pub(crate) rest_window: Duration,
     pub(crate) rounds: u8,
     /// Pings of each kind, over all rounds.
     pub(crate) pings: u16,
@@ -55,9 +59,9 @@ impl Plan {
             ovnkube,
             networks: vec![5, 60, MAX_UDNS],
             gateway: vec![60, MAX_UDNS],
-            // With 500, each load has a mirror write 25,000 rows, again and again: that takes longer than all the rest.
+            // With 500, each load has the reference mirror write 25,000 rows, again and again: that takes longer than all the rest.
             loads: vec![60],
-            // With 500, OVN 26.03 would send about 800 probes a second at this speedup. `budget` covers that size.
+            // With 500, OVN 26.03 would send about 800 probes a second at this speedup. `hosts` covers that size.
             rows: vec![60],
             nodes: Vec::from_iter(
                 nodes
@@ -65,6 +69,8 @@ impl Plan {
                     .map(|&(followers, nodes)| (ovn, followers, nodes)),
             ),
             zone: 500,
+            rest: vec![(50, 0), (MAX_UDNS, 0), (50, SERVICES)],
+            rest_window: Duration::from_mins(1),
             rounds: 2,
             pings: 6,
             neighbours: &[10],
@@ -81,6 +87,8 @@ impl Plan {
                 loads: vec![60],
                 rows: vec![60, 150],
                 nodes: vec![(ovn, 50, 20)],
+                rest: vec![(50, 0), (50, SERVICES)],
+                rest_window: Duration::from_secs(30),
                 rounds: 1,
                 pings: 3,
                 speedup: 30,
@@ -99,7 +107,10 @@ impl Plan {
         let mut networks = networks.to_vec();
         networks.sort_unstable();
         networks.dedup();
+        let mut rest: Vec<_> = networks.iter().map(|udns| (*udns, 0)).collect();
+        rest.extend(networks.first().map(|udns| (*udns, SERVICES)));
         Self {
+            rest,
             gateway: networks.clone(),
             loads: if quick {
                 Vec::from_iter(networks.last().copied())
@@ -122,7 +133,7 @@ impl Plan {
             "churn" => &self.loads,
             "rows" => &self.rows,
             "gateway" => &self.gateway,
-            "budget" | "start" => self.networks.last().map_or(&[], std::slice::from_ref),
+            "hosts" | "start" => self.networks.last().map_or(&[], std::slice::from_ref),
             _ => &[],
         }
     }

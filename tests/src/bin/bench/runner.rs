@@ -1,7 +1,7 @@
 //! Runs the scenarios one after the other, each with a timeout. Those of one size share a lab.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
     time::{Duration, Instant},
 };
@@ -16,15 +16,15 @@ use neighsteer_tests::{
 use crate::{
     machine,
     plan::{Plan, active_udns},
-    scenarios::{budget, churn, frames, gateway, nodes, pings, programs, rows, start, zone},
+    scenarios::{churn, frames, gateway, hosts, nodes, pings, programs, rest, rows, start, zone},
 };
 
 type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
-/// `rows` and `budget` are first, because daemons do not give memory back.
+/// `rows` and `hosts` are first, because daemons do not give memory back.
 const ON_LAB: [(&str, OnLab); 7] = [
     ("rows", rows::measure),
-    ("budget", budget::measure),
+    ("hosts", hosts::measure),
     ("frames", frames::measure),
     ("gateway", gateway::measure),
     ("pings", pings::measure),
@@ -62,6 +62,7 @@ pub(crate) fn run(
             seconds: 0,
             figures: Vec::new(),
             failures: Vec::new(),
+            earlier: BTreeMap::new(),
         },
     };
     let (mut progress, start) = (Progress::new(), Instant::now());
@@ -108,16 +109,20 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
     for &udns in &plan.networks {
         for (scenario, measure) in ON_LAB {
             if plan.sizes(scenario).contains(&udns) {
-                let measure: Measure<'_> = Box::new(move |runner| {
-                    runner.on_lab(udns, measure)?;
-                    // A new lab starts sooner than OVN deletes that many rows.
-                    runner.lab.take_if(|_| scenario == "budget");
-                    Ok(())
-                });
+                let measure: Measure<'_> = Box::new(move |runner| runner.on_lab(udns, measure));
                 steps.push((scenario, format!("UDNs: {udns}"), measure));
             }
         }
     }
+    let measure: Measure<'_> = Box::new(|runner| {
+        runner.lab = None;
+        let cases = rest::cases(runner.plan)?;
+        if let Some(case) = cases.first() {
+            runner.record_versions(&case.lab, true)?;
+        }
+        rest::measure(&cases, runner.plan, &mut runner.run.figures)
+    });
+    steps.push(("rest", format!("labs: {}", plan.rest.len()), measure));
     for &(ovn, followers, others) in &plan.nodes {
         let measure: Measure<'_> = Box::new(move |runner| {
             // Its daemons would compete with those of the next lab.
@@ -151,13 +156,7 @@ impl Runner<'_> {
             Some(lab) => lab,
             None => {
                 say("starting OVN");
-                let has_crowd = self.plan.sizes("budget").contains(&udns);
-                let together = if has_crowd {
-                    budget::CROWD
-                } else {
-                    together::UDNS
-                };
-                let pods = active_udns(udns).max(together).min(udns);
+                let pods = active_udns(udns).max(together::UDNS).min(udns);
                 // The figures are about the first and the last UDNs of the fan-out.
                 let builder = Lab::builder().udns(udns).shuffle(false);
                 let builder = builder.release(self.plan.ovnkube);

@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
-    demo::{Addresses, FRAMES, arp_reply, known_neighbours, new_neighbours, say},
+    demo::{Addresses, arp_reply, known_neighbours, new_neighbours, say},
     frames::who_has,
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Trace, wait_until},
     performance::{Figure, variant},
@@ -12,7 +12,7 @@ use neighsteer_tests::{
 use crate::{
     mirror::{Kind, Mirror},
     node::{self, AGE_S, LONG_AGE_S},
-    plan::{BUDGET_ROWS, Plan},
+    plan::Plan,
 };
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
@@ -37,7 +37,7 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     let has_agent = kind == Kind::Default;
     let addresses = Addresses::of_run(if has_agent { 101 } else { 1 });
     let trace = arp_reply(lab, &addresses)?;
-    let new = new_neighbours(lab, &addresses, has_agent)?;
+    let new = new_neighbours(lab, &addresses, false)?;
     let udns = lab.state().udns;
     let figure = |name, unit, value| Figure::new(name, variant, udns, unit, vec![value]);
     figures.push(figure("vswitchd-cpu-new", "s", new.cpu_seconds_per_1000));
@@ -52,16 +52,6 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     let note = trace.over_limit.then(|| variant::OVER_LIMIT.to_owned());
     let lookups = u32::try_from(trace.lookups)?.into();
     figures.push(figure("lookups-service", "", lookups).note(note));
-    if has_agent && u16::from(FRAMES) * udns >= BUDGET_ROWS {
-        let cpu = new_neighbours(lab, &Addresses::of_run(102), false)?.cpu_seconds_per_1000;
-        figures.push(Figure::new(
-            "vswitchd-cpu-new",
-            variant::BUDGET_FULL,
-            udns,
-            "s",
-            vec![cpu],
-        ));
-    }
     Ok(())
 }
 

@@ -1,12 +1,13 @@
 //! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
 
-pub(crate) mod budget;
 pub(crate) mod churn;
 pub(crate) mod frames;
 pub(crate) mod gateway;
+pub(crate) mod hosts;
 pub(crate) mod nodes;
 pub(crate) mod pings;
 pub(crate) mod programs;
+pub(crate) mod rest;
 pub(crate) mod rows;
 pub(crate) mod start;
 pub(crate) mod zone;

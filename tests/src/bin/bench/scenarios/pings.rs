@@ -247,7 +247,7 @@ impl Pings<'_> {
     ) -> anyhow::Result<Option<Duration>> {
         let host = self.add_host()?.into();
         self.lab.ping(Network::DEFAULT, host, PING_TIMEOUT)?;
-        node::wait_for_copies(self.lab, host)?;
+        mirror.wait_until_shared(self.lab, host)?;
         self.settle(mirror)?;
         let time = self.lab.ping(pod, host, PING_TIMEOUT)?;
         self.lab.remove_external_host(host)?;

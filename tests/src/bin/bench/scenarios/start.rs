@@ -20,10 +20,12 @@ use serde_json::json;
 
 use crate::{
     node::{self, LONG_AGE_S},
-    plan::{BUDGET_ROWS, Plan},
+    plan::Plan,
     reference::Reference,
 };
 
+/// The size of a large `MAC_Binding` table.
+const ROWS: u16 = 25_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two frames of the gateway.
 const FRAME_INTERVAL: Duration = Duration::from_millis(2);
@@ -38,10 +40,10 @@ fn on_pins(lab: &Lab, plan: &Plan, pins: &Path, figures: &mut Vec<Figure>) -> an
     node::reset(lab, FlowSet::Base)?;
     figures.extend(starts(lab, plan, pins, 0)?);
     let routers = lab.state().udns + 1;
-    let neighbours = (BUDGET_ROWS / routers).clamp(1, 1_000);
+    let neighbours = (ROWS / routers).clamp(1, 1_000);
     say("writing rows");
     insert_source_rows(lab, neighbours)?;
-    // The agent would spread these writes out.
+    // The agent copies only rows that pods use.
     Reference::start(lab, LONG_AGE_S)?.settle()?;
     let rows = usize::from(neighbours) * usize::from(routers);
     figures.extend(starts(lab, plan, pins, rows)?);

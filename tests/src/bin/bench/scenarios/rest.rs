@@ -1,0 +1,189 @@
+//! What an agent costs while nothing happens.
+
+use std::{
+    fs,
+    net::IpAddr,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, ensure};
+use neighsteer_tests::{
+    demo::say,
+    lab::{AgentProcess, Daemon, Lab},
+    performance::{Figure, variant},
+};
+
+use crate::{node, plan::Plan};
+
+/// Between two samples of a thread's CPU time. The kernel updates that time at least this often.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
+/// For a new agent's first checks of the node.
+const WARM_UP: Duration = Duration::from_secs(12);
+
+/// A lab, and its name in figures.
+pub(crate) struct Case {
+    name: String,
+    pub(crate) lab: Lab,
+}
+
+/// Starts the labs. They run side by side: they are nearly idle, and only CPU time is measured.
+pub(crate) fn cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
+    let mut cases = Vec::new();
+    for &(udns, services) in &plan.rest {
+        let name = match services {
+            0 => udns.to_string(),
+            _ => format!("{udns} with services"),
+        };
+        say(format_args!("starting OVN, UDNs: {name}"));
+        let builder = Lab::builder().udns(udns).version(plan.ovn);
+        let lab = builder.release(plan.ovnkube).start()?;
+        let addresses = (1..=services).map(|number| {
+            let [high, low] = number.to_be_bytes();
+            IpAddr::from([172, 18, 100 + high, low])
+        });
+        lab.set_flows_with_service(&addresses.collect::<Vec<_>>())?;
+        cases.push(Case { name, lab });
+    }
+    Ok(cases)
+}
+
+pub(crate) fn measure(
+    cases: &[Case],
+    plan: &Plan,
+    figures: &mut Vec<Figure>,
+) -> anyhow::Result<()> {
+    let start = |agent: fn(&Lab) -> anyhow::Result<AgentProcess>| {
+        let agents = cases.iter().map(|case| agent(&case.lab));
+        agents.collect::<anyhow::Result<Vec<_>>>()
+    };
+    let observers = start(node::spawn_observer)?;
+    thread::sleep(node::ANNOUNCEMENTS);
+    figures.extend(window(
+        cases,
+        variant::OBSERVER,
+        observers,
+        plan.rest_window,
+    )?);
+    // An observer leaves nothing on the bridge.
+    figures.extend(window(
+        cases,
+        variant::LEGACY,
+        Vec::new(),
+        plan.rest_window / 2,
+    )?);
+    let steering = start(|lab| node::agent(lab, &[]))?;
+    thread::sleep(WARM_UP);
+    figures.extend(window(cases, variant::DEFAULT, steering, plan.rest_window)?);
+    Ok(())
+}
+
+/// Measures all labs for this time, and then ends their agents.
+fn window(
+    cases: &[Case],
+    variant: &str,
+    mut agents: Vec<AgentProcess>,
+    length: Duration,
+) -> anyhow::Result<Vec<Figure>> {
+    say(variant);
+    let mut switches = Vec::new();
+    for Case { lab, .. } in cases {
+        switches.push((
+            MainThread::of(lab.pid(Daemon::Vswitchd)?)?,
+            lab.cpu(Daemon::Vswitchd)?,
+        ));
+    }
+    let agents_before: Vec<_> = agents.iter().map(AgentProcess::cpu).collect();
+    let start = Instant::now();
+    while start.elapsed() < length {
+        thread::sleep(SAMPLE_INTERVAL);
+        for (main, _) in &mut switches {
+            main.sample()?;
+        }
+    }
+    let share = |before: Duration, after: Duration| {
+        after.saturating_sub(before).div_duration_f64(length) * 100.0
+    };
+    let figure = |case: &Case, chart, unit, value| {
+        Figure::new(chart, variant, &*case.name, unit, vec![value])
+    };
+    let mut figures = Vec::new();
+    for (case, (main, before)) in cases.iter().zip(switches) {
+        let all = share(before, case.lab.cpu(Daemon::Vswitchd)?);
+        figures.extend([
+            figure(case, "rest-vswitchd", "% of a core", all),
+            figure(
+                case,
+                "rest-main",
+                "% of a core",
+                share(main.first, main.last),
+            ),
+            figure(case, "rest-stall", "ms", main.longest.as_secs_f64() * 1e3),
+        ]);
+    }
+    for ((case, agent), before) in cases.iter().zip(&mut agents).zip(agents_before) {
+        ensure!(
+            agent.try_wait()?.is_none(),
+            "the agent has ended: {}",
+            agent.log()
+        );
+        figures.extend([
+            figure(
+                case,
+                "rest-agent-cpu",
+                "% of a core",
+                share(before?, agent.cpu()?),
+            ),
+            figure(
+                case,
+                "rest-agent-memory",
+                "MB",
+                node::resident_mb(agent.pid())?,
+            ),
+        ]);
+    }
+    Ok(figures)
+}
+
+/// The CPU time of ovs-vswitchd's main thread. A request that measured its delay would wake it.
+struct MainThread {
+    pid: u32,
+    first: Duration,
+    last: Duration,
+    /// The CPU time at the last sample before which the thread had not run.
+    idle: Duration,
+    /// The most CPU time between two such samples.
+    longest: Duration,
+}
+
+impl MainThread {
+    fn of(pid: u32) -> anyhow::Result<Self> {
+        let first = run_time(pid)?;
+        Ok(Self {
+            pid,
+            first,
+            last: first,
+            idle: first,
+            longest: Duration::ZERO,
+        })
+    }
+
+    fn sample(&mut self) -> anyhow::Result<()> {
+        let now = run_time(self.pid)?;
+        if now == self.last {
+            self.idle = now;
+        }
+        self.last = now;
+        self.longest = self.longest.max(now.saturating_sub(self.idle));
+        Ok(())
+    }
+}
+
+fn run_time(thread: u32) -> anyhow::Result<Duration> {
+    let file = format!("/proc/{thread}/schedstat");
+    let text = fs::read_to_string(&file).with_context(|| format!("cannot read {file}"))?;
+    let nanoseconds = text.split(' ').next().unwrap_or_default().parse();
+    Ok(Duration::from_nanos(
+        nanoseconds.with_context(|| format!("cannot parse {file}"))?,
+    ))
+}
