@@ -117,7 +117,7 @@ impl Builder {
         self
     }
 
-    /// The release of OVN-Kubernetes whose external bridge the lab has (default master).
+    /// The release of OVN-Kubernetes whose external bridge the lab has (default v1.4).
     #[must_use]
     pub fn release(mut self, release: Release) -> Self {
         self.release = release;

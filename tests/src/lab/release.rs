@@ -16,7 +16,9 @@ pub enum Release {
     /// Routers get broadcasts by NORMAL, and Neighbor Advertisements by FLOOD. v1.2 has the same bridge
     #[value(name = "v1.3")]
     V1_3,
-    /// The master branch of August 2026: UDN ports are no-flood, and flows name each of them
+    /// UDN ports are no-flood, and flows name each of them. Recorded two weeks before v1.4.0; also
+    /// accepted as `master`
+    #[value(name = "v1.4", alias = "master")]
     #[default]
     Master,
 }
@@ -24,7 +26,7 @@ pub enum Release {
 impl Release {
     /// The oldest first.
     pub const ALL: [Self; 3] = [Self::V1_1, Self::V1_3, Self::Master];
-    /// The latest published release: the default of `--ovnkube`.
+    /// The latest release that was recorded from its tag: the default of `--ovnkube`.
     pub const LATEST: Self = Self::V1_3;
 }
 
