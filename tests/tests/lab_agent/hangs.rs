@@ -97,6 +97,11 @@ fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts(
         sender.send_to(b"\n", &path).is_ok()
     };
     while fills() {}
+    eventually("the end of the steering lease", || {
+        let flows = rig.lab.flows("br-ex").unwrap();
+        let lease = flows.into_iter().find(|flow| flow.contains(" table=59,"));
+        lease.map_or(Ok(()), Err)
+    });
     let ended = wait_until(MAX_SILENCE + TIMEOUT, "the agent's end", || {
         agent.try_wait().unwrap().ok_or("it runs")
     });

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
 #[test]
-fn sigterm_ends_the_agent_with_0_and_a_restart_writes_nothing_again() {
+fn sigterm_ends_the_agent_with_0_and_a_restart_keeps_the_steering_flows_and_sets_the_flags_again() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
@@ -22,7 +22,7 @@ fn sigterm_ends_the_agent_with_0_and_a_restart_writes_nothing_again() {
             &bridge["flags_changed"],
             &bridge["fdb_changed"]
         ),
-        (&0.into(), &0.into(), &0.into())
+        (&0.into(), &2.into(), &0.into())
     );
 }
 
@@ -49,7 +49,7 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
     };
     let mut foretold = cleanup(&["--dry-run"]);
     assert_eq!(rig.our_flows().len(), FLOWS);
-    agent.terminate(TIMEOUT).unwrap();
+    agent.kill().unwrap();
     assert_eq!(cleanup(&["--dry-run"]), foretold);
     foretold["dry_run"] = false.into();
     assert_eq!(cleanup(&[]), foretold);
@@ -188,8 +188,8 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
         .unwrap();
     assert_eq!(
         bridge["add_flows"].as_array().unwrap().len(),
-        // The fallback flows, their overrides and the flow for the PCP.
-        FLOWS + 10,
+        // The fallback flows, their overrides, and the flows for the PCP and announcements.
+        FLOWS + 22,
         "{report}"
     );
     assert_eq!(bridge["no_flood"].as_array().unwrap().len(), 2, "{report}");

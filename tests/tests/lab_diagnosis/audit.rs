@@ -10,7 +10,7 @@ use neighsteer_tests::{
 };
 use serde_json::Value;
 
-use crate::rig::{Rig, STEER, TIMEOUT, eventually};
+use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 5;
 /// The table, priority and match of the steering flow for ARP by the uplink.
@@ -46,7 +46,7 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
     );
 }
 
-/// Lets an agent steer the bridge, and ends it: what it has set stays.
+/// Lets an agent steer the bridge, and kills it: what it has set stays.
 fn steer(rig: &Rig) {
     // Lasting flows would expire during the test.
     let mut agent = rig.agent(&[STEER[0], STEER[1], "--no-lasting-flows"]);
@@ -57,7 +57,7 @@ fn steer(rig: &Rig) {
             _ => Err(format!("{output:?}\n{}", agent.log())),
         }
     });
-    assert!(agent.terminate(TIMEOUT).unwrap().success());
+    agent.kill().unwrap();
 }
 
 fn arp_reply(rig: &Rig, more: &[&str]) -> (Value, Option<i32>) {

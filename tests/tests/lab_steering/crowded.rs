@@ -79,14 +79,18 @@ fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_th
                 },
             );
             let mut agent = watching_agent(&rig);
-            for (index, (without, with)) in without.iter().zip(traces(&rig.lab)).enumerate() {
-                let [without, with] = [without, &with].map(|trace| receivers(&rig.lab, trace));
-                assert!(
-                    with[0] >= without[0] && with[1] >= without[1],
-                    "{release}, {vlan:?}, frame {index}: {without:?}, {with:?}"
-                );
-            }
+            let compare = |when: &str| {
+                for (index, (without, with)) in without.iter().zip(traces(&rig.lab)).enumerate() {
+                    let [without, with] = [without, &with].map(|trace| receivers(&rig.lab, trace));
+                    assert!(
+                        with[0] >= without[0] && with[1] >= without[1],
+                        "{release}, {vlan:?}, {when}, frame {index}: {without:?}, {with:?}"
+                    );
+                }
+            };
+            compare("steering");
             agent.terminate(TIMEOUT).unwrap();
+            compare("stopped");
             stdout(&mut rig.command(&["cleanup"]));
         }
     }

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-/// The flows that keep our flags harmless, with their overrides and the flow for the PCP.
-const FALLBACK_FLOWS: usize = 12;
+/// The flows that keep our flags harmless, their overrides, and those for the PCP and announcements.
+const FALLBACK_FLOWS: usize = 24;
 
 use crate::{
-    rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
+    rig::{FLOWS, Rig, STEER, bridge},
     seen::{bare_rig, wait_bare, wait_complete, watching_agent},
 };
 
@@ -36,7 +36,7 @@ fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
     );
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
-    agent.terminate(TIMEOUT).unwrap();
+    agent.kill().unwrap();
     assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
     let off = dry_run(&rig, &[]);
     assert_eq!(writes(&off), [0, FLOWS + FALLBACK_FLOWS, 2, 1], "{off}");

@@ -12,10 +12,11 @@ use nix::sys::signal::Signal;
 use crate::{
     rig::{FLOWS, Rig, TIMEOUT, eventually},
     seen::{ORDINARY, OURS, number, wait_complete, watching_agent, watching_agent_with},
+    stopping::restart_in_a_stream,
 };
 
 #[test]
-fn with_100_udns_no_first_connection_retries_under_churn_on_any_bridge_or_on_a_vlan() {
+fn with_100_udns_churn_delays_no_connection_and_a_restart_loses_no_packet_on_any_bridge() {
     let labs = [
         (Lab::builder(), &Release::ALL[..]),
         (Lab::builder().vlan(100), &[Release::V1_3]),
@@ -28,6 +29,7 @@ fn with_100_udns_no_first_connection_retries_under_churn_on_any_bridge_or_on_a_v
             rig.lab.clear_mac_bindings().unwrap();
             let mut agent = rig.steering_agent();
             rig.connect_under_churn(&[Network(99), Network(100)], 100);
+            restart_in_a_stream(&rig, &mut agent, Network(100));
             agent.terminate(TIMEOUT).unwrap();
         }
     }
@@ -70,7 +72,7 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
                 Ok(())
             })
         };
-        outlast(&[" table=54,", "priority=111,"], &[]);
+        outlast(&[" table=54,", " table=59,", "priority=111,"], &[]);
         wire.stop_controller().unwrap();
         outlast(&[" table=53,"], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
     }
@@ -92,7 +94,7 @@ fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
         assert_eq!(flows.len(), expiring, "{flows:#?}");
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], verdict);
         assert_eq!(number(&rig, "flows_lost"), 0);
-        agent.terminate(TIMEOUT).unwrap();
+        agent.kill().unwrap();
     }
 }
 

@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use neighsteer::plan::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
 use neighsteer_tests::{
     frames::{Mac, arp_announcement, unsolicited_advertisement},
-    lab::{BRIDGE, Builder, Family, Lab, Network, Release, wait_until},
+    lab::{BRIDGE, Builder, Daemon, Family, Lab, Network, Release, wait_until},
     tools::stdout,
 };
 
@@ -92,6 +92,10 @@ fn leave_in_every_way(builder: Builder) {
                 (!steers).then_some(()).ok_or("some are left")
             });
             expired.unwrap();
+        }
+        if way == "kill" {
+            let said = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
+            assert_eq!(said.contains("fallback flows"), state() != first, "{said}");
         } else {
             assert_eq!(state(), first, "after {way}");
         }
@@ -106,6 +110,10 @@ fn leave_in_every_way(builder: Builder) {
 
 #[test]
 fn after_each_way_of_leaving_udns_reach_new_neighbours_and_follow_failovers() {
+    on_each_bridge(leave_in_every_way);
+}
+
+pub fn on_each_bridge(test: fn(Builder)) {
     let plain = Release::ALL.map(|release| (release.to_string(), Lab::builder().release(release)));
     let tagged = [Release::V1_1, Release::V1_3].map(|release| {
         (
@@ -117,9 +125,7 @@ fn after_each_way_of_leaving_udns_reach_new_neighbours_and_follow_failovers() {
     std::thread::scope(|scope| {
         for (name, builder) in plain.into_iter().chain(tagged) {
             let thread = std::thread::Builder::new().name(name);
-            thread
-                .spawn_scoped(scope, || leave_in_every_way(builder))
-                .unwrap();
+            thread.spawn_scoped(scope, move || test(builder)).unwrap();
         }
     });
 }
@@ -163,9 +169,30 @@ fn unrecorded_flags_on_a_release_are_cleared_by_cleanup_and_by_steering_but_not_
 #[test]
 fn without_lasting_flows_a_release_gets_no_flags() {
     let rig = start(Lab::builder().release(Release::V1_3).manager(false));
-    watching_agent(&rig).terminate(TIMEOUT).unwrap();
+    watching_agent(&rig).kill().unwrap();
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     wait_complete(&rig, 1, &[]);
     assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
     works(&rig, "the start");
+}
+
+#[test]
+fn cleanup_removes_our_fdb_entry_on_a_gateway_vlan_if_ovnkube_has_its_own_in_vlan_0() {
+    let rig = Rig::on(
+        Lab::builder()
+            .release(Release::V1_3)
+            .vlan(100)
+            .start()
+            .unwrap(),
+    );
+    rig.lab.add_static_fdb_entry().unwrap();
+    let entries = || {
+        let fdb = rig.lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE]);
+        fdb.unwrap().matches("static").count()
+    };
+    watching_agent(&rig).terminate(TIMEOUT).unwrap();
+    assert_eq!(entries(), 2);
+    stdout(&mut rig.command(&["cleanup"]));
+    assert_eq!(entries(), 1);
+    assert!(rig.lab.has_static_fdb_entry().unwrap());
 }

@@ -15,6 +15,7 @@ mod pausing;
 mod seen;
 mod services;
 mod standing_down;
+mod stopping;
 mod swap;
 mod topology;
 mod uplink_group;

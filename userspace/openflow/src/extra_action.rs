@@ -10,6 +10,8 @@ use crate::Action;
 pub enum ExtraAction {
     /// Like [`Action::Flood`], but also outputs to ports with no-flood.
     All,
+    /// Skips all further actions, also those of the flows that have resubmitted the frame.
+    Exit,
     /// Adds an 802.1Q tag.
     PushVlan,
     /// Sets `vlan_vid`, which includes the bit 0x1000 for a tagged frame.
@@ -39,7 +41,7 @@ impl ExtraAction {
                 second.parse().ok()?,
             ]));
         }
-        let mut plain = [Self::All, Self::PushVlan].into_iter();
+        let mut plain = [Self::All, Self::Exit, Self::PushVlan].into_iter();
         plain.find(|action| action.to_string() == text)
     }
 }
@@ -49,6 +51,7 @@ impl fmt::Display for ExtraAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("ALL"),
+            Self::Exit => f.write_str("exit"),
             Self::PushVlan => f.write_str("push_vlan:0x8100"),
             Self::SetVlanVid(vid) => write!(f, "set_field:{vid}->vlan_vid"),
             Self::CloneResubmits([first, second]) => {

@@ -160,6 +160,20 @@ impl Switch {
         }
     }
 
+    /// Resubmits a frame to a table (packet-out), and waits until the bridge has done that.
+    ///
+    /// # Errors
+    /// If the bridge is unreachable or rejects a request.
+    #[doc(hidden)]
+    pub async fn resubmit(&self, bridge: &str, table: u8, frame: &[u8]) -> Result<(), SwitchError> {
+        let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
+        session.send(Request::Resubmit { table, frame })?;
+        match session.settle(Request::Barrier).await? {
+            Some((_, error)) => Err(session.rejected("a frame", &error)),
+            None => Ok(()),
+        }
+    }
+
     /// The statistics of a bridge's meters.
     ///
     /// # Errors

@@ -11,14 +11,13 @@ pub(super) const OBSERVE: &str =
 pub(super) const UPGRADE: &str = "helm upgrade … --set image.tag=TAG";
 pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
 pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";
-/// The flows to delete after a rollback to 0.2.0.
-pub(super) const FALLBACK_FLOWS: &str = "cookie=0x6e65696766616c6c/-1";
 pub(super) const WAIT: &str =
     "kubectl --namespace ovn-kubernetes rollout status daemonset --selector k8s-app=neighsteer";
+pub(super) const UNINSTALL: &str = "helm uninstall neighsteer --namespace ovn-kubernetes";
 pub(super) const REMOVE: [&str; 3] = [
     "helm upgrade … --set global.neighsteer.remove=true --set neighsteer-node.updateStrategy=RollingUpdate",
     WAIT,
-    "helm uninstall neighsteer --namespace ovn-kubernetes",
+    UNINSTALL,
 ];
 pub(super) const GRANT: [&str; 3] = [
     "kubectl apply -f deploy/krew/rbac.yaml",
@@ -60,7 +59,7 @@ mod tests {
         let steps = [STEER_ONE, STEER_ALL, OBSERVE, UPGRADE, ROLL_BACK];
         has_all("Roll out", rollout, &[&steps[..], &REMOVE].concat());
         let upgrades = include_str!("../../../../docs/reference/upgrades.md");
-        has_all("Upgrades", upgrades, &[MAKE_ROOM, FALLBACK_FLOWS]);
+        has_all("Upgrades", upgrades, &[MAKE_ROOM]);
         let chart = include_str!("../../../../deploy/helm/neighsteer/README.md");
         let steps = [&[INSTALL, UPGRADE, ROLL_BACK][..], &REMOVE].concat();
         has_all("the chart's README", chart, &steps);

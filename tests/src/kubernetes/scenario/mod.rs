@@ -29,7 +29,7 @@ enum Then {
 
 type Step = (&'static str, fn(&Scene) -> Result<()>, Then);
 
-const STEPS: [Step; 25] = [
+const STEPS: [Step; 26] = [
     (
         "audit runs once from the image, and gives a verdict",
         one_off::audit,
@@ -104,6 +104,11 @@ const STEPS: [Step; 25] = [
         Then::Stop,
     ),
     ("removal leaves nothing", rollout::remove, Then::Stop),
+    (
+        "a minute after a plain uninstall, flows and flags are as before",
+        rollout::uninstall,
+        Then::Stop,
+    ),
     (
         "0.1.0-alpha.2 steers, and the plugin reads it",
         rollout::install_former,

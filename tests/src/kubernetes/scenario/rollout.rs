@@ -1,5 +1,7 @@
 //! The steps of docs/rollout.md.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
@@ -11,7 +13,7 @@ use crate::{
         shape::{POD, TENANT},
         wait::until,
     },
-    lab::{GATEWAY_IPV4, GATEWAY_MAC, run},
+    lab::{GATEWAY_IPV4, GATEWAY_MAC, run, wait_until},
 };
 
 pub(super) const IMAGE: &str = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
@@ -80,6 +82,29 @@ pub(super) fn remove(scene: &Scene) -> Result<()> {
     })?;
     ensure_as_before(scene, |_| true)?;
     scene.cluster.nodes.iter().try_for_each(first_pings_arrive)
+}
+
+/// `helm uninstall` of steering agents, without the pods that clean up.
+pub(super) fn uninstall(scene: &Scene) -> Result<()> {
+    scene.follow_docs(&format!("{} --set steer=true", docs::INSTALL))?;
+    scene.expect_agents(true, IMAGE)?;
+    scene.follow_docs(docs::UNINSTALL)?;
+    wait_until(Duration::from_mins(1), "our flows and flags to go", || {
+        ensure_as_before(scene, |line| {
+            line.contains("actions=") || line.starts_with("no-flood ")
+        })
+    })?;
+    scene
+        .cluster
+        .nodes
+        .iter()
+        .try_for_each(first_pings_arrive)?;
+    // The next step needs nodes without our programs and meters.
+    scene.follow_docs(&format!(
+        "{} --set global.neighsteer.remove=true",
+        docs::INSTALL
+    ))?;
+    remove(scene)
 }
 
 /// Installs the chart of an earlier release, steering. The image's tag is the name of the release's folder.

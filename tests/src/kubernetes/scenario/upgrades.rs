@@ -136,8 +136,9 @@ pub(super) fn from_0_2_0_and_back(scene: &Scene) -> Result<()> {
     scene.follow_docs(docs::ROLL_BACK)?;
     scene.expect_agents(true, image)?;
     for node in &scene.cluster.nodes {
+        // That release's `audit` reports the fallback flows, and must find nothing else.
         node.lab
-            .ofctl_on(BRIDGE, &["del-flows"], &[docs::FALLBACK_FLOWS])?;
+            .ofctl_on(BRIDGE, &["del-flows"], &["cookie=0x6e65696766616c6c/-1"])?;
         until("`audit` to find nothing", || {
             scene.on_node(node, "audit")?.ending_with(0)
         })?;

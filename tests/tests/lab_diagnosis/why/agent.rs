@@ -95,9 +95,9 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
         rig.run(&["audit"])
     });
 
-    // Without the agent's lease, a request makes a learnt flow. The manager would replace our flows.
+    // Without the resolver's lease, a request makes a learnt flow. The manager would replace our flows.
     rig.lab.pause_manager().unwrap();
-    agent.kill().unwrap();
+    let holder = neighsteer_tests::rig::Holder::start(&rig, "steal");
     expect(0, &["no findings"], || {
         // The address that `audit` traces a reply of.
         ping(&rig, 1, "172.18.0.2", false);
@@ -107,12 +107,14 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
             .flows("br-ex")
             .unwrap()
             .iter()
-            .any(|flow| flow.contains("table=52,") && !flow.contains("learn("))
+            .any(|flow| flow.starts_with("cookie=0x6e65696700000000"))
         {
             output.stdout = b"the learnt flow has expired".to_vec();
         }
         output
     });
+    agent.kill().unwrap();
+    drop(holder);
 
     let learn = |network, ip: &str| {
         rig.lab
@@ -153,8 +155,12 @@ fn audit_says_if_our_flows_are_there_and_no_agent_holds_the_lease() {
     agent.kill().unwrap();
     rig.wait_for_lease(false);
     assert_eq!(lease(), Some(false));
-    let words = ["no agent holds the resolver's lease"];
-    expect(0, &words, || rig.run(&["audit"]));
+    let words = [
+        "no agent holds the resolver's lease",
+        "fan-out to 2",
+        "table=60",
+    ];
+    expect(1, &words, || rig.run(&["audit"]));
 }
 
 #[test]

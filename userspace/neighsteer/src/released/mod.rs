@@ -99,7 +99,10 @@ pub(crate) mod agent {
         config: crate::agent::AgentConfig,
         shutdown: impl Future<Output = ()>,
     ) -> anyhow::Result<()> {
-        crate::agent::run_with(config, crate::cli::commands::why::passive, shutdown).await
+        crate::agent::run_with(config, crate::cli::commands::why::passive, shutdown, || {
+            true
+        })
+        .await
     }
 
     /// Re-exports `refuse_managed` under its former module path, for compatibility.

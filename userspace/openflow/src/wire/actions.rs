@@ -27,6 +27,8 @@ const EXPERIMENTER: u16 = 0xffff;
 const CONTROLLER: u16 = 20;
 /// `NXAST_RESUBMIT_TABLE`: a lookup in another table.
 const RESUBMIT: u16 = 14;
+/// `NXAST_EXIT`: the end of all actions.
+const EXIT: u16 = 17;
 /// `NXAST_CLONE`: actions on a copy of the frame.
 const CLONE: u16 = 42;
 /// `OFPP_IN_PORT`: a resubmit keeps the frame's ingress port.
@@ -128,6 +130,13 @@ fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwr
 fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Unwritable> {
     match action {
         ExtraAction::All => put_output(ALL, to),
+        ExtraAction::Exit => {
+            to.put_u16(EXPERIMENTER);
+            to.put_u16(16);
+            to.put_u32(NICIRA);
+            to.put_u16(EXIT);
+            to.put_bytes(0, 6);
+        }
         ExtraAction::PushVlan => {
             to.put_u16(PUSH_VLAN);
             to.put_u16(8);
@@ -258,6 +267,7 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
     let head = (body.rest().len(), fields.u32().ok()?, fields.u16().ok()?);
     let (first, second, third) = (fields.u16().ok()?, fields.u16().ok()?, fields.u8().ok()?);
     match head {
+        (12, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
         (12, NICIRA, CONTROLLER) if third == BY_ACTION => Some(Action::Controller {
             id: second,
             max_len: first,

@@ -109,7 +109,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
-                    tracing::info!("stopping; flags, rows and pins stay for the next start, and flows until they expire or are replaced");
+                    tracing::info!("stopping; rows and pins stay for the next start");
                     tokio::join!(self.resolvers.stop(), self.redirector.stop());
                     return Ok(());
                 }

@@ -33,13 +33,17 @@ use crate::{
         monitor::Neighbours,
         process::{systemd, task_thread::TaskThread},
         state::StateFile,
-        steering::{Managers, Statuses, Steering, lasting::Losses, reconcile::refuse_managed},
+        steering::{
+            Managers, Statuses, Steering, lasting::Losses, reconcile::refuse_managed,
+            stop::release_bridges,
+        },
     },
     redirect::Routing,
     sources,
 };
 
-/// Runs the agent until `shutdown` completes. Flags, rows and pins stay, and lasting flows expire. `why` answers `/why`.
+/// Runs the agent until `shutdown` completes. Rows and pins stay, and lasting flows expire. Flags
+/// and fallback flows stay only if `has_successor` then holds. `why` answers `/why`.
 ///
 /// # Errors
 /// If the agent cannot start, or one of its background tasks ends.
@@ -47,6 +51,7 @@ pub(crate) async fn run_with(
     config: AgentConfig,
     why: PassiveWhy,
     shutdown: impl Future<Output = ()>,
+    has_successor: impl FnOnce() -> bool,
 ) -> anyhow::Result<()> {
     let node = &config.connection.host;
     node.mode.check(config.gates)?;
@@ -178,5 +183,11 @@ pub(crate) async fn run_with(
     }
     driver.cover_datapaths();
     driver.groups_changed();
-    driver.drive(shutdown, steering_failed).await
+    driver.drive(shutdown, steering_failed).await?;
+    if !has_successor() {
+        // The steering thread has ended, and the driver still holds the node's lock.
+        let desired = Arc::clone(&driver.desired.borrow());
+        release_bridges(&desired, &driver.config.switch(), &driver.state).await;
+    }
+    Ok(())
 }

@@ -56,6 +56,13 @@ impl Heartbeat {
         if now < self.due {
             return;
         }
+        let delay = now - self.due;
+        if delay >= watchdog::PERIOD * watchdog::STALL_CHECKS {
+            tracing::warn!(
+                seconds = delay.as_secs(),
+                "the agent has stalled; check the node's load and the agent's CPU limit"
+            );
+        }
         watchdog::feed();
         let mut period = watchdog::PERIOD;
         if let Some(timeout) = self.systemd_timeout {

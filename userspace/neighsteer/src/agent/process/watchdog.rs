@@ -8,7 +8,7 @@ use std::{
     pin::pin,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicU32, Ordering},
         mpsc,
     },
     thread,
@@ -20,6 +20,8 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 /// The process aborts after this many checks in a row without a feed. Counting checks instead of
 /// time avoids an abort after the machine was suspended.
 pub(super) const MAX_SILENT_CHECKS: u32 = 30;
+/// The main loop counts as stalled after this many checks without a feed.
+pub(super) const STALL_CHECKS: u32 = 3;
 /// How long logging the hang may delay the abort: the stalled thread may hold the log's lock.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a process can live on after its main loop has stopped.
@@ -28,8 +30,8 @@ pub(crate) const LONGEST_HANG: Duration = PERIOD
     .saturating_mul(MAX_SILENT_CHECKS + 1)
     .saturating_add(LOG_TIMEOUT);
 
-/// Whether the main loop has run since the last check.
-static IS_FED: AtomicBool = AtomicBool::new(false);
+/// The number of checks since the main loop last ran.
+static CHECKS_SINCE_FEED: AtomicU32 = AtomicU32::new(0);
 /// What the main thread is doing, for the log line before an abort.
 static ACTIVITY: Mutex<&str> = Mutex::new("running a background task");
 
@@ -41,7 +43,7 @@ pub(crate) fn start() -> io::Result<()> {
     let watch = || {
         wait_for_silence(|| {
             thread::sleep(PERIOD);
-            IS_FED.swap(false, Ordering::Relaxed)
+            CHECKS_SINCE_FEED.fetch_add(1, Ordering::Relaxed) == 0
         });
         let (logging, logged) = mpsc::channel::<()>();
         let _aborts_in_any_case = thread::Builder::new().spawn(move || {
@@ -57,7 +59,12 @@ pub(crate) fn start() -> io::Result<()> {
 
 /// Records that the main loop has run.
 pub(crate) fn feed() {
-    IS_FED.store(true, Ordering::Relaxed);
+    CHECKS_SINCE_FEED.store(0, Ordering::Relaxed);
+}
+
+/// Whether the main loop has not run for [`STALL_CHECKS`] checks.
+pub(crate) fn is_stalled() -> bool {
+    CHECKS_SINCE_FEED.load(Ordering::Relaxed) >= STALL_CHECKS
 }
 
 fn wait_for_silence(mut check: impl FnMut() -> bool) {

@@ -10,6 +10,7 @@ pub(crate) mod lasting;
 pub mod reconcile;
 mod record;
 mod shared;
+pub(crate) mod stop;
 mod task;
 mod watches;
 

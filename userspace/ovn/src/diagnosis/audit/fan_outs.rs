@@ -17,6 +17,7 @@ use crate::{
     model::topology::BridgeGroup,
     model::topology::host_endpoint::host_port,
     openflow::{Action, Flow, Port, Protocol},
+    steering::plan::{FAN_OUT_TABLE, STEERING_LEASE},
 };
 
 /// The flows that traffic reaches and that hand it to more than one gateway router, in the order of
@@ -37,6 +38,13 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         .iter()
         .map(|installed| &installed.flow)
         .collect();
+    if flows
+        .iter()
+        .any(|flow| flow.cookie == STEERING_LEASE.cookie)
+    {
+        // `walk` does not follow the lease's mark, which keeps all frames from our own fan-out.
+        flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE);
+    }
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
     let flows = flows.into_iter().enumerate();
     let flows: Vec<_> = flows

@@ -82,7 +82,7 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
     // A missing flow for a service address shows as the fan-out below it.
     for wanted in plan.service_flows(&observed.flows).flows {
         let there = installed.remove(&wanted.key());
-        let there = there.filter(|flow| flow.actions != wanted.actions);
+        let there = there.filter(|flow| of_design(flow) != of_design(&wanted));
         findings.extend(there.map(|there| Finding::OtherActions {
             flow: there.clone(),
             wanted: wanted.actions_text(),

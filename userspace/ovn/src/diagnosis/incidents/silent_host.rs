@@ -48,18 +48,20 @@ impl Series {
         self.destinations += 1;
     }
 
-    fn is_lasting(&self) -> bool {
+    /// The time before `stalled` does not count: the node itself may have lost the packets.
+    fn is_lasting(&self, stalled: Millis) -> bool {
         let Attempts {
             count, first, last, ..
         } = self.attempts;
-        count >= MIN_ATTEMPTS && last.since(first) >= MIN_SPAN_MS
+        count >= MIN_ATTEMPTS && last.since(first.max(stalled)) >= MIN_SPAN_MS
     }
 }
 
 impl Inspection<'_> {
     /// Adds `silent-host` for each neighbour that leaves TCP SYNs or pings unanswered, and has no finding in `found`.
     pub(super) fn silent_hosts(&self, found: &mut Vec<Finding>) {
-        let mut lasting = self.series().filter(Series::is_lasting).peekable();
+        let is_lasting = |series: &Series| series.is_lasting(self.stalled);
+        let mut lasting = self.series().filter(is_lasting).peekable();
         if lasting.peek().is_none() {
             return;
         }

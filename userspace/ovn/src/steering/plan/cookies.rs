@@ -11,7 +11,8 @@ pub const COOKIE: Cookie = Cookie::own(*b"hstr");
 #[doc(hidden)]
 pub const FALLBACK_COOKIE: Cookie = Cookie::own(*b"fall");
 
-/// The cookie of the flows that override the fallback flows while an agent steers.
+/// The cookie of the flows that expire with the planned flows: the fallback flows' overrides, and
+/// the flows for announcements.
 #[doc(hidden)]
 pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 

@@ -5,6 +5,7 @@
 //! priority overrides each of them with the plain flood. These overrides expire together with the steering flows.
 
 use super::{
+    announcement_flows::steering_lease_flow,
     bridge_plan::BridgePlan,
     cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE},
     fan_out::UNTRACKED_PRIORITY,
@@ -55,6 +56,30 @@ pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChang
 }
 
 impl BridgePlan {
+    /// The flows that a running agent keeps for the case of its crash. Empty without steering.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flows_for_crash(&self, manager: &ManagerSigns) -> Vec<Flow> {
+        let mut flows = self.announcement_flows(manager, true);
+        if !flows.is_empty() {
+            flows.push(steering_lease_flow());
+        }
+        flows.extend(self.fallback_flows(manager));
+        flows
+    }
+
+    /// The flows that replace [`Self::flows_for_crash`] at a clean stop, which leaves only
+    /// ovnkube-node's no-flood flags. They all expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flows_after_stop(&self, manager: &ManagerSigns) -> Vec<Flow> {
+        let mut flows = self.announcement_flows(manager, manager.uses_no_flood());
+        if !flows.is_empty() {
+            flows.push(pcp_flow(OVERRIDE_COOKIE));
+        }
+        flows
+    }
+
     /// The fallback flows and their overrides, if the flags are ours alone, and the [`pcp_flow`] that all lasting flows
     /// need. Empty without steering.
     #[doc(hidden)]
@@ -156,7 +181,7 @@ impl BridgePlan {
     ///
     /// A localnet network may use up the resubmits in `NORMAL`, whose order of ports is unknown. So on a bridge with such a
     /// network the routers come first, and the source may get the frame twice.
-    fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
+    pub(super) fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
         let (mut actions, mut followers) = (Vec::new(), self.followers());
         if scope.has_localnet {
             actions.push(Action::Output(scope.source.into()));
@@ -167,7 +192,7 @@ impl BridgePlan {
         actions
     }
 
-    fn followers(&self) -> impl Iterator<Item = Action> {
+    pub(super) fn followers(&self) -> impl Iterator<Item = Action> {
         self.no_flood
             .iter()
             .map(|port| Action::Output((*port).into()))

@@ -1,4 +1,4 @@
-//! The leases: flows with a short timeout that a running agent renews. The flows for requests depend on them.
+//! The leases: flows with a short timeout that a running agent renews. Other flows depend on them.
 
 use crate::openflow::{Cookie, Lease};
 
@@ -18,6 +18,13 @@ pub const BROADCAST_LEASE: Lease = Lease {
     table: 56,
     cookie: Cookie::own(*b"bcst"),
     hard_timeout: LEASE_TIMEOUT,
+};
+/// While an agent holds this lease, announcements reach no follower. It outlasts a handover.
+#[doc(hidden)]
+pub const STEERING_LEASE: Lease = Lease {
+    table: 59,
+    cookie: Cookie::own(*b"ster"),
+    hard_timeout: LEASE_TIMEOUT + 1,
 };
 /// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep
 /// a starting ovnkube-node from installing its port security.

@@ -1,7 +1,7 @@
 //! Finds out from a bridge's flows how its ovnkube-node handles ARP and NDP. Releases differ, and one may replace another
 //! beneath a running agent.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use super::{
     cookies::MANAGER_COOKIE,
@@ -70,6 +70,8 @@ pub struct ManagerSigns {
     signs: BTreeSet<Sign>,
     /// The ports that the fan-out names.
     routers: BTreeSet<OfPort>,
+    /// The addresses whose ARP requests ovnkube-node keeps from the followers.
+    pub(super) node_addresses: BTreeSet<Ipv4Addr>,
 }
 
 impl ManagerSigns {
@@ -81,6 +83,9 @@ impl ManagerSigns {
             let sign = Sign::of(flow);
             if let Some(Sign::FanOut | Sign::FanOutWithoutTag) = sign {
                 found.routers.extend(outputs(flow));
+            }
+            if sign == Some(Sign::NoFlood) && flow.priority == NODE_ADDRESS_PRIORITY {
+                found.node_addresses.extend(flow.matches.arp_tpa);
             }
             found.signs.extend(sign);
         }

@@ -2,6 +2,7 @@
 //! Pure: a group and the gates in; flows, port flags and a static FDB entry out.
 
 mod adapt;
+mod announcement_flows;
 mod bridge_plan;
 mod cookies;
 mod fallback_flows;
@@ -23,6 +24,9 @@ mod tests;
 use std::{collections::BTreeSet, sync::Arc};
 
 pub use crate::model::topology::host_endpoint::host_port;
+pub(crate) use announcement_flows::FAN_OUT_TABLE;
+#[doc(hidden)]
+pub use announcement_flows::steering_lease_flow;
 pub use bridge_plan::BridgePlan;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
 #[doc(hidden)]
@@ -31,7 +35,7 @@ pub use cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
 pub use fallback_flows::{FLOW_TIMEOUT, fallback_diff, hard_timeout};
 pub use gates::{GateError, Gates, Install};
 #[doc(hidden)]
-pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
+pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, STEERING_LEASE, renewal};
 #[doc(hidden)]
 pub use manager_signs::ManagerSigns;
 pub use no_flood::{PortChanges, port_changes};
@@ -40,8 +44,10 @@ pub use other_programs::{awaits_manager, foreign_gate, is_steered_by_others, man
 pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
 pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
+pub(crate) use service_scope::BYPASS_PRIORITY;
 pub use service_scope::ServiceScope;
-pub(crate) use service_scope::{BYPASS_PRIORITY, is_service_priority};
+#[doc(hidden)]
+pub use service_scope::is_service_priority;
 pub use static_fdb::StaticFdb;
 pub use steering_flows::STEERING_PRIORITY;
 pub(crate) use steering_flows::{REPLIES_TABLE, is_for_followers};

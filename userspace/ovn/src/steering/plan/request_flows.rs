@@ -45,7 +45,7 @@ const REPLY_TIMEOUT: u16 = 12;
 const REPLIES_COOKIE: Cookie = Cookie::own([0; 4]);
 
 const REQUESTS_TABLE: u8 = 55;
-const BROADCASTS_TABLE: u8 = 57;
+pub(super) const BROADCASTS_TABLE: u8 = 57;
 
 /// The flows for a group's ARP requests and NS, and for renewing the leases.
 pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
@@ -135,7 +135,7 @@ fn broadcasts(group: &BridgeGroup) -> [Flow; 3] {
     ]
 }
 
-fn renewal_flow(lease: Lease) -> Flow {
+pub(super) fn renewal_flow(lease: Lease) -> Flow {
     let matches = Match {
         arp_op: Some(lease.table.into()),
         ..arp(&Match::default())

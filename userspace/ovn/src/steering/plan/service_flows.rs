@@ -17,7 +17,7 @@ use super::{
         ANNOUNCEMENT_PRIORITY, BYPASS_PRIORITY, REQUEST_PRIORITY, ServiceScope,
         is_service_priority, target,
     },
-    steering_flows::{ARP_REQUEST, NEIGHBOR_SOLICITATION, arp, flow, icmpv6},
+    steering_flows::{ARP_REQUEST, NEIGHBOR_SOLICITATION, REPLIES_TABLE, arp, flow, icmpv6},
 };
 use crate::{
     ids::OfPort,
@@ -182,7 +182,10 @@ impl Bypass {
                 arp_spa: Some(address),
                 ..self.matches.clone()
             };
-            flow(ANNOUNCEMENT_PRIORITY, matches, actions(Some(source.into())))
+            let mut actions: Vec<Action> = actions(Some(source.into()));
+            // Without the steering lease, that table has the fan-out.
+            actions.insert(1, Action::Resubmit(REPLIES_TABLE));
+            flow(ANNOUNCEMENT_PRIORITY, matches, actions)
         });
         let request = flow(REQUEST_PRIORITY, self.matches.clone(), actions(None));
         std::iter::once(request).chain(announcement)

@@ -20,7 +20,9 @@ pub(super) const REQUEST_PRIORITY: u16 = 111;
 pub(super) const ANNOUNCEMENT_PRIORITY: u16 = 112;
 
 /// Whether our flows for service addresses have this priority.
-pub(crate) const fn is_service_priority(priority: u16) -> bool {
+#[doc(hidden)]
+#[must_use]
+pub const fn is_service_priority(priority: u16) -> bool {
     matches!(priority, REQUEST_PRIORITY | ANNOUNCEMENT_PRIORITY)
 }
 

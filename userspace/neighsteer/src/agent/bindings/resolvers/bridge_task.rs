@@ -16,13 +16,13 @@ use super::{
     mac_change_reader::Reader,
 };
 use crate::{
-    agent::{clock::Clock, errors::chain, tasks::if_any},
+    agent::{clock::Clock, errors::chain, process::watchdog, tasks::if_any},
     datapath::MacChange,
     ids::OfPort,
     openflow::{FrameCopy, FrameWatch, Port, Switch, SwitchError},
     plan::{
         BROADCAST_LEASE, CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, RESOLVER_CONTROLLER_ID,
-        RESOLVER_LEASE,
+        RESOLVER_LEASE, STEERING_LEASE, renewal,
     },
 };
 
@@ -223,11 +223,18 @@ impl Task {
 
     /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write,
     /// ovs-vswitchd keeps up and no port floods; that for broadcast packet-ins while no eBPF ring buffer is open.
+    ///
+    /// Also renews the steering lease while the main loop runs, which has the mirror. That lease is
+    /// not released here, so that it outlasts a handover.
     fn renew(&mut self, connection: &mut FrameWatch) -> Result<(), SwitchError> {
         let setup = self.setup.borrow().clone();
         self.resolver.set_group(setup.group);
         self.resolver.set_filters_requests(setup.filters_requests);
         self.mac_changes.follow(setup.reporting.as_ref());
+        if self.switch.has_lasting_flows() && !watchdog::is_stalled() {
+            let (table, frame) = renewal(STEERING_LEASE);
+            connection.resubmit(table, &frame)?;
+        }
         let can_serve =
             setup.can_write && is_keeping_up(connection) && self.flooding_port().is_none();
         self.resolver_lease.keep(can_serve, connection)?;

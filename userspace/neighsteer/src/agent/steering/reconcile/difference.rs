@@ -41,12 +41,14 @@ pub struct Difference {
     pub meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
     pub services: ServiceFlows,
-    /// The fallback flows and their overrides to add and delete.
+    /// The fallback flows, their overrides and the flows for announcements to add and delete.
     pub(crate) fallback: FlowChanges,
     /// All flows that steering needs on the bridge, installed or not, and also if they are withdrawn.
     pub(crate) wanted: Vec<Flow>,
     /// What the bridge's flows show of ovnkube-node.
     pub(crate) manager: ManagerSigns,
+    /// How many flows the comparison has read.
+    pub(crate) flows_read: usize,
     /// How many ports should have no-flood.
     pub(crate) no_flood_ports: usize,
     /// The write that adds the wanted static FDB entry, if it is missing.

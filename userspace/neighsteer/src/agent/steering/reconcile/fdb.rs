@@ -52,9 +52,15 @@ impl Bridge<'_> {
             let theirs = replaced
                 .iter()
                 .find(|candidate| candidate.is_about(entry) && has_port(&candidate.port));
+            // Up to v1.3, ovnkube-node writes its entry in VLAN 0, also with a gateway VLAN.
+            let has_other_entry = !difference.manager.uses_no_flood()
+                && present.iter().any(|other| {
+                    other.mac == entry.mac && other.vlan == 0 && !ours.contains(other)
+                });
+            let may_be_shared = wanted.is_none() && !has_other_entry;
             difference.fdb_undone.push(match theirs {
                 Some(theirs) => FdbWrite::Add(theirs.clone()),
-                None if wanted.is_none() && self.manager_writes_entry().await? => continue,
+                None if may_be_shared && self.manager_writes_entry().await? => continue,
                 None => FdbWrite::Delete(entry.clone()),
             });
         }

@@ -45,6 +45,8 @@ pub(crate) struct AwaitsManager;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Agent,
+    /// The agent stops without a successor, and leaves only flows that expire.
+    Stop,
     /// `cleanup` also clears harmful no-flood flags on a bridge that shows no other trace of an agent.
     Cleanup,
 }
@@ -105,7 +107,7 @@ impl Bridge<'_> {
         self.compare_for(Purpose::Agent).await
     }
 
-    /// Like [`Self::compare`], for the agent or for `cleanup`.
+    /// Like [`Self::compare`], for any purpose.
     pub(crate) async fn compare_for(&self, purpose: Purpose) -> anyhow::Result<Difference> {
         let difference = self.difference(purpose).await;
         difference.with_context(|| format!("cannot read bridge {}", self.name))
@@ -120,6 +122,11 @@ impl Bridge<'_> {
         let installed = Vec::from_iter(ours.into_iter().chain(theirs));
         let manager = ManagerSigns::of(&installed);
         let mut plan = self.desired.plan.beside(&manager);
+        let is_lasting = self.switch.has_lasting_flows();
+        if purpose == Purpose::Stop && !is_lasting {
+            // Ordinary flows do not expire.
+            plan = BridgePlan::empty(&plan.bridge);
+        }
         let has_plan = !plan.flows.is_empty();
         let services = plan.service_flows(&installed);
         let wanted = services.after(&plan.flows);
@@ -128,8 +135,12 @@ impl Bridge<'_> {
             flows.add = self.flows_without_meter(&wanted).await?;
         }
         let mut fallback = Vec::new();
-        if self.switch.has_lasting_flows() {
-            fallback = plan.fallback_flows(&manager);
+        if purpose == Purpose::Stop {
+            flows.add.clear();
+            fallback = plan.flows_after_stop(&manager);
+            plan.no_flood.clear();
+        } else if is_lasting {
+            fallback = plan.flows_for_crash(&manager);
         } else if manager.relies_on_floods() {
             // ovnkube-node would delete ordinary fallback flows, and flags without them cut the followers off.
             plan.no_flood.clear();
@@ -142,6 +153,7 @@ impl Bridge<'_> {
             flows,
             fallback: fallback_diff(&fallback, &installed),
             wanted: [wanted, fallback].concat(),
+            flows_read: installed.len(),
             services,
             manager,
             record,
@@ -241,7 +253,7 @@ impl Bridge<'_> {
 
     /// Writes the difference, in an order that leaves every frame a path at all times: see
     /// docs/contributing/architecture.md.
-    async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
+    pub(super) async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
         let (no_flood, record) = (&difference.no_flood, &difference.record);
         // Record both the old and the new changes first, so that a crash half-way loses none.
         let before = self.state.bridge(self.name);

@@ -1,6 +1,7 @@
 //! Keeps one bridge at its plan.
 
 mod repair_flows;
+mod schedule;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -66,6 +67,8 @@ pub(super) struct BridgeTask {
     /// Whether a pass has installed our flows, and no event was missed since.
     is_installed: bool,
     renew_at: Option<Instant>,
+    /// When the last renewal began that included the service flows.
+    services_renewed: Option<Instant>,
     /// How many passes in a row have failed.
     failures: u32,
     /// Whether the last pass withdrew our flows, so that their deletion events are not counted as
@@ -99,6 +102,7 @@ impl BridgeTask {
             restored: HashSet::new(),
             is_installed: false,
             renew_at: None,
+            services_renewed: None,
             failures: 0,
             withdrawn: false,
             due: None,
@@ -198,7 +202,11 @@ impl BridgeTask {
             (self.is_installed, self.renew_at) = (false, None);
         }
         let difference = bridge.write(difference).await?;
+        if !difference.fallback.add.is_empty() || (has_flows && !self.is_installed) {
+            self.take_lease().await;
+        }
         if has_flows && !self.is_installed {
+            self.services_renewed = None;
             self.is_installed = true;
             if !self.desired.alone {
                 self.renew().await;
@@ -220,7 +228,14 @@ impl BridgeTask {
                 let is_done = self.desired.plan.is_empty()
                     && !self.desired.may_be_taken_over()
                     && !changes.stands_down();
-                (!is_done).then(|| time + longest)
+                // Without its flow monitor, a steered bridge is repaired only by comparisons.
+                let is_unwatched = !self.wanted.is_empty() && !self.watches.is_watching();
+                let interval = if is_unwatched {
+                    longest
+                } else {
+                    schedule::comparison_interval(longest, changes.flows_read)
+                };
+                (!is_done).then(|| time + interval)
             }
             Err(error) if error.is::<AwaitsManager>() => {
                 self.failures = 0;

@@ -4,15 +4,16 @@ use std::{mem, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 
-use super::BridgeTask;
+use super::{
+    BridgeTask,
+    schedule::{self, RENEW_INTERVAL},
+};
 use crate::{
     agent::{errors::chain, steering::watches::Event, tasks::if_any},
     openflow::{Flow, FlowEvent},
-    plan::{COOKIE, FLOW_TIMEOUT},
+    plan::{COOKIE, STEERING_LEASE, renewal, steering_lease_flow},
 };
 
-/// The interval between renewals of lasting flows: a quarter of their timeout.
-const RENEW_INTERVAL: Duration = Duration::from_secs(FLOW_TIMEOUT as u64 / 4);
 /// The least delay of the full comparison after a quick repair or a change of services. Further ones
 /// within it share that comparison.
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
@@ -129,17 +130,38 @@ impl BridgeTask {
             tracing::debug!(bridge = %self.bridge, flows = lost.len(), "restored flows that another program had removed");
             let planned = lost.iter().filter(|flow| flow.cookie == COOKIE);
             self.record.flows_added += planned.count() as u64;
+            if lost.contains(&steering_lease_flow()) {
+                self.take_lease().await;
+            }
             self.restored.extend(lost);
             self.verify_soon();
         }
     }
 
-    /// Writes all flows again. That restarts their timeouts, and converts flows that another agent left in another form.
+    /// Takes the steering lease as soon as its flows are there. The resolver's task renews it.
+    pub(super) async fn take_lease(&self) {
+        let (switch, (table, frame)) = (&self.steering.switch, renewal(STEERING_LEASE));
+        if switch.has_lasting_flows()
+            && let Err(error) = switch.resubmit(&self.bridge, table, &frame).await
+        {
+            tracing::debug!(bridge = %self.bridge, error = %chain(&error), "cannot take a lease");
+        }
+    }
+
+    /// Writes the flows again. That restarts their timeouts, and converts flows that another agent left in another form.
     pub(super) async fn renew(&mut self) {
         let expire = self.steering.switch.has_lasting_flows();
         self.renew_at = expire.then(|| Instant::now() + RENEW_INTERVAL);
-        let flows: Vec<Flow> = self.wanted.values().cloned().collect();
-        self.write(&flows).await;
+        let age = self.services_renewed.map(|renewed| renewed.elapsed());
+        let with_services = age.is_none_or(schedule::are_services_due);
+        if with_services {
+            self.services_renewed = Some(Instant::now());
+        }
+        for bundle in schedule::bundles(self.wanted.values(), with_services) {
+            if !self.write(&bundle).await {
+                return;
+            }
+        }
     }
 
     /// Returns whether the flows were written. If not, the monitor reconnects, and a pass follows.

@@ -72,9 +72,10 @@ pub(super) async fn run(
     };
     watchdog::start().context("cannot start the watchdog's thread")?;
     let (stands_by, request) = (Cell::new(false), Cell::new(None));
+    let has_successor = || stands_by.get() || (restarts.get() && !is_ending.load(Ordering::SeqCst));
     let running = async {
         if !waits_for_lock {
-            return agent::run_with(config, why::passive, stop).await;
+            return agent::run_with(config, why::passive, stop, has_successor).await;
         }
         let (handover, mut stop) = (Handover::new(&config), pin!(stop));
         loop {
@@ -102,7 +103,7 @@ pub(super) async fn run(
             let is_held = |error: &anyhow::Error| {
                 matches!(error.downcast_ref(), Some(LockError::Held { .. }))
             };
-            match agent::run_with(config.clone(), why::passive, stop).await {
+            match agent::run_with(config.clone(), why::passive, stop, has_successor).await {
                 // Another agent has taken the lock since this one found it free.
                 Err(error) if is_held(&error) && !has_stopped.get() => {}
                 ended => return ended,

@@ -11,7 +11,7 @@ use crate::{
     datapath::netlink,
     diagnosis::incidents::BlindSpot,
     openflow::{InstalledFlow, Switch},
-    plan::{COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
+    plan::{COOKIE, FALLBACK_COOKIE, Gates, Install, foreign_gate, manager_flows, plan},
     topology::{BridgeGroup, HostEndpoint, SkipReason, UplinkPath},
 };
 
@@ -227,7 +227,19 @@ pub(super) fn check_steering(
         let advice = "start the agent, or run `neighsteer cleanup`";
         return report.error(check, found, advice);
     }
-    let (found, advice) = if foreign > 0 && steering {
+    let fallback = flows
+        .iter()
+        .filter(|installed| installed.flow.cookie == FALLBACK_COOKIE)
+        .count();
+    let (found, advice) = if fallback > 0 && !expected.is_running {
+        (
+            format!(
+                "an agent has left {} for its no-flood flags, and neither expire",
+                count(fallback, "fallback flow")
+            ),
+            "start the agent, or run `neighsteer cleanup`; do not remove only the flags or the flows",
+        )
+    } else if foreign > 0 && steering {
         (
             format!("another program has {foreign_flows} with the same match and priority as ours"),
             "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The tables of the learnt flows and of the leases.
-const OUR_TABLES: RangeInclusive<u8> = 52..=58;
+const OUR_TABLES: RangeInclusive<u8> = 52..=60;
 
 /// The result of tracing one frame, with the fields of `--output json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -403,3 +403,12 @@ fn offload_and_a_bond_are_blind_spots() {
     assert_eq!(spot(&bond, false), Some(BlindSpot::Bond));
     assert_eq!(spot(&bond, true), Some(BlindSpot::Offload));
 }
+
+#[test]
+fn attempts_during_a_stall_of_the_agent_blame_no_neighbour() {
+    let [host, ..] = FAMILIES[0];
+    let mut segment = Segment::with_row(host);
+    segment.stalled = segment.now.at.after(2 * PERIOD);
+    assert_eq!(segment.attempt(host, as_before), [""; 0]);
+    assert_eq!(segment.attempt(host, as_before), [host]);
+}

@@ -1,4 +1,5 @@
 mod dpu;
+mod fallback;
 mod golden;
 mod proptests;
 mod recorded;

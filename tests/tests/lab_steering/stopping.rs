@@ -1,0 +1,157 @@
+//! The first seconds without the agent, in which its steering flows have not expired yet.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::atomic::{AtomicU32, Ordering},
+    thread,
+    time::Duration,
+};
+
+use neighsteer_tests::{
+    frames::{
+        Arp, BROADCAST, Mac, arp_announcement, arp_reply, neighbor_advertisement,
+        unsolicited_advertisement, who_has,
+    },
+    lab::{
+        AgentProcess, BRIDGE_MAC, Builder, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4,
+        NODE_IPV6, Network, Release,
+    },
+};
+use nix::sys::signal::Signal;
+
+use crate::{
+    leaving::on_each_bridge,
+    rig::{Rig, TIMEOUT, eventually, gateway_reply, now_ms},
+    seen::{number, watching_agent},
+};
+
+const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
+
+/// Each kind of announcement, for an address of its own.
+fn announcements() -> [(IpAddr, Vec<u8>); 6] {
+    let [request, reply, unicast] = [1, 2, 3].map(|host| Ipv4Addr::new(172, 18, 7, host));
+    let [to_all, to_node] = [1, 2].map(|host| Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host));
+    let broadcast_reply = Arp::reply(NEW, reply, BROADCAST, reply).frame(BROADCAST);
+    [
+        (request.into(), arp_announcement(NEW, request)),
+        (SERVICE.into(), arp_announcement(NEW, SERVICE)),
+        (reply.into(), broadcast_reply.to_bytes()),
+        (
+            unicast.into(),
+            arp_reply(NEW, unicast, BRIDGE_MAC, NODE_IPV4),
+        ),
+        (to_all.into(), unsolicited_advertisement(NEW, to_all)),
+        (
+            to_node.into(),
+            neighbor_advertisement(NEW, to_node, BRIDGE_MAC, NODE_IPV6),
+        ),
+    ]
+}
+
+fn fail_over_after_each_signal(builder: Builder) {
+    let rig = Rig::on(builder.udns(2).start().unwrap());
+    let lab = &rig.lab;
+    lab.set_flows_with_service(&[SERVICE.into()]).unwrap();
+    for (signal, seconds) in [
+        (Signal::SIGTERM, 1),
+        (Signal::SIGKILL, 5),
+        (Signal::SIGSTOP, 5),
+    ] {
+        lab.clear_mac_bindings().unwrap();
+        for (ip, _) in announcements() {
+            for network in lab.networks() {
+                lab.insert_mac_binding(network, &ip.to_string(), "02:aa:00:00:00:01", now_ms())
+                    .unwrap();
+            }
+        }
+        lab.sync().unwrap();
+        let mut agent = watching_agent(&rig);
+        agent.signal(signal).unwrap();
+        if signal != Signal::SIGSTOP {
+            agent.wait(TIMEOUT).unwrap();
+        }
+        // The time until the failover is the input.
+        thread::sleep(Duration::from_secs(seconds));
+        lab.sync_datapath().unwrap();
+        let frames = announcements().map(|(_, frame)| frame);
+        lab.send_from_outside(&frames, Duration::from_millis(200))
+            .unwrap();
+        for (ip, _) in announcements() {
+            eventually(format_args!("the failover of {ip} after {signal}"), || {
+                let rows = lab.mac_bindings(ip).unwrap();
+                let moved = rows.iter().filter(|row| row.mac == NEW.to_string());
+                (moved.count() == 3)
+                    .then_some(())
+                    .ok_or(format!("{rows:?}"))
+            });
+        }
+        if signal == Signal::SIGSTOP {
+            agent.signal(Signal::SIGCONT).unwrap();
+            agent
+                .wait_for_log("the agent has stalled", TIMEOUT)
+                .unwrap();
+        }
+    }
+}
+
+#[test]
+fn udns_follow_a_failover_one_second_after_a_stop_and_five_after_a_crash_or_a_stall() {
+    on_each_bridge(fail_over_after_each_signal);
+}
+
+#[test]
+fn after_a_stop_each_router_gets_an_announcement_once_and_no_request_that_it_would_not_get() {
+    for release in Release::ALL {
+        let rig = Rig::on(Lab::builder().release(release).start().unwrap());
+        let copies = |frame: &Vec<u8>| rig.lab.trace(&rig.lab.uplink(), frame).unwrap().entered;
+        let frames = [arp_announcement(NEW, GATEWAY_IPV4), gateway_reply()];
+        let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+        let (routers, requests) = (rig.lab.networks().count(), copies(&request));
+        watching_agent(&rig).terminate(TIMEOUT).unwrap();
+        assert_eq!(frames.each_ref().map(copies), [routers; 2], "{release}");
+        // v1.4 gives the source two copies of a request for the node, and the followers none.
+        assert!((1..=requests).contains(&copies(&request)), "{release}");
+    }
+}
+
+#[test]
+fn a_reload_leaves_the_flags_for_the_next_agent() {
+    let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
+    let agent = watching_agent(&rig);
+    assert_ne!(number(&rig, "flags_changed"), 0);
+    agent.signal(Signal::SIGHUP).unwrap();
+    rig.wait_for_bridge("a start that changes no flag", |bridge| {
+        bridge["converged"] == true && bridge["flags_changed"] == 0
+    });
+}
+
+/// Restarts the agent after a stop and after a crash, and asserts that a pod loses no ping meanwhile.
+pub fn restart_in_a_stream(rig: &Rig, agent: &mut AgentProcess, network: Network) {
+    let rounds = AtomicU32::new(0);
+    let some_more_rounds = || {
+        let wanted = rounds.load(Ordering::Relaxed) + 20;
+        eventually("the stream to go on", || {
+            (rounds.load(Ordering::Relaxed) >= wanted)
+                .then_some(())
+                .ok_or("too few packets")
+        });
+    };
+    thread::scope(|scope| {
+        let restarts = scope.spawn(|| {
+            for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+                some_more_rounds();
+                agent.signal(signal).unwrap();
+                agent.wait(TIMEOUT).unwrap();
+                some_more_rounds();
+                *agent = rig.steering_agent();
+            }
+            some_more_rounds();
+        });
+        while !restarts.is_finished() {
+            rig.ping(network, GATEWAY_IPV4.into());
+            rig.ping(network, GATEWAY_IPV6.into());
+            rounds.fetch_add(1, Ordering::Relaxed);
+        }
+    });
+}

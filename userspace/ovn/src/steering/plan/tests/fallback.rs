@@ -1,0 +1,90 @@
+//! The flows for the time without an agent. The source has port 2, and the followers 3 and 4.
+
+use super::*;
+use crate::openflow::parse_dump;
+
+const V1_1: &str =
+    "priority=10, dl_dst=02:42:ac:12:00:03, actions=output:2,output:3,output:4,NORMAL";
+const V1_3: &str = "priority=50, ipv6, dl_dst=02:42:ac:12:00:03, actions=drop";
+const V1_4: &str = "priority=12, arp, arp_op=1, arp_tpa=172.18.0.3, actions=output:2,NORMAL";
+
+/// The signs of v1.1, v1.3 and v1.4. Each release has the flows of the former too.
+fn managers() -> [ManagerSigns; 3] {
+    let flows = [V1_1, V1_3, V1_4].map(|flow| format!("cookie={MANAGER_COOKIE}, {flow}\n"));
+    [1, 2, 3].map(|count| ManagerSigns::of(&parse_dump(&flows[..count].concat()).unwrap()))
+}
+
+fn steering(localnets: &[i64]) -> BridgePlan {
+    plan(&group(|_| {}, localnets), on(), Install::Overlay)
+}
+
+/// The distinct actions of the flows with this table and priority.
+fn actions(flows: &[Flow], table: u8, priority: u16) -> Vec<String> {
+    let flows = flows
+        .iter()
+        .filter(|flow| (flow.table, flow.priority) == (table, priority));
+    let mut actions: Vec<String> = flows.map(Flow::actions_text).collect();
+    actions.dedup();
+    actions
+}
+
+#[test]
+fn only_our_own_flags_need_flows_that_never_expire_and_a_clean_stop_leaves_none() {
+    let plan = steering(&[]);
+    let stays = |flows: &[Flow]| flows.iter().any(|flow| hard_timeout(flow) == 0);
+    for manager in managers() {
+        assert_eq!(
+            stays(&plan.flows_for_crash(&manager)),
+            !manager.uses_no_flood()
+        );
+        let left = plan.flows_after_stop(&manager);
+        assert!(!stays(&left) && !left.contains(&steering_lease_flow()));
+    }
+}
+
+#[test]
+fn fallback_flows_repeat_a_flood_for_the_followers_and_overrides_do_not() {
+    let [v1_1, v1_3, _] = managers().map(|manager| steering(&[]).fallback_flows(&manager));
+    for (flows, table) in [(&v1_3, 0), (&v1_1, 0), (&v1_1, 1)] {
+        assert_eq!(actions(flows, table, 1), ["NORMAL,output:3,output:4"]);
+        assert_eq!(actions(flows, table, 2), ["NORMAL"]);
+        assert_eq!(actions(flows, 1, 15), ["ALL"]);
+    }
+    assert_eq!(actions(&v1_1, 1, 16), ["FLOOD"]);
+    assert!(actions(&v1_3, 1, 16).is_empty());
+}
+
+#[test]
+fn with_a_localnet_network_the_routers_come_before_the_flood() {
+    let flows = steering(&[7]).fallback_flows(&managers()[1]);
+    assert_eq!(actions(&flows, 0, 1), ["output:2,output:3,output:4,NORMAL"]);
+}
+
+#[test]
+fn without_the_lease_each_follower_gets_an_announcement_once() {
+    let (plan, [_, v1_3, v1_4]) = (steering(&[]), managers());
+    let unicast = "output:2,output:3,output:4,NORMAL,exit";
+    let flagged = "NORMAL,output:3,output:4,exit";
+    for (flows, multicast) in [
+        (plan.flows_for_crash(&v1_3), flagged),
+        (plan.flows_after_stop(&v1_3), "NORMAL,exit"),
+        (plan.flows_after_stop(&v1_4), flagged),
+    ] {
+        assert_eq!(actions(&flows, 60, 1), [multicast, unicast]);
+    }
+}
+
+#[test]
+fn no_two_flows_share_a_match_and_an_empty_plan_deletes_them_all() {
+    let plan = steering(&[7]);
+    for manager in managers() {
+        let flows = plan.flows_for_crash(&manager);
+        let keys: BTreeSet<_> = flows.iter().chain(&plan.flows).map(Flow::key).collect();
+        assert_eq!(keys.len(), flows.len() + plan.flows.len());
+        let none = BridgePlan::default().flows_for_crash(&manager);
+        assert_eq!(
+            fallback_diff(&none, &installed(&flows)).delete.len(),
+            flows.len()
+        );
+    }
+}
