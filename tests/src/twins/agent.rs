@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{mem, thread};
 
 use anyhow::{Result, ensure};
@@ -47,7 +47,6 @@ impl Node {
             (_, AgentStep::Kill) => {
                 if let Some(mut agent) = self.agent.take() {
                     agent.kill()?;
-                    self.killed = Some(Instant::now());
                 }
             }
         }
@@ -105,7 +104,6 @@ impl Node {
         }
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
         let has_fabric = self.wire.state().hosts.has_fabric();
-        self.killed = None;
         let first = !mem::replace(&mut self.touched, true);
         // Static bindings wait for a confirmed MAC, which the tunnels of a real node give at once.
         let gets_rows = steers && has_peer && first && !has_fabric;
@@ -161,7 +159,7 @@ impl Node {
             check(&self.lab, &status)?;
             Ok(Ok(()))
         })??;
-        self.on_demand |= steers && self.mode == Mode::Asked;
+        self.has_steered |= steers;
         Ok(())
     }
 
@@ -177,8 +175,11 @@ impl Node {
 fn is_ready(status: &Value, udns: u8) -> bool {
     let mut bridges = status["steering"].as_array().into_iter().flatten();
     let mirror = &status["mirror"][BRIDGE];
+    // A released agent in `NEIGHSTEER_BIN` may have no shared lookup.
+    let lookup = status["shared_lookup"][BRIDGE]["state"].as_str();
     bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
         && status["resolver"][BRIDGE]["lease"] == true
         && mirror["synced"] == true
         && mirror["followers"] == udns
+        && matches!(lookup, None | Some("active" | "off"))
 }

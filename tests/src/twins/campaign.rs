@@ -161,11 +161,13 @@ impl Campaign {
         let (without, records) = records.split_first().context("no record")?;
         let mut outcomes = Vec::new();
         for ((node, with), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
-            let first = Play::new(history, without, with);
             let mut twins = Twins([&mut *plain, node]);
-            let finding = match twins.confirm(&first)? {
-                Some((difference, play)) => Some(twins.shorten(difference, play, self.shrink)?),
-                None => None,
+            let first = twins.compare(history, without, with)?;
+            let (finding, unconfirmed_plays) = match twins.confirm(&first)? {
+                Reruns::Confirmed(difference, play) => {
+                    (Some(twins.shorten(difference, *play, self.shrink)?), 0)
+                }
+                Reruns::Unconfirmed(plays) => (None, plays),
             };
             outcomes.push(Outcome {
                 name: case.name.clone(),
@@ -177,6 +179,12 @@ impl Campaign {
                 first: first.verdict.differences.into_iter().next(),
                 table: first.table,
                 finding,
+                unconfirmed_plays,
+                has_control: first
+                    .without
+                    .steps
+                    .iter()
+                    .any(|step| step.control.is_some()),
             });
         }
         Ok(outcomes)
@@ -184,6 +192,7 @@ impl Campaign {
 }
 
 /// A history as it went on two labs.
+#[derive(Clone)]
 struct Play {
     history: History,
     without: Record,
@@ -214,6 +223,25 @@ impl Play {
             table,
         }
     }
+
+    /// This play's difference like `suspect`, if it shows against each of the `plain` records too.
+    fn shows(&self, suspect: &Difference, plain: &[Record]) -> Option<Difference> {
+        let against = |without| {
+            let mut differences = judge(&self.history, without, &self.with)
+                .differences
+                .into_iter();
+            differences.find(|difference| difference.is_like(suspect))
+        };
+        against(&self.without).filter(|_| plain.iter().all(|without| against(without).is_some()))
+    }
+}
+
+/// What reruns have made of a play's differences.
+enum Reruns {
+    /// The first that showed again often enough, and the last play that showed it.
+    Confirmed(Difference, Box<Play>),
+    /// None did. So many plays, with the first, showed one against every play without the agent.
+    Unconfirmed(usize),
 }
 
 /// The lab without the agent, and one with it.
@@ -222,14 +250,24 @@ struct Twins<'a>([&'a mut Node; 2]);
 impl Twins<'_> {
     fn play(&mut self, history: &History) -> Result<Play> {
         let records = at_once(&mut self.0, |node| node.play(history))?;
-        Ok(Play::new(history, &records[0], &records[1]))
+        self.compare(history, &records[0], &records[1])
     }
 
-    /// The first of a play's differences that shows again often enough, and the last play that showed it.
+    /// Judges two records, after playing a control if the source needs one.
+    fn compare(&mut self, history: &History, without: &Record, with: &Record) -> Result<Play> {
+        let mut without = without.clone();
+        if let Some(control) = judge(history, &without, with).control {
+            let played = self.0[0].play(&control.history(history))?;
+            control.add_to(&mut without, history, &played);
+        }
+        Ok(Play::new(history, &without, with))
+    }
+
+    /// Plays a history with differences again.
     ///
     /// Which packets OVN's meters drop is chance without the agent too. So a rerun with the agent must be worse than every
     /// play without it.
-    fn confirm(&mut self, first: &Play) -> Result<Option<(Difference, Play)>> {
+    fn confirm(&mut self, first: &Play) -> Result<Reruns> {
         let mut suspects = Vec::from_iter(&first.verdict.differences);
         let (mut plain, mut reruns) = (vec![first.without.clone()], Vec::<Play>::new());
         for left in (0..RERUNS).rev() {
@@ -239,36 +277,27 @@ impl Twins<'_> {
             let play = self.play(&first.history.keeping(|index, _| index <= last))?;
             plain.push(play.without.clone());
             reruns.push(play);
-            let shows = |play: &Play, suspect: &Difference| {
-                let mut verdicts = plain
+            let shown = |suspect| {
+                reruns
                     .iter()
-                    .map(|without| judge(&play.history, without, &play.with));
-                verdicts.all(|verdict| {
-                    verdict
-                        .differences
-                        .iter()
-                        .any(|difference| difference.is_like(suspect))
-                })
+                    .filter_map(|rerun| rerun.shows(suspect, &plain))
+                    .count()
             };
-            let shown = |suspect| reruns.iter().filter(|rerun| shows(rerun, suspect)).count();
-            if let Some(suspect) = suspects
-                .iter()
-                .find(|suspect| shown(suspect) >= CONFIRMATIONS)
-            {
-                let play = reruns.into_iter().rfind(|rerun| shows(rerun, suspect));
-                return Ok(play.and_then(|play| {
-                    let mut differences = play.verdict.differences.iter();
-                    Some((
-                        differences
-                            .find(|difference| difference.is_like(suspect))?
-                            .clone(),
-                        play,
-                    ))
-                }));
+            for suspect in &suspects {
+                if shown(suspect) >= CONFIRMATIONS
+                    && let Some(play) = reruns.last()
+                    && let Some(difference) = play.shows(suspect, &plain)
+                {
+                    return Ok(Reruns::Confirmed(difference, Box::new(play.clone())));
+                }
             }
             suspects.retain(|suspect| shown(suspect) + left >= CONFIRMATIONS);
         }
-        Ok(None)
+        let plays = iter::once(first).chain(&reruns).filter(|play| {
+            let mut suspects = first.verdict.differences.iter();
+            suspects.any(|suspect| play.shows(suspect, &plain).is_some())
+        });
+        Ok(Reruns::Unconfirmed(plays.count()))
     }
 
     fn shorten(&mut self, difference: Difference, play: Play, time: Duration) -> Result<Finding> {

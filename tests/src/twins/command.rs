@@ -79,7 +79,7 @@ impl Options {
         } else {
             self.play(&cases).map(|summary| {
                 print!("\n{summary}");
-                summary.differences().next().is_some()
+                !summary.passes()
             })
         };
         match has_found {

@@ -5,7 +5,7 @@ use fastrand::Rng;
 
 use super::history::{
     Address, Agent, AgentStep, BUFFERED, Form, HOSTS, History, Host, MAX_CONNECTIONS, MAX_UDNS,
-    MacKind, Networks, Owner, Reply, Step, USUAL_THRESHOLD, USUAL_UDNS,
+    MacKind, Networks, Owner, Reply, SOURCE, Step, USUAL_THRESHOLD, USUAL_UDNS,
 };
 use super::hosts::Hosts;
 
@@ -15,6 +15,8 @@ const SHORT_THRESHOLD: u8 = 5;
 const MAX_TOGETHER: usize = 24;
 /// Long enough for three SYNs and two readings of the agent.
 const CONNECT_SECONDS: u8 = 5;
+/// Long enough for a follower to get a copy of the row that it uses.
+const TALK_SECONDS: u8 = 8;
 /// Broadcast requests a second on a noisy wire: fewer than the agent's meter for packet-ins lets pass, and more.
 const NOISE: [u16; 2] = [200, 800];
 
@@ -432,6 +434,10 @@ impl Writer {
         if self.percent(70) {
             let talking = self.networks();
             networks.retain(|network| !talking.contains(network));
+            // Only traffic lets a follower's row outlive the source's, and the agent must see it.
+            if networks.contains(&SOURCE) {
+                self.push(Step::Talk(address, talking, TALK_SECONDS));
+            }
         }
         if !networks.is_empty() {
             self.push(Step::Age(address, networks));

@@ -22,7 +22,10 @@ pub(super) const HOSTS: u8 = 4;
 /// ovnkube's `mac_binding_age_threshold`. No history lasts until OVN's first probe, at 3/16 of it.
 pub(super) const USUAL_THRESHOLD: u32 = 300;
 
-/// Networks by their number; 0 is the default one, whose router is the source.
+/// The default network, whose router is the source.
+pub(super) const SOURCE: u8 = 0;
+
+/// Networks by their number.
 pub(super) type Networks = BTreeSet<u8>;
 
 /// A sequence of steps. It begins with no rows and no agent.

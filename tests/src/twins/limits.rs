@@ -1,5 +1,6 @@
 //! The known ways in which a node does worse with the agent, each as narrow as the records allow.
 //!
+//! Each excuses a loss only while its cause lasts, and none excuses a loss on the source.
 //! docs/contributing/twins.md lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,20 +8,28 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::history::{Address, Agent, BUFFERED, Form, History, MacKind, Owner, Reply, Step};
+use super::history::{
+    Address, Agent, AgentStep, BUFFERED, Form, History, Host, MAX_UDNS, MacKind, Owner, Reply,
+    SOURCE, Step,
+};
 use super::hosts::Hosts;
+use super::pods::RETRY;
 use super::record::Seen;
 use crate::frames::Mac;
 
-/// The network whose router is the source.
-const SOURCE: u8 = 0;
 /// The requests by which the agent checks one claim to a node's address at most: five rounds to three MACs, and five
 /// retries if none answers.
 const MAX_NODE_PROBES: usize = 6 * 15;
 /// The requests by which the agent checks whether an old MAC still answers.
 const MAX_OLD_MAC_PROBES: usize = 3;
-/// A reply before this time is one to the first retry, a second after the step began.
-const FIRST_RETRY: Duration = Duration::from_millis(1900);
+/// By when the lease of a killed agent has timed out.
+const LEASE: Duration = Duration::from_secs(3);
+/// The same for a dead agent's redirects.
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// The same for its steering flows.
+const STEERING_TIMEOUT: Duration = Duration::from_secs(20);
+/// The agent probes a node's address at most once in this time.
+const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A difference that is known, and its reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -29,9 +38,14 @@ pub enum Limit {
     /// the bridge hands a reply only to the last follower that has sent a request, and only a unicast one. Followers get
     /// no announcements, and a redirect keeps its MAC until it times out. Their rows are judged again once it is back.
     AgentDead,
-    /// An address has moved without a frame that corrects the rows, and a router has an old MAC that it would not have
-    /// without the agent: in a copy of the source's row, in a static binding, or by chance from the reply of a second owner.
+    /// As [`Self::OnDemand`], because the shared lookup has ended with the agent.
+    AgentLeft,
+    /// An address has moved without a frame that corrects the rows. A follower that would have
+    /// sent a request uses the source's old MAC, by the shared lookup or in a copy.
     SilentMove,
+    /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
+    /// old MAC until one does.
+    StaticBinding,
     /// With `--mirror asked`, a follower resolves a neighbour whose reply the fan-out would have brought it. That takes
     /// a request, which a proxy may answer, and connections beyond OVN's buffer need a retry.
     OnDemand,
@@ -46,6 +60,23 @@ pub enum Limit {
     StaggeredRows,
 }
 
+/// The loss that a limit excuses in one step.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Excuse {
+    pub(super) limit: Limit,
+    /// Echo requests count again from this time after the step's start.
+    pub(super) outage: Duration,
+}
+
+impl Limit {
+    fn lasting(self, outage: Duration) -> Excuse {
+        Excuse {
+            limit: self,
+            outage,
+        }
+    }
+}
+
 /// One network's echoes in one step, on both labs.
 pub(super) struct Moment<'a> {
     pub(super) address: Address,
@@ -55,6 +86,11 @@ pub(super) struct Moment<'a> {
 }
 
 impl Moment<'_> {
+    /// The time from the step's start to `end`, on the lab with the agent.
+    fn until(&self, end: Duration) -> Duration {
+        end.saturating_sub(self.with.at)
+    }
+
     fn row_with(&self) -> Option<Mac> {
         self.with.rows.get(&self.network).copied()
     }
@@ -69,13 +105,24 @@ impl Moment<'_> {
 pub(super) struct Past {
     hosts: Hosts,
     agent: Agent,
+    /// How long a row outlasts its MAC: OVN may refresh it for one age threshold after the last
+    /// packet, and it expires after another.
+    row_lifetime: Duration,
+    /// When the agent last began or ceased to run.
+    agent_changed: Duration,
+    /// When the lease of the last agent that died ends.
+    lease_end: Duration,
+    /// When each address last lost an owner.
+    moved: BTreeMap<Address, Duration>,
+    /// When a host last sent a frame from each address.
+    last_claim: BTreeMap<Address, Duration>,
     /// Addresses for which a host has sent ARP or NDP that the followers missed, since the agent last ran.
     unsteered: BTreeSet<Address>,
-    /// Addresses that have had two owners since their last announcement.
-    shared: BTreeSet<Address>,
+    /// Addresses that followers have used while a dead agent could make no copies.
+    uncopied: BTreeSet<Address>,
     /// Addresses whose owner has sent nothing that a running agent could have seen.
     unannounced: BTreeSet<Address>,
-    /// The MAC of a stale copy that has kept a follower from sending a request, whose reply would have corrected all.
+    /// The stale MAC that has kept a follower from a request, whose reply would have corrected all.
     copied: BTreeMap<Address, Mac>,
     /// The MAC of the last stray frame or proxy since an address has moved.
     false_macs: BTreeMap<Address, Mac>,
@@ -93,6 +140,7 @@ impl Past {
     pub(super) fn before(history: &History) -> Self {
         Self {
             hosts: Hosts::before(history),
+            row_lifetime: 2 * Duration::from_secs(history.threshold.into()),
             ..Self::default()
         }
     }
@@ -102,6 +150,9 @@ impl Past {
         self.hosts.apply(step);
         if matches!(self.agent, Agent::Running | Agent::Dead) {
             self.steered.extend(step.address());
+        }
+        if let (Agent::Dead | Agent::Expired, Step::Talk(address, ..)) = (self.agent, step) {
+            self.uncopied.insert(*address);
         }
         // Behind a fabric an address keeps its MAC, whichever host has it.
         if self.hosts.has_fabric()
@@ -127,25 +178,24 @@ impl Past {
         {
             self.contested.insert(address);
         }
+        if let Step::Send(address, ..) | Step::Stray(address, ..) | Step::Dispute(address, ..) =
+            *step
+        {
+            self.last_claim.insert(address, with.at);
+        }
         match *step {
-            Step::Agent(step) => {
-                self.agent = self.agent.after(step);
-                if self.agent == Agent::Running {
-                    self.unsteered.clear();
-                }
-            }
+            Step::Agent(step) => self.note_agent(step, with.at),
             Step::Stray(address, host, _) | Step::Proxy(address, host) => {
                 self.false_macs.insert(address, host.mac());
             }
             Step::Move(address, _) => {
                 self.false_macs.remove(&address);
+                self.moved.insert(address, with.at);
                 self.unannounced.insert(address);
             }
             Step::Leave(address, _) => {
+                self.moved.insert(address, with.at);
                 self.unannounced.insert(address);
-            }
-            Step::Share(address, _) if self.hosts.owners(address).len() > 1 => {
-                self.shared.insert(address);
             }
             Step::Send(address, host, form)
                 if form != Form::Probe && self.hosts.owner(address, host).is_some() =>
@@ -162,30 +212,17 @@ impl Past {
                     .filter(|network| **network != SOURCE && !without.rows.contains_key(network));
                 // A copy may outlive the source's row.
                 let mut copies = copies
-                    .filter_map(|network| with.rows.get(network))
-                    .filter(|mac| self.false_macs.get(&address) != Some(*mac))
-                    .filter(|mac| source.is_none_or(|source| source == *mac));
-                if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, **mac)) {
-                    self.copied.insert(address, *mac);
+                    .filter_map(|network| self.mac_in_use(with, *network))
+                    .filter(|mac| self.false_macs.get(&address) != Some(mac))
+                    .filter(|mac| source.is_none_or(|source| source == mac));
+                if let Some(mac) = copies.find(|mac| !self.hosts.accepts(address, *mac)) {
+                    self.copied.insert(address, mac);
                 }
             }
             _ => {}
         }
-        self.proxied
-            .retain(|(address, _), _| self.hosts.proxy(*address).is_some());
-        if let Some(address) = step.address()
-            && self.hosts.proxy(address).is_some()
-        {
-            for &network in with.echoes.keys() {
-                let limit = self.explains_requests(&Moment {
-                    address,
-                    network,
-                    without,
-                    with,
-                });
-                self.proxied
-                    .extend(limit.map(|limit| ((address, network), limit)));
-            }
+        if let Some(address) = step.address() {
+            self.note_proxy(address, without, with);
         }
         let followers = with.echoes.keys().filter(|network| **network != SOURCE);
         for network in followers.filter(|network| !with.rows.contains_key(network)) {
@@ -194,6 +231,45 @@ impl Past {
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
             self.unsteered.extend(with.requests.keys().flatten());
+        }
+    }
+
+    fn note_agent(&mut self, step: AgentStep, at: Duration) {
+        let was_running = self.agent == Agent::Running;
+        self.agent = self.agent.after(step);
+        if was_running != (self.agent == Agent::Running) {
+            self.agent_changed = at;
+            self.lease_end = if step == AgentStep::Kill {
+                at + LEASE
+            } else {
+                at
+            };
+        }
+        if self.agent == Agent::Running {
+            self.unsteered.clear();
+        }
+    }
+
+    fn note_proxy(&mut self, address: Address, without: &Seen, with: &Seen) {
+        if self.hosts.proxy(address).is_none() {
+            self.proxied.retain(|(proxied, _), _| *proxied != address);
+        }
+        for &network in with.echoes.keys() {
+            let moment = Moment {
+                address,
+                network,
+                without,
+                with,
+            };
+            if let Some(limit) = self.explains_request_to_proxy(&moment) {
+                // The fan-out delivers the proxy's reply to every router.
+                let reached = match self.agent {
+                    Agent::Running => network..=network,
+                    _ => 1..=MAX_UDNS,
+                };
+                self.proxied
+                    .extend(reached.map(|network| ((address, network), limit)));
+            }
         }
     }
 
@@ -209,74 +285,138 @@ impl Past {
         } else if for_all {
             self.unsteered.remove(&address);
             self.copied.remove(&address);
-            if self.hosts.owners(address).len() == 1 {
-                self.shared.remove(&address);
-            }
             if self.agent == Agent::Running {
                 self.unannounced.remove(&address);
             }
         }
     }
 
-    /// The limit by which a network reached less or later.
-    pub(super) fn explains_loss(&self, moment: &Moment<'_>) -> Option<Limit> {
-        let address = moment.address;
-        let stale = moment.row_with();
-        let stale = stale.filter(|mac| !self.hosts.accepts(address, *mac));
-        let is_copy = stale.as_ref() == self.copied.get(&address);
-        if stale.is_some() && (is_copy || self.shared.contains(&address)) {
-            return Some(Limit::SilentMove);
-        }
-        if self.agent == Agent::Dead && moment.with.redirected && self.unsteered.contains(&address)
-        {
-            return Some(Limit::AgentDead);
-        }
+    /// The MAC that a router sends to on the lab with the agent, static bindings aside.
+    fn mac_in_use(&self, with: &Seen, network: u8) -> Option<Mac> {
+        let has_lookup = with.shared_lookup && !matches!(self.agent, Agent::Absent | Agent::Paused);
+        let shared = with.rows.get(&SOURCE).filter(|_| has_lookup);
+        with.rows.get(&network).or(shared).copied()
+    }
+
+    /// The limit that excuses most of a network's loss.
+    pub(super) fn excuse(&self, moment: &Moment<'_>) -> Option<Excuse> {
         if moment.network == SOURCE {
             return None;
         }
-        let has_static_rows = !matches!(self.agent, Agent::Absent | Agent::Paused);
-        if has_static_rows && address.is_peer() && self.unannounced.contains(&address) {
-            return Some(Limit::SilentMove);
-        }
-        let reply = moment.with.all_replied(moment.network);
-        let is_pool =
-            reply.is_some() && moment.with.first_replies(moment.network).len() > BUFFERED.into();
-        let proxied = self.proxied.get(&(address, moment.network)).copied();
-        if let Some(limit) = self
-            .explains_requests(moment)
-            .filter(|_| is_pool)
-            .or(proxied)
+        let excuses = [
+            self.silent_move(moment),
+            self.static_binding(moment),
+            self.own_request(moment),
+            self.missed_frame(moment),
+            self.no_resolver(moment),
+        ];
+        excuses
+            .into_iter()
+            .flatten()
+            .max_by_key(|excuse| excuse.outage)
+    }
+
+    /// The time until a row with a former owner's MAC has expired.
+    fn until_expiry(&self, moment: &Moment<'_>) -> Duration {
+        let moved = self.moved.get(&moment.address);
+        moved.map_or(Duration::ZERO, |moved| {
+            moment.until(*moved + self.row_lifetime)
+        })
+    }
+
+    pub(super) fn silent_move(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        let works = |mac: &Mac| self.hosts.accepts(moment.address, *mac);
+        let mac = self.mac_in_use(moment.with, moment.network)?;
+        let is_stale_copy = !works(&mac) && self.copied.get(&moment.address) == Some(&mac);
+        let can_be_corrected =
+            self.agent == Agent::Running && moment.with.rows.get(&SOURCE).is_some_and(works);
+        (is_stale_copy && !can_be_corrected)
+            .then(|| Limit::SilentMove.lasting(self.until_expiry(moment)))
+    }
+
+    fn static_binding(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        let address = moment.address;
+        if matches!(self.agent, Agent::Absent | Agent::Paused) || !self.contested.contains(&address)
         {
-            return Some(limit);
+            return None;
         }
-        if has_static_rows && self.contested.contains(&address) {
-            // The record has no static bindings. While the agent is dead, none follows a claim.
-            if self.unsteered.contains(&address) || self.agent != Agent::Running {
-                return Some(Limit::AgentDead);
-            } else if reply.is_some() {
-                return Some(Limit::NodeProbes);
-            }
+        let is_stale = !self.hosts.accepts(address, moment.with.static_mac?);
+        if is_stale && (self.agent != Agent::Running || self.unannounced.contains(&address)) {
+            return Some(Limit::StaticBinding.lasting(Duration::MAX));
         }
-        if self.agent == Agent::Dead && moment.row_with().is_none() {
-            if moment.with.is_lease_left {
-                return Some(Limit::AgentDead);
-            }
-            let waits =
-                |network: &&u8| **network != SOURCE && !moment.with.rows.contains_key(*network);
-            let mut owners = self.hosts.responders(address).into_iter();
-            let unserved = moment.with.echoes.keys().filter(waits).count() > 1
-                || owners.any(|owner| owner.reply == Reply::BroadcastReplies);
-            // The datapath may still have the follower before this one in its cache.
-            let mut resolvers = self.resolvers.iter();
-            let cached = resolvers
-                .any(|resolver| resolver.0 == address && resolver.1 != moment.network)
-                && reply.is_some_and(|time| time < FIRST_RETRY);
-            return (unserved || cached).then_some(Limit::AgentDead);
+        // A starting agent probes too.
+        let claim = self.last_claim.get(&address).copied().unwrap_or_default();
+        let end = claim.max(self.agent_changed) + NODE_PROBE_INTERVAL;
+        Some(Limit::NodeProbes.lasting(moment.until(end)))
+    }
+
+    /// A follower has had to resolve a neighbour for which it has a row without the agent.
+    fn own_request(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        let proxy = self.hosts.proxy(moment.address).map(Host::mac);
+        if let Some(limit) = self.proxied.get(&(moment.address, moment.network))
+            && moment.row_with().is_none_or(|mac| Some(mac) == proxy)
+        {
+            // The proxy answers OVN's probes, so the row lasts as long as the proxy.
+            return Some(limit.lasting(Duration::MAX));
         }
-        stale?;
-        self.unsteered
-            .contains(&address)
-            .then_some(Limit::AgentDead)
+        let limit = self.explains_requests(moment)?;
+        let is_pool = moment.with.connections(moment.network).len() > BUFFERED.into();
+        is_pool.then(|| limit.lasting(RETRY))
+    }
+
+    /// A follower's row or a redirect has kept its MAC through a frame that a dead agent missed.
+    fn missed_frame(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        if !self.unsteered.contains(&moment.address) {
+            return None;
+        }
+        if moment
+            .row_with()
+            .is_some_and(|mac| !self.hosts.accepts(moment.address, mac))
+        {
+            return Some(Limit::AgentDead.lasting(self.until_expiry(moment)));
+        }
+        let outage = moment.until(self.agent_changed + REDIRECT_TIMEOUT);
+        moment
+            .with
+            .redirected
+            .then(|| Limit::AgentDead.lasting(outage))
+    }
+
+    /// A follower resolves a neighbour through a dead agent's flows.
+    fn no_resolver(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        let Moment {
+            address,
+            network,
+            with,
+            ..
+        } = *moment;
+        if self.agent != Agent::Dead || self.mac_in_use(with, network).is_some() {
+            return None;
+        }
+        let expiry = moment.until(self.agent_changed + STEERING_TIMEOUT);
+        let mut owners = self.hosts.responders(address).into_iter();
+        let mut retries = if owners.any(|owner| owner.reply == Reply::BroadcastReplies) {
+            expiry
+        } else {
+            // Each reply serves one follower, which may be an earlier one in the datapath's cache.
+            let others = self
+                .resolvers
+                .iter()
+                .filter(|other| other.0 == address && other.1 != network);
+            others.map(|_| RETRY).sum()
+        };
+        if with.shared_lookup {
+            // The source learns from the first reply.
+            retries = retries.min(RETRY);
+        }
+        let outage = moment.until(self.lease_end) + retries;
+        Some(Limit::AgentDead.lasting(outage.min(expiry)))
+    }
+
+    /// The limit by which a follower sent a request that a proxy answers.
+    pub(super) fn explains_request_to_proxy(&self, moment: &Moment<'_>) -> Option<Limit> {
+        self.hosts.proxy(moment.address)?;
+        self.explains_requests(moment)
     }
 
     /// How many of a step's requests may be the agent's probes of nodes, by address.
@@ -343,8 +483,19 @@ impl Past {
             None
         } else if self.unsteered.contains(&moment.address) {
             Some(Limit::AgentDead)
+        } else if moment.address.is_gateway() {
+            None
+        } else if moment.with.on_demand {
+            Some(Limit::OnDemand)
         } else {
-            (moment.with.on_demand && !moment.address.is_gateway()).then_some(Limit::OnDemand)
+            let has_left = match self.agent {
+                Agent::Running | Agent::Dead => {
+                    self.uncopied.contains(&moment.address)
+                        && !moment.with.rows.contains_key(&SOURCE)
+                }
+                Agent::Absent | Agent::Paused | Agent::Expired => true,
+            };
+            (moment.with.shared_lookup && has_left).then_some(Limit::AgentLeft)
         }
     }
 }

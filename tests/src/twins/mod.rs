@@ -6,6 +6,7 @@
 mod agent;
 mod campaign;
 mod command;
+mod control;
 mod diagnoses;
 mod faults;
 mod generate;

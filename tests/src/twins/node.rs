@@ -38,15 +38,13 @@ const QUIET: Duration = Duration::from_millis(130);
 const BUSY_QUIET: Duration = Duration::from_millis(750);
 /// The time between two announcements of a dispute, which OVN's meter lets pass with three UDNs.
 const DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
-/// By when the lease of a killed agent has timed out.
-const LEASE: Duration = Duration::from_secs(3);
 /// The ports of a crowded localnet.
 const CROWD: u16 = 300;
 
 /// What runs on a lab: the agent with a value of `--mirror`, or nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Mode {
-    /// The default: every follower gets the rows that fit the budget
+    /// The default: followers use the source's bindings, and get the rows that they keep using
     Auto,
     /// Every follower gets every row
     All,
@@ -77,11 +75,11 @@ pub struct Node {
     churn: Option<Manager>,
     threshold: u32,
     pub(super) agent: Option<AgentProcess>,
-    /// When the last agent was killed, if none has started since.
-    pub(super) killed: Option<Instant>,
+    started: Instant,
     /// Whether an agent has run since the last `cleanup`.
     pub(super) touched: bool,
-    pub(super) on_demand: bool,
+    /// Whether an agent of this history has steered.
+    pub(super) has_steered: bool,
     /// The addresses of the history's service.
     service: Vec<IpAddr>,
     /// OVN's meter for the packets that make a router send an ARP request.
@@ -130,9 +128,9 @@ impl Node {
             churn: None,
             threshold: USUAL_THRESHOLD,
             agent: None,
-            killed: None,
+            started: Instant::now(),
             touched: false,
-            on_demand: false,
+            has_steered: false,
             service: Vec::new(),
             resolving: Bucket::default(),
             manifests: lab.manifests()?,
@@ -265,8 +263,7 @@ impl Node {
         }
         self.phase = Agent::Absent;
         self.has_observed = false;
-        self.on_demand = false;
-        self.killed = None;
+        self.has_steered = false;
         // The reply to a last probe may bring a row back.
         wait_until(TIMEOUT, "a node without rows", || {
             self.lab.clear_mac_bindings()?;
@@ -306,6 +303,7 @@ impl Node {
             | Step::Proxy(..)
             | Step::Leave(..) => {
                 self.wire.state().hosts.apply(step);
+                seen.at = self.started.elapsed();
                 return Ok(seen);
             }
             Step::Agent(step) => self.agent_step(step, has_peer)?,
@@ -339,6 +337,9 @@ impl Node {
             Step::Learn(address, ref networks) => self.insert_rows(address, networks, &ips)?,
             Step::Wait(seconds) => thread::sleep(Duration::from_secs(seconds.into())),
         }
+        if seen.echoes.is_empty() {
+            seen.at = self.started.elapsed();
+        }
         self.settle()?;
         // Each step begins with full buckets. What the meters drop within it is compared.
         let learning = self.wire.state().learning;
@@ -346,7 +347,8 @@ impl Node {
         self.resolving.wait_until_full();
         seen.requests = mem::take(&mut self.wire.state().requests);
         seen.has_replied = mem::take(&mut self.wire.state().has_replied);
-        seen.on_demand = self.on_demand;
+        seen.on_demand = self.has_steered && self.mode == Mode::Asked;
+        seen.shared_lookup = self.has_steered && self.mode == Mode::Auto;
         Ok(seen)
     }
 
@@ -366,11 +368,17 @@ impl Node {
         pace: Pace,
         seen: &mut Seen,
     ) -> Result<()> {
-        seen.is_lease_left = self.killed.is_some_and(|killed| killed.elapsed() < LEASE);
+        if self.touched && address.is_peer() {
+            let ip = self.numbering().ip(address).to_string();
+            let rows = self.lab.static_bindings()?;
+            let row = rows.iter().find(|row| row.ip == ip);
+            seen.static_mac = row.map(|row| row.mac.parse()).transpose()?;
+        }
         seen.redirected = self.touched && !redirects::flows(&self.lab)?.is_empty();
         let threads = self.threads();
         let before = threads.stall();
         let destinations = self.numbering().destinations(address);
+        seen.at = self.started.elapsed();
         seen.echoes = self.pods.echo(networks, &destinations, each, pace)?;
         seen.stall = threads.stall().saturating_sub(before);
         if !address.is_ipv6() {

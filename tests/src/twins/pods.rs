@@ -19,6 +19,11 @@ use crate::lab::{Lab, Network};
 /// How long the last echo request of a step may take.
 const TIMEOUT: Duration = Duration::from_millis(700);
 
+/// The time between the echo requests of a `ping`.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
+/// How many of them a connection sends at most.
+pub(super) const TRIES: u32 = 3;
+
 /// When a pod sends.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
@@ -31,8 +36,8 @@ pub(super) struct Pace {
 impl Pace {
     /// As ping(8). A faster retry would hide that a router had to repeat its request.
     pub(super) const PING: Self = Self {
-        interval: Duration::from_secs(1),
-        count: 3,
+        interval: RETRY,
+        count: TRIES,
         once: true,
     };
 

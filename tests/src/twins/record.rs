@@ -16,6 +16,12 @@ pub struct Record {
 /// What was seen of one step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Seen {
+    /// The time since the lab's start at which the echoes began, or another step's action ended.
+    pub(super) at: Duration,
+    /// The MAC of the static bindings for a node's address when the echoes began.
+    pub(super) static_mac: Option<Mac>,
+    /// The same step in the [control](super::control), if one was played.
+    pub(super) control: Option<Box<Seen>>,
     /// Each network's `MAC_Binding` row for the step's address, before the step; of a block, for its last address.
     pub(super) rows: BTreeMap<u8, Mac>,
     /// Each network's echo requests, by connection.
@@ -28,8 +34,8 @@ pub(super) struct Seen {
     pub(super) stall: Duration,
     /// Whether an agent has steered with `--mirror asked`.
     pub(super) on_demand: bool,
-    /// Whether the lease of a killed agent may still have lasted when the echoes began.
-    pub(super) is_lease_left: bool,
+    /// Whether an agent has steered with `--mirror auto`.
+    pub(super) shared_lookup: bool,
     /// Whether the bridge had flows of a redirect when the echoes began.
     pub(super) redirected: bool,
 }
@@ -42,7 +48,7 @@ pub(super) struct Echo {
 }
 
 impl Seen {
-    fn connections(&self, network: u8) -> &[Vec<Echo>] {
+    pub(super) fn connections(&self, network: u8) -> &[Vec<Echo>] {
         self.echoes.get(&network).map_or(&[], Vec::as_slice)
     }
 
@@ -89,7 +95,7 @@ impl fmt::Display for Seen {
         }
         parts.extend(self.has_replied.then(|| "reply".to_owned()));
         parts.extend(self.redirected.then(|| "redirect".to_owned()));
-        parts.extend(self.is_lease_left.then(|| "lease".to_owned()));
+        parts.extend(self.static_mac.map(|mac| format!("static {mac}")));
         for &network in self.echoes.keys() {
             let sent = self.echoes_of(network).count();
             let answered = self
@@ -107,6 +113,9 @@ impl fmt::Display for Seen {
         }
         if self.stall >= Duration::from_millis(100) {
             parts.push(format!("stall {} ms", self.stall.as_millis()));
+        }
+        if let Some(control) = &self.control {
+            parts.push(format!("control ({control})"));
         }
         f.write_str(&parts.join(", "))
     }

@@ -11,6 +11,9 @@ use super::text::word;
 use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
+/// One play may show an unconfirmed difference, and one more for so many histories.
+const HISTORIES_PER_UNCONFIRMED: usize = 20;
+
 /// The command that plays histories where this process runs.
 pub(super) fn command(ovnkube: Release) -> String {
     match vm::kernel() {
@@ -51,6 +54,10 @@ pub struct Outcome {
     pub table: String,
     /// The difference, if it is confirmed.
     pub finding: Option<Finding>,
+    /// If it is not: the plays, with the first, that were worse than every play without the agent.
+    pub unconfirmed_plays: usize,
+    /// Whether the first play's source was compared with a control.
+    pub has_control: bool,
 }
 
 impl fmt::Display for Outcome {
@@ -64,10 +71,17 @@ impl fmt::Display for Outcome {
                 "DIFFERENCE: {}\n{}  {command} --ovn {version} --mirror {mode} --replay '{}'",
                 finding.difference, finding.table, finding.history
             ),
-            (None, Some(first)) => write!(f, "not confirmed: {first}"),
+            (None, Some(first)) => write!(
+                f,
+                "not confirmed (worse plays: {}): {first}",
+                self.unconfirmed_plays
+            ),
             (None, None) => {
                 let mut limits = self.limits.iter();
                 write!(f, "no difference")?;
+                if self.has_control {
+                    write!(f, ", with a control")?;
+                }
                 limits.try_for_each(|limit| write!(f, ", limit {}", word(limit)))
             }
         }
@@ -82,6 +96,23 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// Whether no difference is confirmed, and so few are unconfirmed that chance explains them.
+    #[must_use]
+    pub fn passes(&self) -> bool {
+        self.differences().next().is_none() && self.unconfirmed_plays() <= self.max_unconfirmed()
+    }
+
+    fn unconfirmed_plays(&self) -> usize {
+        self.outcomes
+            .iter()
+            .map(|outcome| outcome.unconfirmed_plays)
+            .sum()
+    }
+
+    fn max_unconfirmed(&self) -> usize {
+        1 + self.outcomes.len() / HISTORIES_PER_UNCONFIRMED
+    }
+
     /// The outcomes with a confirmed difference.
     pub fn differences(&self) -> impl Iterator<Item = &Outcome> {
         self.outcomes
@@ -129,6 +160,15 @@ impl fmt::Display for Summary {
                 limits.collect::<Vec<_>>().join(", ")
             )?;
         }
-        Ok(())
+        writeln!(
+            f,
+            "plays with an unconfirmed difference: {} (at most {}); histories with a control: {}",
+            self.unconfirmed_plays(),
+            self.max_unconfirmed(),
+            self.outcomes
+                .iter()
+                .filter(|outcome| outcome.has_control)
+                .count()
+        )
     }
 }

@@ -3,34 +3,22 @@
 use std::time::Duration;
 
 use neighsteer_tests::lab::{OvnVersion, Release};
-use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, judge};
+use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, judge};
 
 #[test]
 fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
-    let campaign = Campaign {
-        version: OvnVersion::newest(),
-        ovnkube: Release::LATEST,
-        modes: vec![Mode::Auto, Mode::All],
-        jobs: 1,
-        shrink: Duration::from_secs(60),
-    };
-    let cases = [1, 3, 7].map(Case::of_seed);
-    let summary = campaign
-        .run(&cases, |outcome| println!("{outcome}"))
-        .unwrap();
-    assert_eq!(summary.outcomes.len(), 6);
-    assert_eq!(summary.differences().count(), 0, "\n{summary}");
+    let cases = [1, 3].map(Case::of_seed);
+    let summary = play(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
+    assert_eq!(summary.outcomes.len(), 4);
+}
+
+#[test]
+fn on_masters_bridge_no_pod_reaches_less_or_later() {
+    play(Release::Master, &[Mode::Auto], &[Case::of_seed(7)]);
 }
 
 #[test]
 fn no_pod_reaches_less_during_a_redirect() {
-    let campaign = Campaign {
-        version: OvnVersion::newest(),
-        ovnkube: Release::LATEST,
-        modes: vec![Mode::Auto],
-        jobs: 1,
-        shrink: Duration::from_secs(60),
-    };
     let cases = [
         (
             "a swap and a move back",
@@ -49,10 +37,7 @@ fn no_pod_reaches_less_during_a_redirect() {
         name: name.to_owned(),
         history: text.parse().unwrap(),
     });
-    let summary = campaign
-        .run(&cases, |outcome| println!("{outcome}"))
-        .unwrap();
-    assert_eq!(summary.differences().count(), 0, "\n{summary}");
+    let summary = play(Release::LATEST, &[Mode::Auto], &cases);
     assert!(
         summary
             .outcomes
@@ -124,21 +109,31 @@ fn beside_a_crowded_localnet_followers_get_announcements_after_the_agent_has_die
 }
 
 fn show_no_difference(histories: &[&str]) {
+    let cases: Vec<_> = histories.iter().copied().map(written).collect();
+    play(Release::LATEST, &[Mode::Auto], &cases);
+}
+
+fn written(text: &str) -> Case {
+    Case {
+        name: text.to_owned(),
+        history: text.parse().unwrap(),
+    }
+}
+
+/// Plays cases that must pass.
+fn play(ovnkube: Release, modes: &[Mode], cases: &[Case]) -> Summary {
     let campaign = Campaign {
         version: OvnVersion::newest(),
-        ovnkube: Release::LATEST,
-        modes: vec![Mode::Auto],
+        ovnkube,
+        modes: modes.to_vec(),
         jobs: 1,
         shrink: Duration::ZERO,
     };
-    let cases = Vec::from_iter(histories.iter().map(|text| Case {
-        name: (*text).to_owned(),
-        history: text.parse().unwrap(),
-    }));
     let summary = campaign
-        .run(&cases, |outcome| println!("{outcome}"))
+        .run(cases, |outcome| println!("{outcome}"))
         .unwrap();
-    assert_eq!(summary.differences().count(), 0, "\n{summary}");
+    assert!(summary.passes(), "\n{summary}");
+    summary
 }
 
 #[test]
@@ -177,10 +172,7 @@ fn why_and_the_incidents_agree_with_the_pings() {
         "agent start; move a6 h2 virtual-mac; send a6 h2 announcement; wait 3; send a6 h2 announcement; ping a6 2",
         "agent start; move a4 h2; balance a4 h3; ping a4 1; ping a4 2; age a4 0,1,2; ping a4 1,2; ping a4 3",
     ];
-    let cases = cases.map(|text| Case {
-        name: text.to_owned(),
-        history: text.parse().unwrap(),
-    });
+    let cases = cases.map(written);
     let found = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
     assert_eq!(found.false_ones, []);
     assert!(found.answers[0] >= 2 && found.answers[1] >= 1, "{found}");

@@ -32,5 +32,5 @@ fn on_the_kernels_datapath_no_pod_reaches_less_or_later() {
     let summary = campaign
         .run(&cases, |outcome| println!("{outcome}"))
         .unwrap();
-    assert_eq!(summary.differences().count(), 0, "\n{summary}");
+    assert!(summary.passes(), "\n{summary}");
 }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use super::history::{Address, History, Step};
-use super::limits::{Limit, Moment, Past};
+use super::control::Control;
+use super::history::{Address, History, SOURCE, Step};
+use super::limits::{Excuse, Limit, Moment, Past};
+use super::pods::{RETRY, TRIES};
 use super::record::{Record, Seen};
 
 /// A delay from which on a pod has waited for a retry or a timer: the shortest of those is half a second.
@@ -55,6 +57,8 @@ pub struct Verdict {
     pub differences: Vec<Difference>,
     /// The limits that explain the rest.
     pub limits: BTreeSet<Limit>,
+    /// The control that the source's loss must be compared with.
+    pub(super) control: Option<Control>,
 }
 
 /// Compares what a history did without the agent and with it.
@@ -62,6 +66,7 @@ pub struct Verdict {
 pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut verdict = Verdict::default();
     let mut past = Past::before(history);
+    let (mut control, mut needs_control) = (Control::default(), false);
     let mut counts: BTreeMap<Option<Address>, Requests> = BTreeMap::new();
     let seen = without.steps.iter().zip(&with.steps);
     for (index, (step, (without, with))) in history.steps.iter().zip(seen).enumerate() {
@@ -98,16 +103,26 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         let count = counts.entry(Some(address)).or_default();
         *count.explained.entry(Limit::OldMacProbes).or_default() +=
             past.old_mac_probes(step, address, with);
-        for &network in with.echoes.keys() {
+        // The source comes last, because its control depends on the followers.
+        for &network in with.echoes.keys().rev() {
             let moment = Moment {
                 address,
                 network,
                 without,
                 with,
             };
-            let worse = worse(step, &moment);
+            if network != SOURCE && past.silent_move(&moment).is_some() {
+                control.silent.entry(index).or_default().insert(network);
+            } else if past.explains_request_to_proxy(&moment).is_some() {
+                control.resolving.entry(index).or_default().insert(network);
+            }
+            let is_enough = |excuse: &Excuse| worse(step, &moment, excuse.outage).is_none();
+            let worse = worse_than_all(step, &moment);
             let limit = match &worse {
-                Some(_) => past.explains_loss(&moment),
+                Some(_) => past
+                    .excuse(&moment)
+                    .filter(is_enough)
+                    .map(|excuse| excuse.limit),
                 None => past.explains_requests(&moment),
             };
             if let Some(limit) = limit {
@@ -117,6 +132,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 *count.explained.entry(limit).or_default() += requests;
                 verdict.limits.extend(worse.is_some().then_some(limit));
             } else if let Some(text) = worse {
+                needs_control |= network == SOURCE && control.affects(history, index);
                 verdict.add(Difference {
                     kind: Kind::Reach,
                     address: Some(address),
@@ -129,6 +145,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     for (address, count) in counts {
         verdict.count(history, address, &count);
     }
+    verdict.control = needs_control.then_some(control);
     verdict
 }
 
@@ -180,13 +197,21 @@ impl Verdict {
     }
 }
 
-/// How a network's echoes did worse with the agent, if they did.
-fn worse(step: &Step, moment: &Moment<'_>) -> Option<String> {
+/// How a network's echoes did worse with the agent. The source's must be worse than a control too.
+fn worse_than_all(step: &Step, moment: &Moment<'_>) -> Option<String> {
+    if let (SOURCE, Some(without)) = (moment.network, moment.without.control.as_deref()) {
+        worse(step, &Moment { without, ..*moment }, Duration::ZERO)?;
+    }
+    worse(step, moment, Duration::ZERO)
+}
+
+/// How a network's echoes did worse than an `outage` at the step's start explains, if they did.
+fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
     let (without, with, network) = (moment.without, moment.with, moment.network);
     let noticeable = NOTICEABLE + with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
         let missed = |seen: &Seen, late: Duration| {
-            let echoes = seen.echoes_of(network);
+            let echoes = seen.echoes_of(network).filter(|echo| echo.sent >= outage);
             let missed =
                 echoes.filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late));
             missed.count()
@@ -195,13 +220,16 @@ fn worse(step: &Step, moment: &Moment<'_>) -> Option<String> {
         return (now > usual + TALK_TOLERANCE)
             .then(|| format!("had {now} echoes lost or late, and {usual} without the agent"));
     }
+    let mut tries = (0..TRIES).map(|nth| RETRY * nth);
+    let first_try = tries.find(|sent| *sent >= outage)?;
     // Which of a pod's connections the meter drops is chance, so the fastest are compared, then the second fastest.
     let replies = with.first_replies(network);
     let mut usual = without.first_replies(network).into_iter().enumerate();
     usual.find_map(|(nth, usual)| {
         let got = match replies.get(nth) {
+            None if !first_try.is_zero() && first_try + usual >= RETRY * TRIES => return None,
             None => "no reply".to_owned(),
-            Some(time) if *time > usual + noticeable => {
+            Some(time) if *time > first_try + usual + noticeable => {
                 format!("a reply after {} ms", time.as_millis())
             }
             Some(_) => return None,

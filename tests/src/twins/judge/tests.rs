@@ -75,6 +75,28 @@ impl Twins {
         self.last([false, true], |seen, on_demand| seen.on_demand = on_demand)
     }
 
+    fn shared_lookup(self) -> Self {
+        self.last([false, true], |seen, has| seen.shared_lookup = has)
+    }
+
+    fn static_binding(self, host: u8) -> Self {
+        self.last([None, Some(Host(host).mac())], |seen, mac| {
+            seen.static_mac = mac
+        })
+    }
+
+    /// The last step begins so many seconds after the others.
+    fn after(self, seconds: u64) -> Self {
+        self.last([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
+    }
+
+    /// The source has the same echoes as network 1.
+    fn on_the_source_too(self) -> Self {
+        self.last([(); 2], |seen, ()| {
+            seen.echoes.insert(SOURCE, seen.echoes[&1].clone());
+        })
+    }
+
     fn verdict(&self) -> (Vec<Kind>, Vec<Limit>) {
         let verdict = judge(&self.history, &self.without, &self.with);
         let kinds = verdict.differences.iter().map(|difference| difference.kind);
@@ -223,7 +245,11 @@ fn without_a_running_agent_a_follower_must_still_resolve_alone_by_a_unicast_repl
         let twins = Twins::of(&format!(
             "agent start; agent kill; move a4 {owner}; ping a4 1"
         ));
-        twins.echo([Some(5), NEVER]).requests([1, 1]).verdict()
+        twins
+            .echo([Some(5), NEVER])
+            .after(3)
+            .requests([1, 1])
+            .verdict()
     };
     assert_eq!(verdict("h1"), differs(Kind::Reach));
     assert_eq!(verdict("h1 broadcast-replies"), limited(Limit::AgentDead));
@@ -242,16 +268,69 @@ fn a_stale_copy_is_a_limit_unless_the_source_knows_better_without_the_agent() {
 }
 
 #[test]
-fn an_announcement_ends_the_limit_of_a_second_owner_or_a_node_that_has_moved_silently() {
-    let shared = "agent start; move a4 h1; share a4 h2; leave a4 h1";
-    for (past, address, host) in [
-        (shared, "a4", "h2"),
-        ("agent start; move peer4 h3", "peer4", "h3"),
+fn a_static_binding_explains_a_loss_only_while_it_is_stale_and_the_move_is_unannounced() {
+    let moved = |then| stale(&format!("agent start; move peer4 h3; {then}; ping peer4 1"));
+    let verdict = |then, host| moved(then).static_binding(host).verdict();
+    assert_eq!(verdict("wait 1", 2), limited(Limit::StaticBinding));
+    assert_eq!(verdict("wait 1", 3), differs(Kind::Reach));
+    assert_eq!(
+        verdict("send peer4 h3 announcement", 2),
+        differs(Kind::Reach)
+    );
+}
+
+#[test]
+fn a_second_owner_that_has_left_explains_no_loss() {
+    let twins = stale("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
+    assert_eq!(twins.verdict(), differs(Kind::Reach));
+}
+
+#[test]
+fn a_silent_move_explains_a_loss_until_the_row_expires_or_the_source_has_the_new_mac() {
+    let moved = |rows| {
+        stale("threshold 5; agent start; move a4 h2; ping a4 1")
+            .shared_lookup()
+            .rows(rows)
+    };
+    assert_eq!(
+        moved([[1, 0]; 2]).after(7).verdict(),
+        limited(Limit::SilentMove)
+    );
+    assert_eq!(moved([[1, 0]; 2]).after(8).verdict(), differs(Kind::Reach));
+    assert_eq!(moved([[1, 0], [2, 1]]).verdict(), differs(Kind::Reach));
+}
+
+#[test]
+fn the_source_may_lose_only_what_it_loses_without_the_agent_and_the_followers_request() {
+    let twins = stale("agent start; move a4 h2; ping a4 0,1").shared_lookup();
+    let mut twins = twins.rows([[1, 0]; 2]).on_the_source_too();
+    assert_eq!(twins.verdict().0, [Kind::Reach]);
+    let control = judge(&twins.history, &twins.without, &twins.with)
+        .control
+        .unwrap();
+    assert_eq!(
+        control.history(&twins.history).to_string(),
+        "agent start; move a4 h2; ping a4 0"
+    );
+    let (answered, lost) = (twins.without.clone(), twins.with.clone());
+    control.add_to(&mut twins.without, &twins.history, &answered);
+    assert_eq!(twins.verdict().0, [Kind::Reach]);
+    control.add_to(&mut twins.without, &twins.history, &lost);
+    assert_eq!(twins.verdict(), limited(Limit::SilentMove));
+}
+
+#[test]
+fn only_after_the_agent_has_left_may_a_pool_without_a_row_need_one_retry() {
+    for (then, reply, wanted) in [
+        ("agent pause", 1005, limited(Limit::AgentLeft)),
+        ("agent pause", 2005, differs(Kind::Reach)),
+        ("agent stop", 1005, differs(Kind::Reach)),
+        ("wait 1", 1005, differs(Kind::Reach)),
     ] {
-        let silent = stale(&format!("{past}; ping {address} 1"));
-        assert_eq!(silent.verdict(), limited(Limit::SilentMove));
-        let announced = format!("{past}; send {address} {host} announcement; ping {address} 1");
-        assert_eq!(stale(&announced).verdict(), differs(Kind::Reach));
+        let twins = Twins::of(&format!("agent start; move a4 h1; {then}; ping a4 1 x5"));
+        let twins = (0..4).fold(twins, |twins, _| twins.connection([Some(5); 2]));
+        let twins = twins.connection([Some(5), Some(reply)]).shared_lookup();
+        assert_eq!(twins.rows([[1, 1], [1, 0]]).verdict(), wanted, "{then}");
     }
 }
 
@@ -264,22 +343,24 @@ fn after_a_dispute_no_follower_may_need_a_retry() {
 
 #[test]
 fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
-    let verdict = |is_left| {
+    let verdict = |seconds, reply| {
         let twins = Twins::of("agent start; move a4 h1; agent kill; ping a4 1");
-        let twins = twins.last([false, is_left], |seen, is_left| {
-            seen.is_lease_left = is_left
-        });
-        twins.echo([Some(5), NEVER]).verdict()
+        twins.after(seconds).echo([Some(5), reply]).verdict()
     };
-    assert_eq!(verdict(true), limited(Limit::AgentDead));
-    assert_eq!(verdict(false), differs(Kind::Reach));
+    assert_eq!(verdict(0, NEVER), limited(Limit::AgentDead));
+    assert_eq!(verdict(2, Some(1005)), limited(Limit::AgentDead));
+    assert_eq!(verdict(2, Some(2005)), differs(Kind::Reach));
+    assert_eq!(verdict(3, Some(1005)), differs(Kind::Reach));
 }
 
 #[test]
 fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
     let verdict = |reply| {
         let text = "agent start; move peer4 h3; send peer4 h3 announcement; ping peer4 1";
-        Twins::of(text).echo([Some(5), reply]).verdict()
+        Twins::of(text)
+            .static_binding(2)
+            .echo([Some(5), reply])
+            .verdict()
     };
     assert_eq!(verdict(Some(1005)), limited(Limit::NodeProbes));
     assert_eq!(verdict(NEVER), differs(Kind::Reach));
