@@ -7,6 +7,7 @@ use std::{mem, thread};
 
 use anyhow::{Result, ensure};
 use neighsteer::datapath::{DEFAULT_BPFFS, bpffs};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::history::{Address, Agent, AgentStep, Host};
@@ -20,6 +21,8 @@ const STEERING_COOKIE: &str = "cookie=0x6e65696768737472";
 const MAX_EXPIRY: Duration = Duration::from_secs(30);
 /// How long that usually takes. Every lab waits this long, so that the rows of both twins have the same age.
 const USUAL_EXPIRY: Duration = Duration::from_secs(20);
+/// By when a continued agent has renewed its leases and its status.
+const STATUS_AGE: Duration = Duration::from_secs(1);
 
 impl Node {
     pub(super) fn agent_step(&mut self, step: AgentStep, has_peer: bool) -> Result<()> {
@@ -35,8 +38,16 @@ impl Node {
                 self.run("pause")?;
             }
             (Agent::Paused, AgentStep::Resume) => self.wait_for_agent(steers, |_, _| Ok(()))?,
+            (Agent::Running, AgentStep::Freeze) => self.signal(Signal::SIGSTOP)?,
+            (Agent::Dead | Agent::Expired, AgentStep::Start) if self.has_agent() => {
+                self.signal(Signal::SIGCONT)?;
+                // The status may still be that from before SIGSTOP.
+                thread::sleep(STATUS_AGE);
+                self.wait_for_agent(steers, |_, _| Ok(()))?;
+            }
             (Agent::Running, AgentStep::Start)
-            | (_, AgentStep::Pause | AgentStep::Resume | AgentStep::Expire) => {}
+            | (_, AgentStep::Pause | AgentStep::Resume | AgentStep::Freeze | AgentStep::Expire) => {
+            }
             (_, AgentStep::Start) => self.start_agent(steers, has_peer)?,
             (_, AgentStep::SteerOff) => self.start_agent(false, has_peer)?,
             (_, AgentStep::Stop) => self.stop_agent()?,
@@ -60,7 +71,15 @@ impl Node {
         Ok(())
     }
 
+    fn signal(&self, signal: Signal) -> Result<()> {
+        if let Some(agent) = &self.agent {
+            agent.signal(signal)?;
+        }
+        Ok(())
+    }
+
     fn stop_agent(&mut self) -> Result<()> {
+        self.signal(Signal::SIGCONT)?;
         if let Some(mut agent) = self.agent.take() {
             agent.terminate(TIMEOUT)?;
         }

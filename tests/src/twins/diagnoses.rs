@@ -86,6 +86,11 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         match step {
             Step::Ping(address, networks, _) => play.ping(*address, networks)?,
             Step::Churn(_) => {}
+            // A frozen agent answers no query.
+            Step::Agent(AgentStep::Freeze) => {
+                play.check_incidents()?;
+                play.step(&Step::Agent(AgentStep::Kill))?;
+            }
             Step::Agent(_) => {
                 play.check_incidents()?;
                 play.step(step)?;

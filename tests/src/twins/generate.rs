@@ -23,7 +23,8 @@ const NOISE: [u16; 2] = [200, 800];
 /// Replacements of the flows a second while services change.
 const CHURN: u8 = 10;
 /// The ways in which the agent stops steering.
-const LEAVING: [AgentStep; 5] = [
+const LEAVING: [AgentStep; 6] = [
+    AgentStep::Freeze,
     AgentStep::Kill,
     AgentStep::Stop,
     AgentStep::Pause,
@@ -312,9 +313,12 @@ impl Writer {
     /// The agent leaves. Then, in each family, a UDN resolves a neighbour and all networks follow its failover.
     fn leave_for_good(&mut self) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6};
-        self.end_agent();
-        if self.agent == Agent::Dead {
+        let step = self.one_of(&LEAVING);
+        if self.agent.after(step) == Agent::Dead {
+            self.fail_over_soon_after(step);
             self.push(Step::Agent(AgentStep::Expire));
+        } else {
+            self.end_agent_by(step);
         }
         let all = Networks::from_iter(0..=self.udns);
         for family in [[A6, B6, Gateway6], [A4, B4, Gateway4]] {
@@ -326,6 +330,30 @@ impl Writer {
             let second = self.other_host(address);
             self.push(Step::Move(address, Owner::plain(second)));
             self.push(Step::Send(address, second, Form::Announcement));
+            self.ping_from(address, all.clone());
+        }
+    }
+
+    /// In each family, all networks follow a failover as soon as a dead agent's leases have ended.
+    fn fail_over_soon_after(&mut self, step: AgentStep) {
+        use Address::{A4, A6, Gateway4, Gateway6};
+        let all: Networks = (0..=self.udns).collect();
+        let addresses = [[A4, Gateway4], [A6, Gateway6]].map(|family| self.one_of(&family));
+        for address in addresses {
+            let first = self.other_host(address);
+            self.push(Step::Move(address, Owner::plain(first)));
+            self.push(Step::Age(address, all.clone()));
+            // Without rows of their own, the followers would just use the source's.
+            self.push(Step::Learn(address, all.clone()));
+        }
+        self.end_agent_by(step);
+        self.push(Step::Wait(if step == AgentStep::Stop { 1 } else { 5 }));
+        for address in addresses {
+            let second = self.other_host(address);
+            self.push(Step::Move(address, Owner::plain(second)));
+            self.push(Step::Send(address, second, Form::Announcement));
+        }
+        for address in addresses {
             self.ping_from(address, all.clone());
         }
     }
@@ -465,10 +493,14 @@ impl Writer {
     fn end_agent(&mut self) {
         if self.agent == Agent::Running {
             let step = self.one_of(&LEAVING);
-            self.push(Step::Agent(step));
-            if self.percent(25) {
-                self.push(Step::ReplaceFlows);
-            }
+            self.end_agent_by(step);
+        }
+    }
+
+    fn end_agent_by(&mut self, step: AgentStep) {
+        self.push(Step::Agent(step));
+        if self.percent(25) {
+            self.push(Step::ReplaceFlows);
         }
     }
 
@@ -505,7 +537,7 @@ mod tests {
         let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
                      virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
                      noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
-                     x2,x4,x20,1-20,stray a,stray gateway,proxy";
+                     agent freeze,x2,x4,x20,1-20,stray a,stray gateway,proxy";
         let words = steps.split(',').map(str::to_owned);
         let forms = Form::value_variants().iter().map(word);
         let addresses = Address::value_variants().iter().map(word);
@@ -523,7 +555,9 @@ mod tests {
                 .rfind(|step| matches!(step, Step::Agent(_)));
             assert!(!matches!(
                 agent,
-                None | Some(Step::Agent(AgentStep::Kill | AgentStep::Stop))
+                None | Some(Step::Agent(
+                    AgentStep::Kill | AgentStep::Freeze | AgentStep::Stop
+                ))
             ));
             let last = history.steps.last();
             assert!(matches!(last, Some(Step::Ping(_, all, _)) if all.len() > history.udns.into()));

@@ -157,6 +157,8 @@ pub(super) enum AgentStep {
     Start,
     /// SIGKILL.
     Kill,
+    /// SIGSTOP, until the next step that starts or ends the agent.
+    Freeze,
     /// SIGTERM.
     Stop,
     Pause,
@@ -177,7 +179,7 @@ pub(super) enum Agent {
     Absent,
     Running,
     Paused,
-    /// It has ended, and its steering flows may still be there.
+    /// It has ended or is frozen, and its steering flows may still be there.
     Dead,
     /// These flows have expired. Its static bindings stay.
     Expired,
@@ -188,7 +190,7 @@ impl Agent {
         match (self, step) {
             (_, AgentStep::Start) | (Self::Paused, AgentStep::Resume) => Self::Running,
             (Self::Running, AgentStep::Pause) => Self::Paused,
-            (Self::Running, AgentStep::Kill | AgentStep::Stop) => Self::Dead,
+            (Self::Running, AgentStep::Kill | AgentStep::Freeze | AgentStep::Stop) => Self::Dead,
             (Self::Dead, AgentStep::Expire) => Self::Expired,
             (Self::Paused, AgentStep::Kill | AgentStep::Stop)
             | (_, AgentStep::SteerOff | AgentStep::Cleanup) => Self::Absent,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::history::{
-    Address, Agent, AgentStep, BUFFERED, Form, History, Host, MAX_UDNS, MacKind, Owner, Reply,
-    SOURCE, Step,
+    Address, Agent, AgentStep, BUFFERED, Form, History, Host, MAX_UDNS, MacKind, Owner, SOURCE,
+    Step,
 };
 use super::hosts::Hosts;
 use super::pods::RETRY;
@@ -22,8 +22,8 @@ use crate::frames::Mac;
 const MAX_NODE_PROBES: usize = 6 * 15;
 /// The requests by which the agent checks whether an old MAC still answers.
 const MAX_OLD_MAC_PROBES: usize = 3;
-/// By when the lease of a killed agent has timed out.
-const LEASE: Duration = Duration::from_secs(3);
+/// By when the leases of a killed or frozen agent have timed out.
+const LEASE: Duration = Duration::from_secs(4);
 /// The same for a dead agent's redirects.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// The same for its steering flows.
@@ -34,9 +34,9 @@ const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A difference that is known, and its reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Limit {
-    /// The agent is dead, and its flows are still there. Until its lease has timed out, followers resolve nothing. Then
-    /// the bridge hands a reply only to the last follower that has sent a request, and only a unicast one. Followers get
-    /// no announcements, and a redirect keeps its MAC until it times out. Their rows are judged again once it is back.
+    /// The agent is dead, and its flows are still there. Until its leases have timed out, followers
+    /// resolve nothing and get no announcements. Then the bridge hands a unicast reply only to the
+    /// last follower that has sent a request. A redirect keeps its MAC until it times out.
     AgentDead,
     /// As [`Self::OnDemand`], because the shared lookup has ended with the agent.
     AgentLeft,
@@ -200,9 +200,9 @@ impl Past {
             Step::Send(address, host, form)
                 if form != Form::Probe && self.hosts.owner(address, host).is_some() =>
             {
-                self.claimed(address, form);
+                self.claimed(address, form, with.at);
             }
-            Step::Dispute(address, ..) => self.claimed(address, Form::Announcement),
+            Step::Dispute(address, ..) => self.claimed(address, Form::Announcement, with.at),
             Step::Ping(address, ref networks, _) | Step::Talk(address, ref networks, _)
                 if !with.on_demand || address.is_gateway() =>
             {
@@ -239,7 +239,7 @@ impl Past {
         self.agent = self.agent.after(step);
         if was_running != (self.agent == Agent::Running) {
             self.agent_changed = at;
-            self.lease_end = if step == AgentStep::Kill {
+            self.lease_end = if matches!(step, AgentStep::Kill | AgentStep::Freeze) {
                 at + LEASE
             } else {
                 at
@@ -273,14 +273,15 @@ impl Past {
         }
     }
 
-    fn claimed(&mut self, address: Address, form: Form) {
+    fn claimed(&mut self, address: Address, form: Form, at: Duration) {
         // The fan-out brings neither NS nor requests for the node to the UDNs' routers.
         let for_all = match form {
             Form::RequestForNode | Form::UnicastRequest | Form::Probe => false,
             Form::RequestForOther => !address.is_ipv6(),
             _ => true,
         };
-        if self.agent == Agent::Dead {
+        let is_flooded = for_all && form != Form::UnicastReply && at >= self.lease_end;
+        if self.agent == Agent::Dead && !is_flooded {
             self.unsteered.insert(address);
         } else if for_all {
             self.unsteered.remove(&address);
@@ -394,17 +395,12 @@ impl Past {
             return None;
         }
         let expiry = moment.until(self.agent_changed + STEERING_TIMEOUT);
-        let mut owners = self.hosts.responders(address).into_iter();
-        let mut retries = if owners.any(|owner| owner.reply == Reply::BroadcastReplies) {
-            expiry
-        } else {
-            // Each reply serves one follower, which may be an earlier one in the datapath's cache.
-            let others = self
-                .resolvers
-                .iter()
-                .filter(|other| other.0 == address && other.1 != network);
-            others.map(|_| RETRY).sum()
-        };
+        // Each reply serves one follower, which may be an earlier one in the datapath's cache.
+        let others = self
+            .resolvers
+            .iter()
+            .filter(|other| other.0 == address && other.1 != network);
+        let mut retries: Duration = others.map(|_| RETRY).sum();
         if with.shared_lookup {
             // The source learns from the first reply.
             retries = retries.min(RETRY);

@@ -93,6 +93,18 @@ fn no_pod_reaches_less_after_the_agent_has_left() {
 }
 
 #[test]
+fn followers_follow_a_failover_soon_after_the_agent_has_stopped_crashed_or_frozen() {
+    let cases = ["stop; wait 1", "kill; wait 5", "freeze; wait 5"].map(|leave| {
+        written(&format!(
+            "agent start; move a4 h1; learn a4 0-2; ping gateway6 0-3; agent {leave}; \
+             move a4 h2; send a4 h2 announcement; move gateway6 h2; send gateway6 h2 announcement; \
+             ping a4 0-3; ping gateway6 0-3"
+        ))
+    });
+    play(Release::LATEST, &[Mode::Auto], &cases);
+}
+
+#[test]
 fn followers_learn_a_changed_mac_from_a_multicast_ns_for_the_node() {
     show_no_difference(&[
         "agent start; move a6 h1; ping a6 0-3; age a6 0; move a6 h2; send a6 h2 request-for-node; ping a6 1",

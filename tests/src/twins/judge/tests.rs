@@ -14,8 +14,18 @@ struct Twins {
 impl Twins {
     fn of(text: &str) -> Self {
         let history: History = text.parse().unwrap();
+        let mut at = Duration::ZERO;
+        let steps = history.steps.iter().map(|step| {
+            if let Step::Wait(seconds) = *step {
+                at += Duration::from_secs(seconds.into());
+            }
+            Seen {
+                at,
+                ..Seen::default()
+            }
+        });
         let record = Record {
-            steps: vec![Seen::default(); history.steps.len()],
+            steps: steps.collect(),
         };
         Self {
             history,
@@ -240,19 +250,19 @@ fn a_failover_while_the_agent_is_dead_is_judged_again_once_it_is_back() {
 }
 
 #[test]
-fn without_a_running_agent_a_follower_must_still_resolve_alone_by_a_unicast_reply() {
+fn without_a_running_agent_a_follower_must_still_resolve_alone() {
     let verdict = |owner| {
         let twins = Twins::of(&format!(
             "agent start; agent kill; move a4 {owner}; ping a4 1"
         ));
         twins
             .echo([Some(5), NEVER])
-            .after(3)
+            .after(4)
             .requests([1, 1])
             .verdict()
     };
     assert_eq!(verdict("h1"), differs(Kind::Reach));
-    assert_eq!(verdict("h1 broadcast-replies"), limited(Limit::AgentDead));
+    assert_eq!(verdict("h1 broadcast-replies"), differs(Kind::Reach));
 }
 
 #[test]
@@ -348,9 +358,9 @@ fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
         twins.after(seconds).echo([Some(5), reply]).verdict()
     };
     assert_eq!(verdict(0, NEVER), limited(Limit::AgentDead));
-    assert_eq!(verdict(2, Some(1005)), limited(Limit::AgentDead));
-    assert_eq!(verdict(2, Some(2005)), differs(Kind::Reach));
-    assert_eq!(verdict(3, Some(1005)), differs(Kind::Reach));
+    assert_eq!(verdict(3, Some(1005)), limited(Limit::AgentDead));
+    assert_eq!(verdict(3, Some(2005)), differs(Kind::Reach));
+    assert_eq!(verdict(4, Some(1005)), differs(Kind::Reach));
 }
 
 #[test]
@@ -390,10 +400,13 @@ fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_move
 }
 
 #[test]
-fn a_missed_failover_is_excused_only_while_the_flows_of_a_dead_agent_last() {
+fn a_missed_failover_is_excused_only_while_the_lease_of_a_dead_agent_lasts() {
     for (leave, differences) in [
         ("kill", 0),
-        ("stop; replace-flows", 0),
+        ("freeze", 0),
+        ("stop", 1),
+        ("kill; wait 5", 1),
+        ("freeze; wait 5", 1),
         ("kill; agent expire", 1),
         ("stop; agent expire", 1),
         ("kill; agent cleanup", 1),
