@@ -1,4 +1,4 @@
-//! The source's baseline in a history in which a limit has changed the followers' requests.
+//! The source's baseline in a history in which the agent has changed the followers' requests.
 //!
 //! The replies to a follower's request also reach the source. They correct its stale row, or give
 //! it a proxy's MAC. No limit excuses the source, so the lab without the agent plays the history
@@ -12,7 +12,7 @@ use super::record::Record;
 /// How the control differs from the history: followers, by the index of a step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Control {
-    /// These used the source's stale MAC and sent no request. Their pods send nothing.
+    /// These needed no request while the source's row was wrong. Their pods send nothing.
     pub(super) silent: BTreeMap<usize, Networks>,
     /// These had no row and sent a request that a proxy answered. Their rows are deleted first.
     pub(super) resolving: BTreeMap<usize, Networks>,

@@ -28,6 +28,8 @@ const LEASE: Duration = Duration::from_secs(4);
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// The same for its steering flows.
 const STEERING_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for its shared lookup.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The agent probes a node's address at most once in this time.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -309,6 +311,7 @@ impl Past {
             self.static_binding(moment),
             self.own_request(moment),
             self.missed_frame(moment),
+            self.unchecked_stray(moment),
             self.no_resolver(moment),
         ];
         excuses
@@ -325,7 +328,7 @@ impl Past {
         })
     }
 
-    pub(super) fn silent_move(&self, moment: &Moment<'_>) -> Option<Excuse> {
+    fn silent_move(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let works = |mac: &Mac| self.hosts.accepts(moment.address, *mac);
         let mac = self.mac_in_use(moment.with, moment.network)?;
         let is_stale_copy = !works(&mac) && self.copied.get(&moment.address) == Some(&mac);
@@ -383,6 +386,17 @@ impl Past {
             .then(|| Limit::AgentDead.lasting(outage))
     }
 
+    /// A dead agent's shared lookup gives a follower the MAC that the source has from a stray frame.
+    fn unchecked_stray(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        let stray = *self.false_macs.get(&moment.address)?;
+        let is_shared = moment.row_with().is_none()
+            && self.mac_in_use(moment.with, moment.network) == Some(stray);
+        let is_unchecked = self.agent != Agent::Running
+            && *self.last_claim.get(&moment.address)? >= self.agent_changed;
+        let outage = moment.until(self.agent_changed + LOOKUP_TIMEOUT);
+        (is_shared && is_unchecked).then(|| Limit::AgentDead.lasting(outage))
+    }
+
     /// A follower resolves a neighbour through a dead agent's flows.
     fn no_resolver(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let Moment {
@@ -407,6 +421,15 @@ impl Past {
         }
         let outage = moment.until(self.lease_end) + retries;
         Some(Limit::AgentDead.lasting(outage.min(expiry)))
+    }
+
+    /// Whether the source's row is wrong, and a follower needs no request that would correct it.
+    pub(super) fn leaves_source_stale(&self, moment: &Moment<'_>) -> bool {
+        let with = moment.with;
+        let source = with.rows.get(&SOURCE);
+        moment.network != SOURCE
+            && source.is_some_and(|mac| !self.hosts.accepts(moment.address, *mac))
+            && (with.static_mac.is_some() || self.mac_in_use(with, moment.network).is_some())
     }
 
     /// The limit by which a follower sent a request that a proxy answers.

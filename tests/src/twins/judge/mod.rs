@@ -111,7 +111,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 without,
                 with,
             };
-            if network != SOURCE && past.silent_move(&moment).is_some() {
+            if past.leaves_source_stale(&moment) {
                 control.silent.entry(index).or_default().insert(network);
             } else if past.explains_request_to_proxy(&moment).is_some() {
                 control.resolving.entry(index).or_default().insert(network);

@@ -290,6 +290,22 @@ fn a_static_binding_explains_a_loss_only_while_it_is_stale_and_the_move_is_unann
 }
 
 #[test]
+fn a_stray_mac_in_the_shared_lookup_is_excused_only_while_a_dead_agents_flows_last() {
+    let verdict = |then, seconds| {
+        let text =
+            format!("agent start; move a4 h2; {then}; stray a4 h1 request-for-node; ping a4 1");
+        stale(&text)
+            .shared_lookup()
+            .rows([[1, 2], [1, 0]])
+            .after(seconds)
+            .verdict()
+    };
+    assert_eq!(verdict("agent stop", 1), limited(Limit::AgentDead));
+    assert_eq!(verdict("agent stop", 40), differs(Kind::Reach));
+    assert_eq!(verdict("wait 1", 1), differs(Kind::Reach));
+}
+
+#[test]
 fn a_second_owner_that_has_left_explains_no_loss() {
     let twins = stale("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
     assert_eq!(twins.verdict(), differs(Kind::Reach));
