@@ -1,6 +1,6 @@
-//! Ports, meters and the counters of flows, as a bridge describes them.
+//! Ports and meters, as a bridge describes them.
 
-use crate::{Cookie, OfPort};
+use crate::OfPort;
 
 /// A port as the bridge describes it over OpenFlow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,16 +20,4 @@ pub struct Meter {
     pub number: u32,
     /// How many packets have exceeded the meter's rate since the meter was added.
     pub dropped: u64,
-}
-
-/// A flow's age and packet counter, without its match and actions.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FlowCounter {
-    /// The flow's cookie.
-    pub cookie: Cookie,
-    /// The whole seconds since the flow was added.
-    pub seconds: u32,
-    /// How many packets have matched the flow.
-    pub packets: u64,
 }

@@ -14,6 +14,9 @@ mod lease;
 mod matching;
 mod packet_in_rate;
 mod parse;
+#[doc(hidden)]
+pub mod pipeline;
+mod pipeline_flow;
 mod rewrite;
 mod rewrite_flow;
 mod session;
@@ -23,8 +26,6 @@ mod watch;
 pub mod wire;
 
 pub use changes::{FlowChanges, diff};
-#[doc(hidden)]
-pub use description::FlowCounter;
 pub use description::{Meter, PortDescription};
 pub use error::SwitchError;
 pub use event::{FlowEvent, FrameCopy, PortEvent};

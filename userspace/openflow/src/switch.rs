@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::{
-    Action, Cookie, Flow, FlowChanges, FlowCounter, InstalledFlow, Mac, Match, Meter, OfPort,
-    PortDescription, SwitchError,
+    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, OfPort, PortDescription,
+    SwitchError,
     lasting::{self, HardTimeout, Tci},
     session::Session,
     wire::{Message, Request, Version},
@@ -106,22 +106,6 @@ impl Switch {
     ) -> Result<Vec<InstalledFlow>, SwitchError> {
         self.list_flows(bridge, Request::FlowsMatching(matches))
             .await
-    }
-
-    /// The counters of a table's flows. Unlike a dump, they take 24 bytes for each flow.
-    ///
-    /// # Errors
-    /// If the bridge is unreachable or rejects a request.
-    #[doc(hidden)]
-    pub async fn flow_counters(
-        &self,
-        bridge: &str,
-        table: u8,
-    ) -> Result<Vec<FlowCounter>, SwitchError> {
-        let session = self
-            .connect(bridge, "list the flows", Version::V1_3)
-            .await?;
-        session.flow_counters(table).await
     }
 
     async fn list_flows(

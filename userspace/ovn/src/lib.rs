@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `diagnosis` | [`incidents`], [`why`], [`audit`] |
 //! | `resolving` | the resolver, [`scans`] |
-//! | `mirroring` | [`mirror`], [`statics`], [`writer`] |
+//! | `mirroring` | [`mirror`], the shared lookup, [`statics`], [`writer`] |
 //! | `steering` | [`plan`], [`redirect`], [`stand_down`] |
 //! | `model` | [`rows`], [`topology`], [`gateway`], [`nodes`], [`representor`], [`frames`] |
 //! | `base` | [`time`], [`lenient`] |
@@ -34,7 +34,9 @@ pub use self::{
     steering::{plan, redirect, stand_down},
 };
 #[doc(hidden)]
-pub use self::{diagnosis::node_checks, model::constants, resolving::resolver};
+pub use self::{
+    diagnosis::node_checks, mirroring::shared_lookup, model::constants, resolving::resolver,
+};
 use neighsteer_common::ids;
 use neighsteer_openflow as openflow;
 use neighsteer_ovsdb as ovsdb;

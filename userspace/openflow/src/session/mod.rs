@@ -14,7 +14,8 @@ use tokio::{
 };
 
 use crate::{
-    FlowCounter, SwitchError,
+    SwitchError,
+    pipeline_flow::PipelineEvent,
     wire::{Message, Received, Request, Unwritable, Version},
 };
 
@@ -39,8 +40,8 @@ pub(crate) struct Session {
     stream: UnixStream,
     version: Version,
     received: BytesMut,
-    /// If set, flow dumps are decoded only into these counters.
-    counters: Option<Vec<FlowCounter>>,
+    /// If set, flow dumps and the updates of flow monitors are decoded only into this list.
+    pub(crate) pipeline_events: Option<Vec<PipelineEvent>>,
     outgoing: BytesMut,
     next_xid: u32,
     timeout: Duration,
@@ -90,7 +91,7 @@ impl Session {
             stream,
             version,
             received: BytesMut::new(),
-            counters: None,
+            pipeline_events: None,
             outgoing: BytesMut::new(),
             next_xid: 1,
             timeout,
@@ -140,7 +141,7 @@ impl Session {
     /// are answered and not returned.
     pub(crate) async fn next(&mut self) -> Result<Received, SwitchError> {
         loop {
-            let received = Received::take_counting(&mut self.received, self.counters.as_mut());
+            let received = Received::take_with(&mut self.received, self.pipeline_events.as_mut());
             let received = received.map_err(|source| SwitchError::Malformed {
                 bridge: self.bridge.clone(),
                 operation: self.operation,
@@ -219,7 +220,7 @@ impl Session {
                 Message::FlowEvents(events) => events.len().max(1),
                 _ => 1,
             };
-            if entries + self.counters.as_ref().map_or(0, Vec::len) > MAX_ENTRIES {
+            if entries + self.pipeline_events.as_ref().map_or(0, Vec::len) > MAX_ENTRIES {
                 return Err(SwitchError::Endless {
                     bridge: self.bridge.clone(),
                     operation: self.operation,
@@ -235,16 +236,6 @@ impl Session {
                 tokio::task::yield_now().await;
             }
         }
-    }
-
-    /// Lists the counters of a table's flows.
-    pub(crate) async fn flow_counters(
-        mut self,
-        table: u8,
-    ) -> Result<Vec<FlowCounter>, SwitchError> {
-        self.counters = Some(Vec::new());
-        self.list(Request::FlowsOfTable(table)).await?;
-        Ok(self.counters.unwrap_or_default())
     }
 
     /// Sends a request and waits for its reply. Returns the first OpenFlow error that arrives until

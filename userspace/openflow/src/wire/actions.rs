@@ -20,8 +20,8 @@ const OUTPUT: u16 = 0;
 const PUSH_VLAN: u16 = 17;
 const POP_VLAN: u16 = 18;
 const GROUP: u16 = 22;
-const SET_FIELD: u16 = 25;
-const EXPERIMENTER: u16 = 0xffff;
+pub(super) const SET_FIELD: u16 = 25;
+pub(super) const EXPERIMENTER: u16 = 0xffff;
 
 /// `NXAST_CONTROLLER`: a packet-in to the connections with a given controller ID.
 const CONTROLLER: u16 = 20;
@@ -218,7 +218,7 @@ fn whole_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError> {
     action(kind, body).map(Some)
 }
 
-fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
+pub(super) fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
     let text = match kind {
         OUTPUT => {
             let (to, max_len) = (body.u32()?, body.u16()?);
@@ -288,7 +288,10 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
 }
 
 /// Reads the type and body of an action or instruction. Its length must be a multiple of eight.
-fn tlv<'a>(what: &'static str, reader: &mut Reader<'a>) -> Result<(u16, Reader<'a>), WireError> {
+pub(super) fn tlv<'a>(
+    what: &'static str,
+    reader: &mut Reader<'a>,
+) -> Result<(u16, Reader<'a>), WireError> {
     let (kind, length) = (reader.u16()?, reader.u16()?);
     if length == 0 || !length.is_multiple_of(8) {
         return Err(WireError { what });

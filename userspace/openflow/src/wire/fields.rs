@@ -46,7 +46,7 @@ const IN_PORT: u32 = basic(0, 4);
 const PKT_MARK: u32 = 0x0001 << 16 | 33 << 9 | 4;
 pub(super) const ETH_DST: u32 = basic(3, 6);
 const ETH_SRC: u32 = basic(4, 6);
-const ETH_TYPE: u32 = basic(5, 2);
+pub(super) const ETH_TYPE: u32 = basic(5, 2);
 pub(super) const VLAN_VID: u32 = basic(6, 2);
 const IP_PROTO: u32 = basic(10, 1);
 const ARP_OP: u32 = basic(21, 2);
@@ -154,13 +154,18 @@ pub(super) fn put_match_with(
 
 /// Reads a match with its padding.
 pub(super) fn read_match(reader: &mut Reader<'_>) -> Result<Match, WireError> {
+    Ok(matching(&read_fields(reader)?))
+}
+
+/// Reads the fields of a match, and its padding.
+pub(super) fn read_fields<'a>(reader: &mut Reader<'a>) -> Result<Vec<Field<'a>>, WireError> {
     let (kind, length) = (reader.u16()?, reader.u16()?);
     let body = reader.inner("a match", length, 4)?;
     if kind != MATCH_OXM {
         return Err(body.error());
     }
     reader.skip(padding(length.into()))?;
-    Ok(matching(&body.all(Field::read)?))
+    body.all(Field::read)
 }
 
 fn matching(fields: &[Field<'_>]) -> Match {
@@ -222,9 +227,9 @@ fn matching(fields: &[Field<'_>]) -> Match {
 /// A field of a match or of a set-field action.
 pub(super) struct Field<'a> {
     /// The OXM header: class, field number, has-mask bit and payload length.
-    header: u32,
+    pub(super) header: u32,
     /// The value, then the mask.
-    payload: &'a [u8],
+    pub(super) payload: &'a [u8],
 }
 
 impl<'a> Field<'a> {
@@ -368,7 +373,7 @@ fn address(bytes: &[u8]) -> Option<String> {
     Some(Ipv6Addr::from(address).to_string())
 }
 
-fn unsigned(bytes: &[u8]) -> Option<u64> {
+pub(super) fn unsigned(bytes: &[u8]) -> Option<u64> {
     let digits = |number, byte: &u8| number << 8 | u64::from(*byte);
     (bytes.len() <= 8).then(|| bytes.iter().fold(0, digits))
 }

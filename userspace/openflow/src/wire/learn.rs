@@ -61,7 +61,7 @@ pub(super) fn put_lease(lease: &Lease, half: Option<u8>, to: &mut impl BufMut) {
     to.put_slice(&lease_specs(half));
 }
 
-fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &mut impl BufMut) {
+pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &mut impl BufMut) {
     to.put_u32(NICIRA);
     to.put_u16(LEARN);
     to.put_u16(0);

@@ -9,11 +9,12 @@ use super::{
     error_names,
     fields::read_match,
     meter::{MeterConfig, read_config},
+    pipeline::read_pipeline_flow,
     reader::{Reader, WireError},
 };
 use crate::{
-    Cookie, Flow, FlowCounter, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port,
-    PortDescription, PortEvent, lasting::whole,
+    Cookie, Flow, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port, PortDescription,
+    PortEvent, lasting::whole, pipeline_flow::PipelineEvent,
 };
 
 /// The length of the header in front of every message.
@@ -27,6 +28,11 @@ const PACKET_IN: u8 = 10;
 const PORT_STATUS: u8 = 12;
 const MULTIPART_REPLY_1_0: u8 = 17;
 const MULTIPART_REPLY_1_3: u8 = 19;
+
+/// The events of a flow monitor.
+const ADDED: u16 = 0;
+const DELETED: u16 = 1;
+const MODIFIED: u16 = 2;
 
 const FLOW_MONITOR_PAUSED: u32 = 1871;
 const FLOW_MONITOR_RESUMED: u32 = 1872;
@@ -78,13 +84,13 @@ impl Received {
     /// # Errors
     /// If the message is malformed. The stream cannot be read any further.
     pub fn take(stream: &mut BytesMut) -> Result<Option<Self>, WireError> {
-        Self::take_counting(stream, None)
+        Self::take_with(stream, None)
     }
 
-    /// Like [`take`](Self::take). With `counters`, a flow dump is decoded into them, and its message is `Other`.
-    pub(crate) fn take_counting(
+    /// Like [`take`](Self::take). With `pipeline`, flows are decoded into that list, and their message is `Other`.
+    pub(crate) fn take_with(
         stream: &mut BytesMut,
-        counters: Option<&mut Vec<FlowCounter>>,
+        pipeline: Option<&mut Vec<PipelineEvent>>,
     ) -> Result<Option<Self>, WireError> {
         let mut header = Reader::new("an OpenFlow message", stream);
         let malformed = header.error();
@@ -119,13 +125,12 @@ impl Received {
             (Version::V1_0, MULTIPART_REPLY_1_0) | (Version::V1_3, MULTIPART_REPLY_1_3) => {
                 let list = body.u16()?;
                 more = body.u16()? & 1 == 1;
-                match counters {
-                    Some(counters) if (version, list) == (Version::V1_3, FLOWS) => {
-                        body.skip(4)?;
-                        counters.extend(body.all(flow_counter)?);
+                match pipeline {
+                    Some(events) => {
+                        events.extend(pipeline_part(list, body)?);
                         Message::Other
                     }
-                    _ => part(version, list, body)?,
+                    None => part(version, list, body)?,
                 }
             }
             (Version::V1_0, PORT_STATUS) => port_status(body)?,
@@ -201,7 +206,52 @@ fn meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
     })
 }
 
+/// Decodes one part of a flow dump or of a flow monitor's updates as pipeline flows.
+fn pipeline_part(list: u16, mut body: Reader<'_>) -> Result<Vec<PipelineEvent>, WireError> {
+    body.skip(4)?;
+    if list == FLOWS {
+        return body.all(|reader| {
+            let (head, mut rest) = stats_head(reader)?;
+            // Packets and bytes.
+            rest.skip(8 + 8)?;
+            read_pipeline_flow(head, rest).map(PipelineEvent::Present)
+        });
+    }
+    // The experimenter and its type.
+    body.skip(4 + 4)?;
+    let updates = body.all(update_head)?.into_iter().flatten();
+    let events = updates.map(|(event, head, rest)| match event {
+        DELETED => read_pipeline_flow(head, rest).map(PipelineEvent::Deleted),
+        _ => read_pipeline_flow(head, rest).map(PipelineEvent::Present),
+    });
+    events.collect()
+}
+
+/// A flow's table, priority and cookie.
+type Head = (u8, u16, Cookie);
+
+/// Decodes a flow from its match on.
+fn flow((table, priority, cookie): Head, mut reader: Reader<'_>) -> Result<Flow, WireError> {
+    Ok(whole(Flow {
+        cookie,
+        table,
+        priority,
+        matches: read_match(&mut reader)?,
+        actions: read_actions(reader)?,
+    }))
+}
+
 fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
+    let (head, mut rest) = stats_head(reader)?;
+    Ok(InstalledFlow {
+        packets: rest.u64()?,
+        bytes: rest.u64()?,
+        flow: flow(head, rest)?,
+    })
+}
+
+/// Decodes one flow's statistics up to its counters.
+fn stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireError> {
     let length = reader.u16()?;
     let mut reader = reader.inner("a flow stats entry", length, 2)?;
     let table = reader.u8()?;
@@ -210,46 +260,25 @@ fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
     let priority = reader.u16()?;
     // Timeouts, flags and padding.
     reader.skip(6 + 4)?;
-    let cookie = Cookie(reader.u64()?);
-    let (packets, bytes) = (reader.u64()?, reader.u64()?);
-    Ok(InstalledFlow {
-        flow: whole(Flow {
-            cookie,
-            table,
-            priority,
-            matches: read_match(&mut reader)?,
-            actions: read_actions(reader)?,
-        }),
-        packets,
-        bytes,
-    })
+    Ok(((table, priority, Cookie(reader.u64()?)), reader))
 }
 
-/// Decodes the fixed part of one flow's statistics.
-fn flow_counter(reader: &mut Reader<'_>) -> Result<FlowCounter, WireError> {
-    let length = reader.u16()?;
-    let mut reader = reader.inner("a flow stats entry", length, 2)?;
-    // Table and padding.
-    reader.skip(2)?;
-    let seconds = reader.u32()?;
-    // Nanoseconds, priority, timeouts, flags and padding.
-    reader.skip(4 + 2 + 6 + 4)?;
-    Ok(FlowCounter {
-        seconds,
-        cookie: Cookie(reader.u64()?),
-        packets: reader.u64()?,
-    })
-}
-
-/// Decodes one flow monitor update (ONF extension 187); `None` for an abbreviated one, which has no
-/// flow.
 fn flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
+    let event = update_head(reader)?.map(|(event, head, rest)| match event {
+        ADDED => flow(head, rest).map(FlowEvent::Added),
+        DELETED => flow(head, rest).map(FlowEvent::Deleted),
+        _ => flow(head, rest).map(FlowEvent::Modified),
+    });
+    event.transpose()
+}
+
+/// Decodes one flow monitor update (ONF extension 187) up to its match; `None` for an abbreviated
+/// one, which has no flow.
+fn update_head<'a>(reader: &mut Reader<'a>) -> Result<Option<(u16, Head, Reader<'a>)>, WireError> {
     let length = reader.u16()?;
     let mut reader = reader.inner("a flow update", length, 2)?;
     let event = match reader.u16()? {
-        0 => FlowEvent::Added,
-        1 => FlowEvent::Deleted,
-        2 => FlowEvent::Modified,
+        event @ (ADDED | DELETED | MODIFIED) => event,
         // An abbreviated update, for a change that this connection made.
         3 => return Ok(None),
         _ => return Err(reader.error()),
@@ -261,13 +290,11 @@ fn flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
     reader.skip(4 + 2)?;
     let table = reader.u8()?;
     reader.skip(1)?;
-    Ok(Some(event(whole(Flow {
-        cookie: Cookie(reader.u64()?),
-        table,
-        priority,
-        matches: read_match(&mut reader)?,
-        actions: read_actions(reader)?,
-    }))))
+    Ok(Some((
+        event,
+        (table, priority, Cookie(reader.u64()?)),
+        reader,
+    )))
 }
 
 /// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags; `None` for LOCAL.

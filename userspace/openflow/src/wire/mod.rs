@@ -10,6 +10,7 @@ mod fields;
 mod learn;
 mod message;
 mod meter;
+mod pipeline;
 mod reader;
 mod request;
 mod rewrite;

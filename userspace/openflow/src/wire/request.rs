@@ -8,10 +8,15 @@ use super::{
     actions::{put_actions, put_resubmit},
     fields::{put_match, put_match_with},
     meter::put_config,
+    pipeline::{put_fields, put_pipeline_actions},
     rewrite::{put_rewrite_actions, put_rewrite_match},
     writer::{Unwritable, with_length},
 };
-use crate::{Cookie, Flow, Mac, Match, OfPort, RewriteFlow, lasting::Tci};
+use crate::{
+    Cookie, Flow, Mac, Match, OfPort, RewriteFlow,
+    lasting::Tci,
+    pipeline_flow::{Fields, PipelineFlow},
+};
 
 const FLOW_MOD: u8 = 14;
 const METER_MOD: u8 = 29;
@@ -31,6 +36,8 @@ const DELETE_STRICT: u8 = 4;
 const OTHERS_CHANGES: u16 = 0b1_1111;
 /// Like `OTHERS_CHANGES`, and report the connection's own changes in full too.
 const ALL_CHANGES: u16 = 0b11_1111;
+/// Like `OTHERS_CHANGES`, without actions.
+const OTHERS_MATCHES: u16 = 0b1111;
 
 const ALL_TABLES: u8 = 0xff;
 /// The wildcard for a port or group, and the buffer ID for "no buffered frame".
@@ -78,8 +85,10 @@ pub(crate) enum Request<'a> {
     Flows(Option<Cookie>),
     /// List the flows with this match or a narrower one (1.3).
     FlowsMatching(&'a Match),
-    /// List the flows of one table (1.3).
-    FlowsOfTable(u8),
+    /// List the flows with at least these fields, and with this cookie if one is given (1.3).
+    PipelineFlows(Option<Cookie>, &'a Fields),
+    /// Like [`Request::FlowEvents`], for a table's flows with at least these fields.
+    PipelineEvents(u8, &'a Fields),
     /// List the flows with one of these matches or a narrower one, then report other connections' updates (1.3).
     FlowEvents(&'a [Match]),
     /// Start a flow monitor: list this table's flows, then report each addition, deletion and modification (1.3).
@@ -100,6 +109,10 @@ pub(crate) enum Request<'a> {
     AddRewrite(Cookie, &'a RewriteFlow, Option<Tci>),
     /// Like [`Request::Delete`], for a rewrite flow with this cookie, or for one half of it.
     DeleteRewrite(Cookie, &'a RewriteFlow, Option<Tci>),
+    /// Like [`Request::Add`], for a pipeline flow with this hard timeout.
+    AddPipeline(&'a PipelineFlow, u16),
+    /// Like [`Request::Delete`], for a pipeline flow.
+    DeletePipeline(&'a PipelineFlow),
     /// Commit the bundle (1.3).
     CommitBundle,
 }
@@ -120,21 +133,16 @@ fn put_header(to: &mut BytesMut, version: Version, kind: u8, xid: u32) {
     to.put_u32(xid);
 }
 
-fn put_flow_list(
-    table: u8,
-    cookie: Option<Cookie>,
-    matches: &Match,
-    to: &mut BytesMut,
-) -> Result<(), Unwritable> {
+/// Appends the fields of a flow dump that precede its match.
+fn put_flow_list(cookie: Option<Cookie>, to: &mut BytesMut) {
     put_multipart(to, FLOWS);
-    to.put_u8(table);
+    to.put_u8(ALL_TABLES);
     to.put_bytes(0, 3);
     to.put_u32(ANY);
     to.put_u32(ANY);
     to.put_u32(0);
     to.put_u64(cookie.unwrap_or_default().0);
     to.put_u64(if cookie.is_some() { u64::MAX } else { 0 });
-    put_match(matches, to).map(drop)
 }
 
 fn put_multipart(to: &mut BytesMut, kind: u16) {
@@ -179,7 +187,8 @@ impl Request<'_> {
             | (
                 Self::Flows(_)
                 | Self::FlowsMatching(_)
-                | Self::FlowsOfTable(_)
+                | Self::PipelineFlows(..)
+                | Self::PipelineEvents(..)
                 | Self::FlowEvents(_)
                 | Self::TableEvents(_)
                 | Self::Meters
@@ -199,6 +208,8 @@ impl Request<'_> {
                 | Self::DeleteLasting(..)
                 | Self::AddRewrite(..)
                 | Self::DeleteRewrite(..)
+                | Self::AddPipeline(..)
+                | Self::DeletePipeline(_)
                 | Self::CommitBundle,
                 _,
             ) => EXPERIMENTER,
@@ -271,20 +282,46 @@ impl Request<'_> {
                 to.put_u16(0);
                 to.put_u32(meter);
             }
-            Self::Flows(cookie) => put_flow_list(ALL_TABLES, cookie, &Match::default(), to)?,
-            Self::FlowsMatching(matches) => put_flow_list(ALL_TABLES, None, matches, to)?,
-            Self::FlowsOfTable(table) => put_flow_list(table, None, &Match::default(), to)?,
+            Self::Flows(cookie) => {
+                put_flow_list(cookie, to);
+                put_match(&Match::default(), to)?;
+            }
+            Self::FlowsMatching(matches) => {
+                put_flow_list(None, to);
+                put_match(matches, to)?;
+            }
+            Self::PipelineFlows(cookie, fields) => {
+                put_flow_list(cookie, to);
+                put_fields(fields, to)?;
+            }
+            Self::PipelineEvents(table, fields) => {
+                put_multipart(to, MULTIPART_EXPERIMENTER);
+                put_experimenter(to, ONF, FLOW_MONITOR);
+                put_flow_monitor(xid, OTHERS_MATCHES, table, |to| put_fields(fields, to), to)?;
+            }
             Self::FlowEvents(matches) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
                 for (id, matches) in (0..).zip(matches) {
-                    put_flow_monitor(id, OTHERS_CHANGES, ALL_TABLES, matches, to)?;
+                    put_flow_monitor(
+                        id,
+                        OTHERS_CHANGES,
+                        ALL_TABLES,
+                        |to| put_match(matches, to),
+                        to,
+                    )?;
                 }
             }
             Self::TableEvents(table) => {
                 put_multipart(to, MULTIPART_EXPERIMENTER);
                 put_experimenter(to, ONF, FLOW_MONITOR);
-                put_flow_monitor(0, ALL_CHANGES, table, &Match::default(), to)?;
+                put_flow_monitor(
+                    0,
+                    ALL_CHANGES,
+                    table,
+                    |to| put_match(&Match::default(), to),
+                    to,
+                )?;
             }
             Self::DeleteByCookie(cookie) => {
                 put_flow_mod(DELETE, cookie, ALL_TABLES, 0, 0, to);
@@ -322,6 +359,15 @@ impl Request<'_> {
                 put_rewrite_match(flow, tci, to)?;
                 put_rewrite_actions(flow, to)
             })?,
+            Self::AddPipeline(flow, timeout) => put_bundled(xid, to, |to| {
+                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeout, to);
+                put_fields(&flow.fields, to)?;
+                put_pipeline_actions(&flow.actions, to)
+            })?,
+            Self::DeletePipeline(flow) => put_bundled(xid, to, |to| {
+                put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
+                put_fields(&flow.fields, to).map(drop)
+            })?,
             Self::DeleteRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
                 put_flow_mod(DELETE_STRICT, cookie, flow.table, flow.priority, 0, to);
                 put_rewrite_match(flow, tci, to)
@@ -350,13 +396,13 @@ fn put_flow_monitor(
     id: u32,
     flags: u16,
     table: u8,
-    matches: &Match,
+    put_match: impl FnOnce(&mut BytesMut) -> Result<u16, Unwritable>,
     to: &mut BytesMut,
 ) -> Result<(), Unwritable> {
     to.put_u32(id);
     to.put_u16(flags);
     let mut matching = BytesMut::new();
-    to.put_u16(put_match(matches, &mut matching)?);
+    to.put_u16(put_match(&mut matching)?);
     to.put_u32(ANY);
     to.put_u8(table);
     to.put_bytes(0, 3);

@@ -6,6 +6,7 @@ pub mod incidents;
 mod mirror_mode;
 pub mod relay;
 mod request_drops;
+mod server_clock;
 pub mod why;
 
 pub(crate) mod root {
@@ -21,7 +22,11 @@ pub(crate) mod audit {
 }
 
 pub(crate) mod mirror {
-    pub use super::{mirror_mode::AUTO_MAX_ROWS, request_drops::RequestDrops};
+    pub use super::{
+        mirror_mode::AUTO_MAX_ROWS,
+        request_drops::RequestDrops,
+        server_clock::{ServerClock, compare},
+    };
     pub use crate::{
         base::time::{Millis, Now},
         mirroring::writer::{BatchId, Errors, Failure, FailureKind},

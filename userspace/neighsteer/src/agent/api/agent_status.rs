@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_contract::status::Problem;
-use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits};
+use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup};
 use serde::{Deserialize, Serialize};
 
 use super::retired;
@@ -109,6 +109,12 @@ pub(crate) struct AgentStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) lasting_flows: ByBridge<Lasting>,
+    /// Whether followers without a row use the source's binding.
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) shared_lookup: ByBridge<shared_lookup::Status>,
 }
 
 /// A value for each bridge; `None` on the host of a DPU, and from an older agent.

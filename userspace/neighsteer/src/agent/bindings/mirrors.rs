@@ -1,6 +1,11 @@
 //! Runs one mirror for each bridge. All mirrors share one southbound connection.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Instant,
+};
 
 use crate::{
     agent::{
@@ -10,10 +15,9 @@ use crate::{
     },
     ids::Mac,
     mirror::{
-        BindingFlows, BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason,
-        RowWrite, Settings, Status, TABLE,
+        BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason, RowWrite,
+        Settings, Status, TABLE,
     },
-    openflow::Cookie,
     ovsdb::{Change, Client, Lock, LockState},
     time::Now,
 };
@@ -137,23 +141,14 @@ impl Mirrors {
         probes.collect()
     }
 
-    /// When a mirror needs the next reading of OVN's flow counters.
-    pub(crate) fn next_reading(&self) -> Option<Instant> {
-        let next = self.set.mirrors.values().filter_map(Mirror::next_reading);
-        Some(self.clock.instant(next.min().filter(|_| self.can_write())?))
-    }
-
-    /// Records that a reading starts, and returns the cookies of some rows.
-    pub(crate) fn start_reading(&mut self) -> Vec<Cookie> {
-        let (mirrors, now) = (self.set.mirrors.values_mut(), self.clock.now());
-        mirrors
-            .flat_map(|mirror| mirror.start_reading(now))
-            .collect()
-    }
-
-    pub(crate) fn apply_reading(&mut self, flows: &BindingFlows) {
-        for mirror in self.set.mirrors.values_mut() {
-            mirror.apply_reading(flows, self.clock.now());
+    /// Sets the bridges whose followers use the shared lookup, and the pairs that need a row.
+    pub(crate) fn set_shared_lookup(
+        &mut self,
+        active: &BTreeSet<Arc<str>>,
+        used: &[(Arc<str>, IpAddr)],
+    ) {
+        for (bridge, mirror) in &mut self.set.mirrors {
+            mirror.set_shared_lookup(active.contains(bridge).then_some(used));
         }
     }
 

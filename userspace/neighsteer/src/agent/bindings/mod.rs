@@ -1,10 +1,10 @@
 //! Gives followers their MAC bindings: mirrored rows, replies to their requests and static bindings of node IPs.
 
-pub(crate) mod flow_counters;
 pub mod mirrors;
 pub mod node_ips;
 pub(crate) mod node_probes;
 pub(crate) mod redirector;
 pub(crate) mod resolvers;
 pub(crate) mod scan_limits;
+pub(crate) mod shared_lookup;
 pub mod static_rows;

@@ -31,12 +31,7 @@ impl Driver {
             Command::Nodes => {
                 let groups = self.model.topology().groups.iter();
                 let known = groups.filter_map(|group| {
-                    let mut ips = self.nodes.as_ref()?.node_ips(&group.bridge);
-                    let mirror =
-                        (self.mirrors.as_ref()).and_then(|all| all.of_bridge(&group.bridge));
-                    ips.asked
-                        .extend(mirror.iter().flat_map(|mirror| mirror.beyond_budget()));
-                    Some((&group.bridge, ips))
+                    Some((&group.bridge, self.nodes.as_ref()?.node_ips(&group.bridge)))
                 });
                 serde_json::to_value(BTreeMap::from_iter(known))?
             }
@@ -116,6 +111,7 @@ impl Driver {
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
+            shared_lookup: Some(self.lookup_status()),
             ..status
         }
     }

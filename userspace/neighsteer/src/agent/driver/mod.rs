@@ -8,6 +8,7 @@ mod nodes;
 mod reconcile;
 mod redirects;
 mod resolvers;
+mod shared_lookup;
 mod start;
 
 pub(crate) use start::run_with;
@@ -25,15 +26,15 @@ use tokio::{
 use super::{
     api::{agent_status::DatabaseStatus, socket::Control},
     bindings::{
-        flow_counters::FlowCounters, mirrors::Mirrors, node_ips::NodeBindings,
-        redirector::Redirector, resolvers::Resolvers, scan_limits::Scans,
+        mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
+        scan_limits::Scans, shared_lookup::SharedLookup,
     },
     config::AgentConfig,
     db::connect::Databases,
     dpu::representors::HostSide,
     ebpf::attach::Attachments,
     model::Model,
-    monitor::{Neighbours, switch::integration_bridge},
+    monitor::Neighbours,
     process::{lock, watchdog::Activity},
     state::StateFile,
     steering::{Managers, Statuses, lasting::Losses},
@@ -62,7 +63,7 @@ struct Driver {
     links: Option<LinkWatch>,
     /// `None` if `disable-udn-arp-ndp-flood` is off: then nothing is written to the southbound database.
     mirrors: Option<Mirrors>,
-    flow_counters: FlowCounters,
+    lookup: SharedLookup,
     /// The bindings for node IPs. `None` if the agent started with none of these: steering enabled, a source of Node
     /// objects, `--keep-rows`, static bindings of an earlier run.
     nodes: Option<NodeBindings>,
@@ -100,12 +101,7 @@ impl Driver {
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
             let rows_due = (self.nodes.as_ref()).and_then(|nodes| nodes.rows.next_deadline());
-            let reading_due =
-                (self.mirrors.as_ref()).and_then(|all| self.flow_counters.next_deadline(all));
-            let due = [mirrors_due, rows_due, reading_due]
-                .into_iter()
-                .flatten()
-                .min();
+            let due = [mirrors_due, rows_due].into_iter().flatten().min();
             tokio::select! {
                 biased;
                 () = &mut shutdown => {
@@ -130,11 +126,7 @@ impl Driver {
                         mirrors.settle(done);
                     }
                 }
-                flows = self.flow_counters.finished() => {
-                    if let Some((mirrors, flows)) = self.mirrors.as_mut().zip(flows) {
-                        mirrors.apply_reading(&flows);
-                    }
-                }
+                () = self.lookup.changed() => self.apply_lookup_report(),
                 are_nodes_new = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if are_nodes_new? {
                     self.nodes_changed();
                 },
@@ -174,10 +166,9 @@ impl Driver {
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");
         self.update_resolvers();
+        self.update_lookup_exceptions();
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.pump();
-            self.flow_counters
-                .pump(mirrors, || integration_bridge(self.model.rows()));
         }
         if (self.nodes.as_mut()).is_some_and(NodeBindings::follow_rows) {
             self.reconcile();

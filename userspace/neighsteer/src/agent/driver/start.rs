@@ -17,8 +17,8 @@ use crate::{
             socket::Control,
         },
         bindings::{
-            flow_counters::FlowCounters, mirrors::Mirrors, node_ips::NodeBindings,
-            redirector::Redirector, resolvers::Resolvers, scan_limits::Scans,
+            mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
+            scan_limits::Scans, shared_lookup::SharedLookup,
         },
         clock::Clock,
         config::AgentConfig,
@@ -113,6 +113,7 @@ pub(crate) async fn run_with(
     let clock = Clock::start();
     let resolvers = Resolvers::start(&switch).context("cannot start the resolver's thread")?;
     let redirector = Redirector::new(&switch, clock.clone());
+    let lookup = SharedLookup::start(switch.clone(), clock.clone());
     let duties = duties_of(&model, &config, &state, &Statuses::new());
     let wanted = desired_of(&model, &duties);
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
@@ -152,7 +153,7 @@ pub(crate) async fn run_with(
     };
     let statuses = followed.map(|followed| (followed.database.name(), connected.clone()));
     let mut driver = Driver {
-        flow_counters: FlowCounters::new(config.switch()),
+        lookup,
         scans: Scans::start(&config, &databases.chassis),
         config,
         databases,

@@ -163,8 +163,9 @@ fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Mirror")]
 pub struct MirrorArgs {
-    /// auto: every follower gets the neighbours that fit a budget of rows, first those that pods use. all: every
-    /// follower gets every neighbour. asked: a follower gets next hops, and resolves other neighbours when it needs them
+    /// auto: followers use the source's bindings, and get rows for next hops and the neighbours that they keep using.
+    /// all: every follower gets a row for every neighbour. asked: a follower gets next hops, and resolves other
+    /// neighbours when it needs them
     #[arg(
         long = "mirror",
         value_enum,
@@ -174,6 +175,9 @@ pub struct MirrorArgs {
         env = "NEIGHSTEER_MIRROR"
     )]
     to: MirrorTo,
+    /// Write no flows to OVN's integration bridge. --mirror auto then works like --mirror asked
+    #[arg(long, env = "NEIGHSTEER_NO_SHARED_LOOKUP", switch())]
+    no_shared_lookup: bool,
     /// The time before a follower's row is refreshed again. At most three quarters of the age threshold
     /// [default: half of the age threshold]
     #[arg(
@@ -201,8 +205,8 @@ pub struct MirrorArgs {
         value_parser = Ranged::<usize>::new().range(1..=100_000)
     )]
     mirror_rows: usize,
-    /// The maximum number of neighbours that are mirrored on a bridge. Next hops do not count. With --mirror auto,
-    /// neighbours that pods use may double it [default: what fits 25,000 rows, or 250,000 with --mirror all; at most 4000]
+    /// The maximum number of neighbours that are copied to a follower. Next hops do not count
+    /// [default: what fits 250,000 rows on a bridge, from 100 to 4000]
     #[arg(
         long,
         env = "NEIGHSTEER_MIRROR_NEIGHBOURS",
@@ -237,7 +241,10 @@ impl AgentSettings {
             self.tag.is_none() || self.datapath == HookArg::Tc,
             "--tag needs --datapath tc: a frame has no mark before tc"
         );
-        let gates = self.gates()?.with_lasting_flows(!self.no_lasting_flows);
+        let gates = self
+            .gates()?
+            .with_lasting_flows(!self.no_lasting_flows)
+            .with_shared_lookup(!self.mirror.no_shared_lookup);
         self.connection.host.mode.check(gates)?;
         let startup_timeout = Duration::from_secs(self.startup_timeout);
         let mirror = &self.mirror;

@@ -12,7 +12,7 @@ use crate::{
     diagnosis::evidence::BindingTable,
     ids::Mac,
     mirroring::{
-        mirror::{BindingRow, GroupMembers, RowState, ServerClock, Settings, compare},
+        mirror::{BindingRow, GroupMembers, RowState, Settings, compare_rows},
         statics::StaticRow,
     },
     model::constants::BUFFER_TIMEOUT_MS,
@@ -39,7 +39,6 @@ pub fn mirrored(
         cooldown_ms: Some(u64::MAX),
         ..Settings::default()
     };
-    let clock = ServerClock::from_rows(rows, &members, now);
     let of_source = rows
         .iter()
         .filter(|row| row.port == group.source.external_port);
@@ -55,7 +54,7 @@ pub fn mirrored(
         let rows = routers.entry(&follower.external_port).or_default();
         rows.router = Arc::clone(&follower.name);
     }
-    for compared in compare(rows, &members, &settings, &clock, now) {
+    for compared in compare_rows(rows, &members, &settings, now) {
         let Some(router) = routers.get_mut(&*compared.follower.port) else {
             continue;
         };

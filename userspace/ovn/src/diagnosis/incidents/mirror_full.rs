@@ -4,9 +4,7 @@ use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
 
 impl Inspection<'_> {
     pub(super) fn mirror_full(&self) -> Option<Finding> {
-        // A full budget of `auto` is normal on a large segment.
-        let mirror = self.evidence.mirror.filter(|mirror| !mirror.has_budget())?;
-        let (left_out, max) = mirror.left_out();
+        let (left_out, max) = self.evidence.mirror?.left_out();
         (left_out > 0).then(|| {
             let diagnosis = Diagnosis {
                 what: format!("the mirror leaves out {}: its limit is {max}", counted(left_out, "neighbour")),

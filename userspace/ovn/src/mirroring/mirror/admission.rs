@@ -6,62 +6,13 @@
 //! * A next hop is always admitted, and does not count.
 //! * A neighbour stays admitted as long as the source knows it, and then as long as its followers' rows live.
 //! * A quarter of the limit is reserved for MACs with few addresses. A flood under one MAC cannot take it.
-//! * A neighbour that pods use displaces one that no pod uses. Nothing displaces a neighbour that is in use.
-//!
-//! The rows of a displaced neighbour stay until they expire, and count until then. So a [`Demand`] may exceed the limit by
-//! a fixed amount, which also bounds the displacements in one age threshold.
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
 use crate::{base::time::Millis, ids::Mac};
-
-/// From this many packets on, a neighbour's use is more than a scan's ping or SYN.
-const STEADY_PACKETS: u64 = 5;
-/// From this many routers on, several networks want a neighbour. That may still be one tenant's scan.
-const SEVERAL_ROUTERS: usize = 3;
-/// From this many routers on, many networks want a neighbour, however few packets they send.
-const MANY_ROUTERS: usize = 10;
-
-/// How much pods use a neighbour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Demand {
-    /// A request or a few packets, as in a scan.
-    Brief,
-    SeveralNetworks,
-    Steady,
-    ManyNetworks,
-}
-
-impl Demand {
-    /// The demand if `routers` have requested the neighbour or sent it `packets` in all.
-    pub(super) const fn of(routers: usize, packets: u64) -> Option<Self> {
-        match (routers, packets) {
-            (0, _) => None,
-            (MANY_ROUTERS.., _) => Some(Self::ManyNetworks),
-            (SEVERAL_ROUTERS.., _) if packets >= STEADY_PACKETS * SEVERAL_ROUTERS as u64 => {
-                Some(Self::ManyNetworks)
-            }
-            (_, STEADY_PACKETS..) => Some(Self::Steady),
-            (SEVERAL_ROUTERS.., _) => Some(Self::SeveralNetworks),
-            _ => Some(Self::Brief),
-        }
-    }
-
-    /// Up to which number of neighbours this demand gets a place. Each keeps places that a lower one cannot take.
-    const fn limit(self, max: usize) -> usize {
-        let quarters = match self {
-            Self::Brief => 1,
-            Self::SeveralNetworks => 2,
-            Self::Steady => 3,
-            Self::ManyNetworks => 4,
-        };
-        max.saturating_add(max.div_ceil(4).saturating_mul(quarters))
-    }
-}
 
 #[derive(Clone, Copy, Debug)]
 struct Admitted {
@@ -80,10 +31,6 @@ pub(super) struct Admission {
     waiting: BTreeMap<IpAddr, Mac>,
     /// The next hops among `held`.
     next_hops: BTreeSet<IpAddr>,
-    /// The neighbours that have lost their place, each with the time by which its rows have expired.
-    displaced: BTreeMap<IpAddr, Millis>,
-    /// The admitted and waiting neighbours that pods use, each with the time until which that counts.
-    in_use: BTreeMap<IpAddr, (Demand, Millis)>,
 }
 
 impl Admission {
@@ -103,27 +50,6 @@ impl Admission {
         self.held.len()
     }
 
-    /// The neighbours that are not mirrored because of the limit `max`.
-    pub(super) fn left_out(&self) -> impl Iterator<Item = IpAddr> {
-        self.waiting.keys().copied()
-    }
-
-    /// Orders neighbours by importance: next hops are greatest, then those that pods use.
-    pub(super) fn rank(&self, ip: IpAddr) -> (bool, Option<Demand>) {
-        let demand = self.in_use.get(&ip).map(|(demand, _)| *demand);
-        (self.next_hops.contains(&ip), demand)
-    }
-
-    /// Whether a neighbour is not admitted, but more use could get it a place.
-    pub(super) fn may_admit(&self, ip: IpAddr) -> bool {
-        !self.has(ip) && self.counted() < Demand::ManyNetworks.limit(self.max)
-    }
-
-    /// Whether a neighbour is a next hop, or pods use it.
-    fn is_needed(&self, ip: IpAddr) -> bool {
-        self.rank(ip) != (false, None)
-    }
-
     /// How many neighbours are not mirrored because of the limit `max`.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
@@ -135,40 +61,13 @@ impl Admission {
         let is_admitted = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if is_admitted {
             self.hold(ip, mac);
-            self.next_hops.extend(is_next_hop.then_some(ip));
+            if is_next_hop {
+                self.next_hops.insert(ip);
+            }
         } else {
             self.waiting.insert(ip, mac);
         }
         is_admitted
-    }
-
-    /// Records that pods use a neighbour, and returns whether that has admitted it. `until` is one age threshold ahead.
-    pub(super) fn demand(&mut self, ip: IpAddr, demand: Demand, until: Millis) -> bool {
-        let waiting = self.waiting.get(&ip).copied();
-        let demand = self.rank(ip).1.map_or(demand, |former| former.max(demand));
-        if waiting.is_some() || self.has(ip) {
-            self.in_use.insert(ip, (demand, until));
-        }
-        let others = self.counted() - usize::from(self.displaced.contains_key(&ip));
-        let Some(mac) = waiting.filter(|_| others < demand.limit(self.max)) else {
-            return false;
-        };
-        if self.held.len() - self.next_hops.len() >= self.max {
-            // A MAC with many addresses is most likely a forger's.
-            let unused = self.held.iter().filter(|(ip, _)| !self.is_needed(**ip));
-            let unused = unused
-                .max_by_key(|(_, entry)| (entry.until.is_some(), self.by_mac.get(&entry.mac)));
-            match unused {
-                Some((&other, &entry)) => {
-                    self.send_back(other, entry);
-                    self.displaced.insert(other, entry.until.unwrap_or(until));
-                }
-                None if demand == Demand::Brief => return false,
-                None => {}
-            }
-        }
-        self.hold(ip, mac);
-        true
     }
 
     /// Records that the source has lost its row for a neighbour. A waiting one is removed. An admitted one counts
@@ -177,8 +76,6 @@ impl Admission {
         self.waiting.remove(&ip);
         if let Some(entry) = self.held.get_mut(&ip) {
             entry.until.get_or_insert(until);
-        } else {
-            self.in_use.remove(&ip);
         }
     }
 
@@ -189,28 +86,21 @@ impl Admission {
         is_next_hop: impl Fn(IpAddr) -> bool,
         now: Millis,
     ) -> Vec<IpAddr> {
-        self.displaced.retain(|_, until| now < *until);
-        self.in_use.retain(|_, (_, until)| now < *until);
-        let mut held = Vec::from_iter(self.held.clone());
-        held.sort_by_key(|(ip, _)| Reverse(self.rank(*ip)));
         let mut kept = 0;
-        for (ip, entry) in held {
-            let max = if self.in_use.contains_key(&ip) {
-                Demand::ManyNetworks.limit(self.max)
-            } else {
-                self.max
-            };
+        for (ip, entry) in self.held.clone() {
             if entry.until.is_some_and(|until| until <= now) {
                 self.take(ip);
-            } else if kept < max || is_next_hop(ip) {
+            } else if kept < self.max || is_next_hop(ip) {
                 kept += usize::from(!is_next_hop(ip));
             } else {
-                self.send_back(ip, entry);
+                self.take(ip);
+                if entry.until.is_none() {
+                    self.waiting.insert(ip, entry.mac);
+                }
             }
         }
-        let mut waiting = Vec::from_iter(self.waiting.clone());
-        waiting.sort_by_key(|(ip, _)| Reverse(self.rank(*ip)));
-        let admitted = (waiting.into_iter()).filter(|(ip, mac)| self.admit(*ip, *mac, false));
+        let waiting = self.waiting.clone().into_iter();
+        let admitted = waiting.filter(|(ip, mac)| self.admit(*ip, *mac, false));
         admitted.map(|(ip, _)| ip).collect()
     }
 
@@ -223,27 +113,14 @@ impl Admission {
         } else {
             self.max - self.max / 4
         };
-        self.counted() < max
-    }
-
-    /// How many neighbours count against the limit.
-    fn counted(&self) -> usize {
-        self.held.len() - self.next_hops.len() + self.displaced.len()
+        self.held.len() - self.next_hops.len() < max
     }
 
     fn hold(&mut self, ip: IpAddr, mac: Mac) {
         self.waiting.remove(&ip);
-        self.displaced.remove(&ip);
         self.take(ip);
         self.held.insert(ip, Admitted { mac, until: None });
         *self.by_mac.entry(mac).or_default() += 1;
-    }
-
-    /// Takes a neighbour's place. It waits for another if the source still knows it.
-    fn send_back(&mut self, ip: IpAddr, entry: Admitted) {
-        self.take(ip);
-        self.waiting
-            .extend(entry.until.is_none().then_some((ip, entry.mac)));
     }
 
     fn take(&mut self, ip: IpAddr) {

@@ -13,6 +13,8 @@ const LEARNING_MS: u64 = 2_000;
 /// For how much of that time the rows of other routers wait, ms. If OVN's meter has dropped requests, their routers
 /// still get a copy before TCP's first retry.
 const OTHERS_WAIT_MS: u64 = 500;
+/// For how long those rows still wait after a requested row has appeared, ms.
+const QUIET_MS: u64 = 50;
 /// The size of a router's token bucket: for how many new addresses in a burst its requests are tracked.
 const REQUEST_BURST: u64 = 200;
 const REQUESTS_PER_SECOND: u64 = 20;
@@ -39,6 +41,8 @@ struct Request {
 pub(super) struct Requests {
     waiting: BTreeMap<Key, Request>,
     budgets: BTreeMap<Slot, Budget>,
+    /// When OVN last made a requested row for each neighbour.
+    answered: BTreeMap<IpAddr, Millis>,
 }
 
 impl Requests {
@@ -93,32 +97,32 @@ impl Requests {
         is_waiting.then_some(request.learns_until)
     }
 
-    /// The neighbours that a router waits for, if it has requested them or they came up within `OTHERS_WAIT_MS`.
-    pub(super) fn recent(&self, now: Millis) -> impl Iterator<Item = IpAddr> {
-        let waiting = self.waiting.iter().filter(move |(_, request)| {
+    /// Until when a neighbour's copies wait, because OVN is making rows for it. Further routers' requests may be
+    /// queued in ovs-vswitchd then, and a copy for one of them would fail ovn-controller's transaction.
+    pub(super) fn delay(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
+        let is_learning = self.waiting.range(all(ip)).any(|(_, request)| {
             request.learns_until.since(now) > LEARNING_MS - OTHERS_WAIT_MS
                 && now.since(request.last) < BUFFER_TIMEOUT_MS
         });
-        waiting.map(|(key, _)| key.ip)
+        let last = if is_learning {
+            now
+        } else {
+            *self.answered.get(&ip)?
+        };
+        Some(last.after(QUIET_MS)).filter(|until| now < *until)
     }
 
     /// Whether any router waits for a neighbour.
     pub(super) fn wait_for(&self, ip: IpAddr, now: Millis) -> bool {
-        self.routers(ip, now) > 0
-    }
-
-    /// How many routers wait for a neighbour.
-    pub(super) fn routers(&self, ip: IpAddr, now: Millis) -> usize {
-        let waiting = self.waiting.range(all(ip));
-        waiting
-            .filter(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
-            .count()
+        let mut waiting = self.waiting.range(all(ip));
+        waiting.any(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
     }
 
     /// Records that a router has its row. Returns the time since its first request in ms, if it was
     /// waiting.
     pub(super) fn answered(&mut self, key: Key, now: Millis) -> Option<u64> {
         let request = self.waiting.remove(&key)?;
+        self.answered.insert(key.ip, now);
         let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
         is_waiting.then(|| now.since(request.first))
     }
@@ -153,6 +157,7 @@ impl Requests {
     /// Forgets the requests for which OVN buffers no packet any more, and the budgets that are full
     /// again.
     pub(super) fn purge(&mut self, now: Millis) {
+        self.answered.retain(|_, at| now.since(*at) < QUIET_MS);
         self.waiting
             .retain(|_, request| now.since(request.last) < BUFFER_TIMEOUT_MS);
         self.budgets

@@ -150,11 +150,6 @@ impl Table {
         rows.map(|(slot, row)| (*slot, row.mac))
     }
 
-    /// The rows for a neighbour, each with its port's slot.
-    pub(super) fn stored(&self, ip: IpAddr) -> &[(Slot, StoredRow)] {
-        self.rows.rows_for(ip)
-    }
-
     /// The neighbours for which any port has a row.
     pub(crate) fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.rows.ips()

@@ -14,10 +14,6 @@ use crate::{
     ovsdb::{Operation, Uuid},
 };
 
-/// As the timestamp of an update, deletes the row. An old timestamp would not do: ovn-northd looks at a row's age only
-/// when it expects some row to expire. [`RowWrite`] is released, and cannot get another variant.
-pub(super) const EXPIRED: i64 = i64::MIN;
-
 /// An insert or an update of one `MAC_Binding` row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowWrite {
@@ -92,11 +88,6 @@ impl RowChange for RowWrite {
                 .set("mac", mac.to_string())
                 .set("timestamp", *timestamp)
                 .into(),
-            Self::Update {
-                uuid,
-                timestamp: EXPIRED,
-                ..
-            } => Operation::delete(TABLE).by_uuid(*uuid).into(),
             Self::Update {
                 uuid,
                 mac,

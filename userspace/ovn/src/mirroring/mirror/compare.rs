@@ -1,22 +1,17 @@
 //! Compares every follower's rows with the source's. It needs nothing but the rows, and so it also checks
 //! the state machine.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use serde::Serialize;
 
 use super::{
     binding_row::{BindingRow, SourceBinding, StoredRow},
     binding_write::{RowOperation, RowWrite},
-    decide::{Ages, Need, Times, decide},
+    decide::{Ages, Need, decide, timestamp},
     members::{GroupMembers, Member},
     mirror_settings::Settings,
     reasons::{Reason, Skip},
-    server_clock::ServerClock,
 };
 use crate::{base::time::Now, ids::Mac};
 
@@ -30,7 +25,7 @@ pub enum RowState {
     Stale,
     /// The follower has no row, and should get one.
     Missing,
-    /// The follower has no row and gets none, because the source's row is about to expire.
+    /// The follower's row is absent or differs, and stays so, because the source's row is about to expire.
     Expiring,
     /// The follower has no row, and gets one only by sending a request itself.
     Unasked,
@@ -60,12 +55,12 @@ pub struct Compared<'a> {
 /// Compares all followers' rows with the source's. The result is ordered by neighbour, then like
 /// `members.followers`. It leaves out the neighbours that are never mirrored: nodes' addresses,
 /// addresses that are not on the external network, and those with a MAC of all zeros or all ones.
+#[doc(hidden)]
 #[must_use]
-pub fn compare<'a>(
+pub fn compare_rows<'a>(
     rows: &[&'a BindingRow],
     members: &'a GroupMembers,
     settings: &Settings,
-    clock: &ServerClock,
     now: Now,
 ) -> Vec<Compared<'a>> {
     let source = members.source.as_ref();
@@ -74,7 +69,6 @@ pub fn compare<'a>(
     for row in rows.iter().copied().filter(|row| !is_source(&row.port)) {
         by_port.entry((&row.port, row.ip)).or_default().push(row);
     }
-    let times = Times::new(clock, now);
     let mut compared = Vec::new();
     for (ip, source_binding) in source_bindings(rows, members) {
         let source_age = source.and_then(|source| source.age_ms(ip));
@@ -100,7 +94,7 @@ pub fn compare<'a>(
                 stored.as_ref(),
                 follower.datapath,
                 ages,
-                times,
+                now,
             );
             if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
                 need = Need::Nothing(Skip::NotAsked, None);
@@ -110,7 +104,7 @@ pub fn compare<'a>(
                 mac: source_binding.mac,
                 follower,
                 row,
-                state: state(need, row.is_some()),
+                state: state(need, row, source_binding.mac),
                 need,
                 source_binding: source_binding.clone(),
             });
@@ -120,7 +114,7 @@ pub fn compare<'a>(
 }
 
 /// The operations that bring every follower's rows in line with the source's, in the order of
-/// [`compare`]. Their reasons are only [`Reason::Fill`], [`Reason::Correction`] and
+/// neighbours and followers. Their reasons are only [`Reason::Fill`], [`Reason::Correction`] and
 /// [`Reason::Refresh`], since rows have no history.
 #[must_use]
 pub fn recompute<'a>(
@@ -130,20 +124,14 @@ pub fn recompute<'a>(
     now: Now,
 ) -> Vec<RowOperation> {
     let rows: Vec<&BindingRow> = rows.into_iter().collect();
-    let clock = ServerClock::from_rows(&rows, members, now);
-    with_clock(&rows, members, settings, &clock, now)
-}
-
-/// Like [`recompute`], with a given estimate of the server's clock.
-pub(super) fn with_clock(
-    rows: &[&BindingRow],
-    members: &GroupMembers,
-    settings: &Settings,
-    clock: &ServerClock,
-    now: Now,
-) -> Vec<RowOperation> {
     let operation = |compared: Compared<'_>| {
-        let timestamp = clock.stamp(compared.source_binding.timestamp, now);
+        let timestamp = timestamp(
+            &compared.source_binding,
+            compared.ip,
+            compared.follower,
+            members,
+            now,
+        );
         let write = RowWrite::of(
             compared.need,
             compared.follower,
@@ -162,25 +150,8 @@ pub(super) fn with_clock(
             reason,
         ))
     };
-    let compared = compare(rows, members, settings, clock, now);
+    let compared = compare_rows(&rows, members, settings, now);
     compared.into_iter().filter_map(operation).collect()
-}
-
-impl ServerClock {
-    /// Estimates the southbound server's clock from the timestamps in the source's and the followers' rows.
-    #[must_use]
-    pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
-        let mut clock = Self::default();
-        let ports: BTreeSet<&str> = (members.source.iter().chain(&members.followers))
-            .map(|member| &*member.port)
-            .collect();
-        for row in rows {
-            if ports.contains(&*row.port) {
-                clock.observe(row.timestamp, false, now);
-            }
-        }
-        clock
-    }
 }
 
 /// The bindings that followers should have, from the source's newest readable rows.
@@ -211,14 +182,14 @@ fn source_bindings(
     source_bindings.collect()
 }
 
-const fn state(need: Need, has_row: bool) -> RowState {
+fn state(need: Need, row: Option<&BindingRow>, mac: Mac) -> RowState {
     match need {
         Need::Insert => RowState::Missing,
         Need::Correct(_) => RowState::Wrong,
         Need::Refresh(_) => RowState::Stale,
         Need::Nothing(Skip::OtherDatapath, _) => RowState::OtherDatapath,
-        Need::Nothing(Skip::NotAsked, _) if !has_row => RowState::Unasked,
-        Need::Nothing(..) if has_row => RowState::Right,
+        Need::Nothing(Skip::NotAsked, _) if row.is_none() => RowState::Unasked,
+        Need::Nothing(..) if row.is_some_and(|row| row.mac == Some(mac)) => RowState::Right,
         Need::Nothing(..) => RowState::Expiring,
     }
 }

@@ -49,7 +49,7 @@ pub enum Recipients {
     /// are not seen.
     #[default]
     All,
-    /// All followers, but these writes wait while routers send requests. A router that sends one
+    /// All followers, but a neighbour's copies wait while routers request it. A router that sends one
     /// learns the neighbour itself.
     AskersFirst,
     /// Only followers that send a request, and OVN makes their rows from the reply. The mirror
@@ -103,7 +103,7 @@ impl GroupMembers {
         members.map(|member| &member.port)
     }
 
-    /// Whether a neighbour is meant for every follower: in mode `asked` only a next hop is, and one of `nodes` never.
+    /// Whether a neighbour is meant for every follower: except in mode `all` only a next hop is, and one of `nodes` never.
     /// This checks neither `refuse` nor the limit of neighbours.
     #[must_use]
     pub fn is_for_all(&self, ip: IpAddr) -> bool {

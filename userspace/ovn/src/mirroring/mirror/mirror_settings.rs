@@ -26,12 +26,10 @@ pub struct Settings {
     pub coalesce_ms: u64,
     /// The interval between full comparisons of all rows.
     pub compare_ms: u64,
-    /// The time over which the refreshes that are due after a start or a reconnection are spread. With 0, no write
-    /// is spread or paced.
+    /// Has no effect.
     pub spread_ms: u64,
-    /// The most neighbours that are copied to all followers; next hops are copied beyond it. `None` means 250,000
-    /// divided by the number of followers, but at least 100 and at most 4,000. With `--mirror auto` it means 25,000
-    /// divided by that number, and neighbours that pods use may exceed the limit.
+    /// The most neighbours that are copied to a follower; next hops are copied beyond it. `None` means 250,000
+    /// divided by the number of followers, but at least 100 and at most 4,000.
     pub neighbours: Option<usize>,
 }
 
@@ -60,16 +58,7 @@ const COOLDOWN_WITHOUT_AGING_MS: u64 = 150_000;
 /// takes more than a gigabyte.
 const MAX_ROWS: usize = 250_000;
 
-/// The default budget of `--mirror auto`: the followers' rows on one bridge. docs/reference/mirror.md has its cost.
-pub(super) const BUDGET_ROWS: usize = 25_000;
-
 impl Settings {
-    /// The neighbours that fit the budget of `--mirror auto`, given the number of followers.
-    pub(super) fn budget(&self, followers: usize) -> usize {
-        let max = (BUDGET_ROWS / followers.max(1)).clamp(1, 4_000);
-        self.neighbours.unwrap_or(max)
-    }
-
     /// The most neighbours that are mirrored, given the number of followers.
     pub(super) fn neighbours(&self, followers: usize) -> usize {
         let max = (MAX_ROWS / followers.max(1)).clamp(100, 4_000);

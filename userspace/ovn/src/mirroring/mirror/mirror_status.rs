@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    counters::Counters, mac_flaps::Moving, members::Recipients, mode::ModeStatus,
-    queue::QueueDepth, server_clock::ClockState,
+    counters::Counters, members::Recipients, mode::ModeStatus, neighbour_macs::Moving,
+    queue::QueueDepth,
 };
 
 /// One mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the metrics.
@@ -21,9 +21,9 @@ pub struct Status {
     pub followers: usize,
     /// The number of the source's bindings.
     pub bindings: usize,
-    /// How many neighbours are mirrored at most, next hops aside.
+    /// How many neighbours are copied to a follower at most, next hops aside.
     pub most_neighbours: usize,
-    /// How many neighbours are not copied because of `most_neighbours`; 0 in mode `asked`.
+    /// How many neighbours are not copied because of `most_neighbours`; 0 unless the mode is `all`.
     pub left_out: usize,
     /// The first ten neighbours whose MAC keeps changing. Their changes may reach the followers
     /// late.
@@ -46,9 +46,35 @@ pub struct Status {
     pub in_flight: usize,
     /// How long the oldest new or changed source row has waited for the followers' rows, ms.
     pub lag_ms: Option<u64>,
-    /// How the node's clock compares with the database's timestamps.
+    /// How the node's clock compares with the source's latest new timestamp.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub clock: ClockState,
     /// The counters since the mirror's start.
     pub counters: Counters,
+}
+
+/// How this node's wall clock relates to the timestamps that others write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "state", content = "ms")]
+pub enum ClockState {
+    /// The clocks cannot be compared: no row was seen just after it was written.
+    #[default]
+    Unknown,
+    /// This node's clock and the server's differ by at most 5 s.
+    Agrees,
+    /// This node's clock is ahead of the server's, by this many ms.
+    Ahead(i64),
+    /// This node's clock is behind the server's, by this many ms.
+    Behind(i64),
+}
+
+impl ClockState {
+    /// The state if a timestamp that was written just now is this many ms old.
+    pub(super) const fn of_age(ms: i64) -> Self {
+        match ms {
+            ..-5_000 => Self::Behind(ms.saturating_neg()),
+            5_001.. => Self::Ahead(ms),
+            _ => Self::Agrees,
+        }
+    }
 }

@@ -21,23 +21,18 @@ mod compare;
 mod counters;
 mod decide;
 mod histogram;
-mod mac_flaps;
 mod machine;
 mod members;
 mod mirror_settings;
 mod mirror_status;
 mod mode;
-mod old_mac_probes;
-mod pace;
+mod neighbour_macs;
 mod queue;
 mod reasons;
 mod regrouping;
 mod repair_holds;
 mod router_rows;
 mod row_key;
-mod row_usage;
-mod server_clock;
-mod unused_copies;
 
 #[cfg(test)]
 mod proptests;
@@ -46,23 +41,25 @@ pub(crate) use binding_row::logical_port;
 pub use binding_row::{BindingRow, COLUMNS, RowSkip, TABLE};
 pub(crate) use binding_store::Table;
 pub use binding_write::{Batch, RowOperation, RowWrite};
-pub use compare::{Compared, RowState, compare, recompute};
+#[doc(hidden)]
+pub use compare::compare_rows;
+pub use compare::{Compared, RowState, recompute};
 pub use counters::{BadRows, Counters, Counts};
+#[cfg(not(without_released))]
+pub(crate) use decide::plausible_timestamp;
 pub use histogram::Histogram;
-pub use mac_flaps::{Moving, NextHopMoved};
 pub use machine::Mirror;
 #[doc(hidden)]
 pub use machine::MirrorSet;
 pub use members::{GroupMembers, Member, Recipients};
 pub use mirror_settings::Settings;
-pub use mirror_status::Status;
+pub use mirror_status::{ClockState, Status};
 pub use mode::{MirrorTo, Mode, ModeStatus};
+pub(crate) use neighbour_macs::{MacEvent, Stray};
+pub use neighbour_macs::{Moving, NextHopMoved};
 pub use queue::QueueDepth;
 pub use reasons::{Reason, Skip};
 pub(crate) use router_rows::RouterRows;
-#[doc(hidden)]
-pub use row_usage::BindingFlows;
-pub use server_clock::{ClockState, ServerClock};
 
 #[cfg(not(without_released))]
 pub use crate::released::mirror::*;

@@ -21,7 +21,7 @@ pub enum MirrorTo {
     All,
     /// Followers get next hops, and resolve other neighbours on demand.
     Asked,
-    /// Every follower gets the neighbours that fit a budget of rows, and resolves the others on demand.
+    /// Followers use the source's bindings, and get next hops and the neighbours that they keep using.
     #[default]
     Auto,
 }
@@ -32,9 +32,9 @@ impl MirrorTo {
     #[must_use]
     pub const fn recipients(self, has_packet_ins: bool) -> Recipients {
         match self {
-            Self::Asked => Recipients::Askers,
-            Self::All | Self::Auto if has_packet_ins => Recipients::AskersFirst,
-            Self::All | Self::Auto => Recipients::All,
+            Self::Asked | Self::Auto => Recipients::Askers,
+            Self::All if has_packet_ins => Recipients::AskersFirst,
+            Self::All => Recipients::All,
         }
     }
 }
@@ -59,7 +59,7 @@ pub struct ModeStatus {
     /// The value of `--mirror`.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub setting: MirrorTo,
-    /// The mode in effect: `all` or `asked`. `auto` counts as `all`.
+    /// The mode in effect: `all` or `asked`. `auto` counts as `asked`.
     #[serde(deserialize_with = "crate::base::lenient::or_default")]
     pub in_use: MirrorTo,
     /// Why this mode is in use, as text.
@@ -100,15 +100,14 @@ impl Mode {
         })
     }
 
-    /// Explains the choice of `recipients` for `status`. `neighbours` is the number that every follower gets.
+    /// Explains the choice of `recipients` for `status`.
     #[must_use]
     pub fn status(
         &self,
         recipients: Recipients,
-        followers: usize,
-        neighbours: usize,
+        _followers: usize,
+        _neighbours: usize,
     ) -> ModeStatus {
-        let rows = followers.saturating_mul(neighbours);
         ModeStatus {
             setting: self.setting,
             in_use: match recipients {
@@ -117,9 +116,9 @@ impl Mode {
             },
             why: match self.setting {
                 MirrorTo::All | MirrorTo::Asked => "--mirror says so".to_owned(),
-                MirrorTo::Auto => format!(
-                    "--mirror auto copies the neighbours that fit its budget (rows: {rows})"
-                ),
+                MirrorTo::Auto => {
+                    "--mirror auto copies next hops and the neighbours in use".to_owned()
+                }
             },
             packet_ins: self.has_packet_ins,
             ..ModeStatus::default()
@@ -141,10 +140,10 @@ mod tests {
     }
 
     #[test]
-    fn auto_copies_to_all_followers_on_every_ovn() {
+    fn auto_makes_no_copies_in_advance_on_any_ovn() {
         for version in ["23.03.1-20.27.4-70.6", "26.03.1", "30.09.2", "main", ""] {
             let recipients = auto(version).recipients(usize::MAX, Recipients::Askers);
-            assert_eq!(recipients, Recipients::AskersFirst, "{version}");
+            assert_eq!(recipients, Recipients::Askers, "{version}");
         }
     }
 

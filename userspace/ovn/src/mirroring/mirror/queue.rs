@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, net::IpAddr};
 use serde::{Deserialize, Serialize};
 
 use super::{reasons::Reason, row_key::Slot};
-use crate::base::time::Millis;
 
 /// Why a neighbour's rows are to be evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +18,7 @@ pub(super) enum Cause {
     NewBinding,
     /// The neighbour's MAC has changed.
     MacChange,
-    /// The group has new followers, or the neighbour has got a place in a full budget.
+    /// The agent has started, the group has new followers, or a follower keeps using the neighbour.
     Backfill,
     /// A row is missing or wrong.
     Repair,
@@ -27,11 +26,6 @@ pub(super) enum Cause {
     Settle,
     /// The periodic comparison of all followers' rows with the source's is due.
     Compare,
-    /// The first snapshot has arrived. Refreshes that are due may wait until the given instant.
-    Start(Millis),
-    /// The snapshot after a reconnection has arrived. Refreshes that are due may wait until the
-    /// given instant.
-    Resume(Millis),
 }
 
 impl From<Reason> for Cause {
@@ -53,9 +47,9 @@ impl Cause {
     const fn lane(self) -> Lane {
         match self {
             Self::Requested | Self::NewBinding | Self::MacChange => Lane::Urgent,
-            Self::Backfill | Self::Start(_) => Lane::Backfill,
+            Self::Backfill => Lane::Backfill,
             Self::Repair => Lane::Repair,
-            Self::Settle | Self::Compare | Self::Resume(_) => Lane::Refresh,
+            Self::Settle | Self::Compare => Lane::Refresh,
         }
     }
 
@@ -178,12 +172,6 @@ impl Queue {
     /// The neighbour at the front of a lane.
     pub(super) fn first(&self, lane: Lane) -> Option<IpAddr> {
         self.lanes.get(&lane)?.values().next().copied()
-    }
-
-    /// The first neighbour of a lane among those with the highest rank.
-    pub(super) fn best<R: Ord>(&self, lane: Lane, rank: impl Fn(IpAddr) -> R) -> Option<IpAddr> {
-        let waiting = self.lanes.get(&lane)?.values().copied();
-        waiting.rev().max_by_key(|ip| rank(*ip))
     }
 
     /// The neighbour at the end of a lane.

@@ -13,13 +13,13 @@ pub enum Reason {
     /// The neighbour has a new MAC, according to the source's row or an ARP or NDP frame.
     MacChange,
     /// The timestamp is renewed: a follower's row would expire before the source's, or the source's row is much older
-    /// than one that a follower uses, or OVN would probe an unused copy.
+    /// than one that a follower uses.
     Refresh,
     /// The row was missing, and no more specific reason applies.
     Fill,
     /// The row went away while the source's stays.
     PutBack,
-    /// The row was missing when the follower joined, the agent started, or the neighbour got a place in a full budget.
+    /// The row was missing when the follower joined or the agent started, or the follower keeps using the neighbour.
     Backfill,
     /// The follower's row had another MAC than the source's.
     Correction,
@@ -35,7 +35,7 @@ pub enum Skip {
     Fresh,
     /// The row is right, and too young for a refresh: see `Settings::cooldown_ms`.
     Cooldown,
-    /// A refresh would write no newer timestamp than the row has.
+    /// A refresh would write no newer timestamp than the row has. Only agents up to 0.3.0 count this.
     Newer,
     /// The source's row has reached its age: it is about to be removed or refreshed.
     SourceExpiring,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use crate::{
     base::time::Now,
     ids::{Mac, OfPort},
-    mirroring::mirror::Mirror,
+    mirroring::mirror::{MacEvent, Mirror, Stray},
     model::{gateway::announcement::Announcement, topology::BridgeGroup},
     resolving::scans::Scanners,
 };
@@ -26,7 +26,7 @@ pub struct Report {
     /// may have learnt from these frames.
     solicitors: BTreeMap<IpAddr, Mac>,
     /// The senders of requests that came after their entry in `claims`, and that reach no follower without steering.
-    strays: BTreeMap<IpAddr, Mac>,
+    strays: BTreeMap<IpAddr, (Mac, Stray)>,
 }
 
 impl Report {
@@ -73,10 +73,10 @@ impl Report {
     }
 
     /// Like [`add_solicitor`](Self::add_solicitor), for a request that reaches no follower without steering.
-    pub(super) fn add_stray(&mut self, ip: IpAddr, mac: Mac) -> bool {
+    pub(super) fn add_stray(&mut self, ip: IpAddr, mac: Mac, frame: Stray) -> bool {
         let has_room = self.strays.len() < MAX_CLAIMS;
         if has_room {
-            self.strays.insert(ip, mac);
+            self.strays.insert(ip, (mac, frame));
         }
         has_room
     }
@@ -92,7 +92,7 @@ impl Report {
     pub fn unsolicited(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let claims = self.claims.values();
         let claims = claims.filter(|claim| !claim.is_unicast_reply());
-        let strays = self.strays.iter().map(|(ip, mac)| (*ip, *mac));
+        let strays = self.strays.iter().map(|(ip, (mac, _))| (*ip, *mac));
         claims.map(Announcement::sender).chain(strays)
     }
 
@@ -116,16 +116,16 @@ impl Report {
         for claim in self.claims.values() {
             let (ip, mac) = claim.sender();
             if claim.is_unicast_reply() {
-                mirror.claim_or_probe(ip, mac, true, now);
+                mirror.mac_event(ip, MacEvent::Reply(mac), now);
             } else {
-                mirror.claim(ip, mac, now.at, now);
+                mirror.mac_event(ip, MacEvent::Claim(mac), now);
             }
         }
-        for (ip, mac) in &self.strays {
-            mirror.claim_or_probe(*ip, *mac, false, now);
+        for (ip, (mac, frame)) in &self.strays {
+            mirror.mac_event(*ip, MacEvent::Stray(*mac, *frame), now);
         }
         for (ip, mac) in &self.solicitors {
-            mirror.let_source_learn(*ip, *mac);
+            mirror.mac_event(*ip, MacEvent::Solicitation(*mac), now);
         }
         let mut known = Vec::new();
         for (router, ip, is_probe) in requests {

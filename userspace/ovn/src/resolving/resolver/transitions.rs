@@ -20,6 +20,7 @@ use super::{
 use crate::{
     base::time::Millis,
     ids::{Mac, OfPort},
+    mirroring::mirror::Stray,
     model::{
         frames::Neighbour,
         gateway::{Gateway, announcement::Announcement},
@@ -290,10 +291,12 @@ impl Resolver {
             self.fresh.remove(&ip);
         }
         // Every release of ovnkube-node sends a unicast NS to the host alone.
-        let is_stray = claim.is_unicast_solicitation()
-            || self.filters_requests && (is_for_node || is_for_other_host);
-        let has_room = if is_stray {
-            self.report.add_stray(ip, mac)
+        let has_room = if claim.is_unicast_solicitation() {
+            self.report.add_stray(ip, mac, Stray::UnicastNs)
+        } else if self.filters_requests && is_for_node {
+            self.report.add_stray(ip, mac, Stray::ForSource)
+        } else if is_for_other_host {
+            self.report.add_stray(ip, mac, Stray::NsForOtherHost)
         } else {
             self.report.add_claim(claim)
         };

@@ -5,12 +5,13 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering on, and
-/// `no-lasting-flows`.
+/// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering on,
+/// `no-lasting-flows` and `no-shared-lookup`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
     no_lasting_flows: bool,
+    no_shared_lookup: bool,
 }
 
 /// The gate for steering is on, but network segmentation is off.
@@ -33,6 +34,7 @@ impl Gates {
         Ok(Self {
             disable_udn_arp_ndp_flood,
             no_lasting_flows: false,
+            no_shared_lookup: false,
         })
     }
 
@@ -49,6 +51,21 @@ impl Gates {
     #[must_use]
     pub const fn lasting_flows(self) -> bool {
         !self.no_lasting_flows
+    }
+
+    /// Turns the shared lookup on, which is the default, or off.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_shared_lookup(mut self, is_on: bool) -> Self {
+        self.no_shared_lookup = !is_on;
+        self
+    }
+
+    /// Whether `--mirror auto` may write flows to the integration bridge.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn shared_lookup(self) -> bool {
+        !self.no_shared_lookup
     }
 
     /// Whether unicast ARP and NDP are steered to the source and its bindings mirrored.

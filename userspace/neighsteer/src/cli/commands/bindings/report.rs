@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::other_bridges::OtherSources;
 use crate::{
     ids::Mac,
-    mirror::{BindingRow, Compared, GroupMembers, RowState, ServerClock, Settings, Skip, compare},
+    mirror::{BindingRow, Compared, GroupMembers, RowState, Settings, Skip, compare_rows},
     time::Now,
 };
 
@@ -151,7 +151,6 @@ pub fn report(
     settings: &Settings,
     now: Now,
 ) -> BindingsReport {
-    let clock = ServerClock::from_rows(rows, members, now);
     let mut bindings = source_bindings(members, rows, others, now);
     let mut total = Tally::default();
     let mut followers: BTreeMap<&str, FollowerBindings> = BTreeMap::new();
@@ -174,7 +173,7 @@ pub fn report(
             }
         }
     }
-    for compared in compare(rows, members, settings, &clock, now) {
+    for compared in compare_rows(rows, members, settings, now) {
         total.count(compared.state);
         if let Some(binding) = bindings.get_mut(&compared.ip) {
             binding.followers.count(compared.state);

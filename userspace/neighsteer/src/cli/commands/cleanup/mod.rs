@@ -5,7 +5,7 @@ pub(super) mod report;
 mod static_rows;
 
 use anyhow::Context as _;
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_ovn::{constants::SYSTEM_ID_KEY, shared_lookup};
 
 pub use self::args::CleanupArgs;
 use self::report::{Report, print};
@@ -129,8 +129,11 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             compared => compared,
         };
         if let Some(done) = report.step(difference) {
-            let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
-            let flows = done.all_flows().delete.len() + report.step(redirects).unwrap_or_default();
+            let mut flows = done.all_flows().delete.len();
+            for cookie in [redirect::COOKIE, shared_lookup::COOKIE] {
+                let deleted = clean_cookie(&switch, name, cookie, args.dry_run).await;
+                flows += report.step(deleted).unwrap_or_default();
+            }
             report.add(
                 name,
                 [
@@ -196,7 +199,7 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
                 meters.clear();
             }
             let mut flows = deleted.map_or(0, |()| ours.len());
-            for cookie in [redirect::COOKIE, OVERRIDE_COOKIE] {
+            for cookie in [redirect::COOKIE, shared_lookup::COOKIE, OVERRIDE_COOKIE] {
                 let deleted = clean_cookie(switch, bridge, cookie, report.dry_run).await;
                 flows += report.step(deleted).unwrap_or_default();
             }

@@ -4,31 +4,17 @@
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
+
 use super::{
     binding_row::{SourceBinding, StoredRow, is_elsewhere},
+    members::{GroupMembers, Member, Recipients},
     reasons::Skip,
-    server_clock::{ServerClock, plausible_timestamp},
 };
 use crate::{base::time::Now, ovsdb::Uuid};
 
-/// The current time on this node, and bounds for the time on the southbound server.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Times {
-    pub(super) now: Now,
-    /// The earliest and the latest that the southbound server's clock may read now, in ms since the epoch.
-    pub(super) earliest: i64,
-    pub(super) latest: i64,
-}
-
-impl Times {
-    pub(super) fn new(clock: &ServerClock, now: Now) -> Self {
-        Self {
-            now,
-            earliest: clock.earliest(now),
-            latest: clock.latest(now),
-        }
-    }
-}
+/// A timestamp further ahead of the node's clock than this is treated as invalid, ms.
+const MAX_AHEAD_MS: i64 = 2 * 3_600_000;
 
 /// The age thresholds of the source and of one follower for one neighbour, in ms; `None` if that
 /// router's row does not age.
@@ -50,7 +36,7 @@ pub(super) enum Need {
     /// The row would expire before the source's.
     Refresh(Uuid),
     /// No write, for the given reason. A refresh may be due from the given time on (ms since the
-    /// epoch, compared with `Times::latest`).
+    /// epoch).
     Nothing(Skip, Option<i64>),
 }
 
@@ -61,16 +47,16 @@ pub(super) fn decide(
     row: Option<&StoredRow>,
     datapath: Uuid,
     ages: Ages,
-    times: Times,
+    now: Now,
 ) -> Need {
-    let source = plausible_timestamp(source_binding.timestamp, times.now);
+    let source = plausible_timestamp(source_binding.timestamp, now);
     let source_expiry = match ages.source {
         Some(age) if source > 0 => Some(source.saturating_add_unsigned(age)),
         Some(_) => Some(0),
         None => None,
     };
     // OVN is about to remove the source's row, and has perhaps removed the follower's already.
-    let expired = source > 0 && source_expiry.is_some_and(|expiry| expiry <= times.earliest);
+    let expired = source > 0 && source_expiry.is_some_and(|expiry| expiry <= now.wall_ms);
     let Some(row) = row else {
         return if expired {
             Need::Nothing(Skip::SourceExpiring, None)
@@ -80,6 +66,9 @@ pub(super) fn decide(
     };
     if is_elsewhere(row.datapath, datapath) {
         return Need::Nothing(Skip::OtherDatapath, None);
+    }
+    if expired {
+        return Need::Nothing(Skip::SourceExpiring, None);
     }
     if row.mac != Some(source_binding.mac) {
         return Need::Correct(row.uuid);
@@ -91,30 +80,38 @@ pub(super) fn decide(
     if source_expiry.is_some_and(|source_expiry| expiry >= source_expiry) {
         return Need::Nothing(Skip::Fresh, None);
     }
-    if expired {
-        return Need::Nothing(Skip::SourceExpiring, None);
-    }
-    let due = row.timestamp.saturating_add_unsigned(ages.cooldown);
-    if times.latest < due {
+    let due = row.timestamp.saturating_add_unsigned(ages.cooldown.max(1));
+    if now.wall_ms.max(source) < due {
         return Need::Nothing(Skip::Cooldown, Some(due));
     }
-    // If the source's row does not age, the follower's is due again and again. So some time must
-    // also pass on the clock that stamps rows: if that is behind the clock that judges ages, the
-    // row would be due as soon as it is written.
-    let pause = match ages.source {
-        Some(_) => 0,
-        None => ages.cooldown / 4,
-    };
-    let stamp = times.earliest.max(source);
-    let worth = row.timestamp.saturating_add_unsigned(pause.max(1));
-    if stamp < worth {
-        let skip = if stamp <= row.timestamp {
-            Skip::Newer
-        } else {
-            Skip::Cooldown
-        };
-        let wait = worth.saturating_sub(stamp);
-        return Need::Nothing(skip, Some(times.latest.saturating_add(wait)));
-    }
     Need::Refresh(row.uuid)
+}
+
+/// The timestamp for a follower's row. A copy is no evidence that the neighbour is alive, so it
+/// expires with the source's row. Only `--mirror all` writes the current time, as OKEP-6691 does.
+pub(super) fn timestamp(
+    source_binding: &SourceBinding,
+    ip: IpAddr,
+    follower: &Member,
+    members: &GroupMembers,
+    now: Now,
+) -> i64 {
+    let source = plausible_timestamp(source_binding.timestamp, now);
+    let latest = now.wall_ms.max(source);
+    let source_age = members.source.as_ref().and_then(|source| source.age_ms(ip));
+    match (source_age, follower.age_ms(ip)) {
+        (Some(source_age), Some(age)) if source > 0 && members.recipients == Recipients::Askers => {
+            latest.min(source.saturating_add_unsigned(source_age.saturating_sub(age)))
+        }
+        _ => latest,
+    }
+}
+
+/// The timestamp, or 0 for none if it is negative or more than `MAX_AHEAD_MS` ahead of the node's clock.
+pub(crate) fn plausible_timestamp(timestamp: i64, now: Now) -> i64 {
+    if timestamp > 0 && timestamp <= now.wall_ms.saturating_add(MAX_AHEAD_MS) {
+        timestamp
+    } else {
+        0
+    }
 }

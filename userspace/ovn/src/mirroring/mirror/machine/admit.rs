@@ -7,8 +7,7 @@ use crate::{
     base::time::Now,
     ids::Mac,
     mirroring::mirror::{
-        admission::Demand,
-        mac_flaps::{Moving, NextHopMoved},
+        neighbour_macs::{Moving, NextHopMoved},
         queue::Cause,
         reasons::Skip,
         row_key::Slot,
@@ -40,7 +39,8 @@ impl Mirror {
                 self.dismiss(ip, now);
                 refused
             }
-            None => (!self.admission.admit(ip, mac, is_next_hop)).then_some(Skip::NoPlace),
+            None if self.admission.admit(ip, mac, is_next_hop) => None,
+            None => self.group.members.is_for_all(ip).then_some(Skip::NoPlace),
         };
         if let Some(skip) = skip {
             let rows = self.group.followers.len();
@@ -48,34 +48,6 @@ impl Mirror {
             self.counters.skips.count(skip, rows);
         }
         refused.is_none()
-    }
-
-    /// Records that pods use a neighbour. It may get a place although the budget is full, and its copies go first.
-    pub(super) fn demand(&mut self, ip: IpAddr, demand: Demand, now: Now) {
-        if self.has_budget() && (self.admission).demand(ip, demand, now.at.after(self.life(ip))) {
-            self.queue.push(ip, Cause::Backfill, Slot::FIRST);
-        }
-    }
-
-    /// Records the demand of the followers that resolve a neighbour now, or have resolved it.
-    pub(super) fn demand_by_requests(&mut self, ip: IpAddr, now: Now) {
-        let resolved = if self.admission.has(ip) {
-            0
-        } else {
-            (self.table.others(ip).count()).saturating_sub(self.copies.count(ip))
-        };
-        if let Some(demand) = Demand::of(resolved + self.requests.routers(ip, now.at), 0) {
-            self.demand(ip, demand, now);
-            if self.has_budget() && self.admission.may_admit(ip) {
-                self.usage.read_often(now.at);
-            }
-        }
-    }
-
-    /// The neighbours that followers resolve on demand, because the budget of `--mirror auto` is full.
-    #[doc(hidden)]
-    pub fn beyond_budget(&self) -> impl Iterator<Item = IpAddr> {
-        self.admission.left_out().filter(|_| self.has_budget())
     }
 
     /// Lets a neighbour stop counting against the mirror's limit after one age threshold, because the source has lost
@@ -118,10 +90,13 @@ impl Mirror {
     /// `take_next_hop_moves`, unless its MAC keeps changing.
     pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], now: Now) {
         let is_next_hop = self.group.members.on_link.is_next_hop(ip);
-        let is_held_back = self.moves.moved(ip, macs, self.settings.moving, now.at);
+        let is_held_back = self
+            .macs
+            .flaps
+            .moved(ip, macs, self.settings.moving, now.at);
         if !is_held_back
             && is_next_hop
-            && self.moves.until(ip, now.at).is_none()
+            && self.macs.flaps.until(ip, now.at).is_none()
             && self.next_hop_moves.len() < MAX_NEXT_HOP_MOVES
         {
             self.next_hop_moves.push(NextHopMoved { ip, macs });
@@ -131,11 +106,15 @@ impl Mirror {
     /// The first ten neighbours whose MAC keeps changing.
     #[must_use]
     pub fn moving(&self, now: Now) -> Vec<Moving> {
-        self.moves.moving(now.at).take(MAX_LISTED_MOVERS).collect()
+        self.macs
+            .flaps
+            .moving(now.at)
+            .take(MAX_LISTED_MOVERS)
+            .collect()
     }
 
     /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is none.
-    pub(super) fn life(&self, ip: IpAddr) -> u64 {
+    fn life(&self, ip: IpAddr) -> u64 {
         let source = self.group.members.source.as_ref();
         let age = source.and_then(|source| source.age_ms(ip));
         age.unwrap_or(LIFE_WITHOUT_AGING_MS)

@@ -63,7 +63,8 @@ impl Mirror {
     /// Why the mirror does not correct the followers' rows for a neighbour; `None` if it does.
     #[must_use]
     pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
-        self.view(ip, now).err()
+        let disputed = self.macs.is_disputed(ip).then_some(Skip::HeldBack);
+        self.view(ip, now).err().or(disputed)
     }
 
     /// The neighbours that routers wait for, with each router's external port and how long it has waited, ms.
@@ -85,7 +86,7 @@ impl Mirror {
         excess.collect()
     }
 
-    /// The number of neighbours not copied because of `Settings::neighbours` (0 in mode `asked`), and that limit.
+    /// The number of neighbours not copied because of `Settings::neighbours` (only in mode `all`), and that limit.
     #[must_use]
     pub fn left_out(&self) -> (usize, usize) {
         let waiting = match self.group.members.recipients {

@@ -3,31 +3,21 @@
 use super::Mirror;
 use crate::mirroring::mirror::{
     members::Recipients,
-    mode::{MirrorTo, Mode, ModeStatus},
+    mode::{Mode, ModeStatus},
     queue::Cause,
     row_key::Slot,
 };
 
 impl Mirror {
-    /// From now on, `mode` decides which followers get rows, and writes are paced. The mirror then ignores
+    /// From now on, `mode` decides which followers get rows. The mirror then ignores
     /// [`GroupMembers::recipients`](crate::mirroring::mirror::GroupMembers::recipients).
     pub fn set_mode(&mut self, mode: Mode) {
         self.mode = Some(mode);
         self.choose_recipients();
     }
 
-    /// Whether the mode is `auto`, in which a full mirror is normal and neighbours that pods use come first.
-    pub(crate) fn has_budget(&self) -> bool {
-        (self.mode.as_ref()).is_some_and(|mode| mode.setting == MirrorTo::Auto)
-    }
-
     pub(super) fn choose_recipients(&mut self) {
-        let followers = self.group.followers.len();
-        self.admission.max = if self.has_budget() {
-            self.settings.budget(followers)
-        } else {
-            self.settings.neighbours(followers)
-        };
+        self.admission.max = self.settings.neighbours(self.group.followers.len());
         let before = self.group.members.recipients;
         let mode = self.mode.as_ref();
         let recipients = mode.map_or(before, |mode| mode.setting.recipients(mode.has_packet_ins));

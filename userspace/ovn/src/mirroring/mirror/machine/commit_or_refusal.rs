@@ -8,7 +8,6 @@ use crate::{
     mirroring::{
         mirror::{
             binding_write::RowWrite,
-            queue::Cause,
             reasons::Reason,
             row_key::{Key, all},
         },
@@ -46,11 +45,10 @@ impl Mirror {
         for ip in &ips {
             let view = self.view(*ip, now).ok();
             for key in committed.settled.range(all(*ip)) {
-                let cause = self.parked.remove(key).unwrap_or(Cause::Settle);
                 if let Some(view) = &view
                     && (self.group.source != Some(key.slot) || self.writable(*key).is_some())
                 {
-                    self.evaluate(*key, cause, view);
+                    self.evaluate(*key, view);
                 }
             }
         }
@@ -68,18 +66,15 @@ impl Mirror {
         };
         self.requeue(refused.others);
         for (key, until) in refused.at_fault {
-            self.parked.remove(&key);
             self.wakes.no_later(key.ip, until);
             self.finish(key.ip, now);
         }
     }
 
-    /// Puts rows whose write was not committed back at the front of the queue. A row's `Cause` is its entry in
-    /// `parked`, or else follows from its `Reason`.
+    /// Puts rows whose write was not committed back at the front of the queue.
     pub(super) fn requeue(&mut self, rows: Vec<(Key, Reason)>) {
         for (key, reason) in rows.into_iter().rev() {
-            let cause = self.parked.remove(&key).unwrap_or(reason.into());
-            self.queue.push_first(key.ip, cause, key.slot);
+            self.queue.push_first(key.ip, reason.into(), key.slot);
         }
     }
 

@@ -35,22 +35,9 @@ impl Mirror {
         let until = self.requests.request(key, now.at)?;
         // Past its deadline, an unanswered request delays no writes.
         if now.at < until {
-            self.pace.request(self.group.followers.len(), now.at);
             self.wakes.no_later(ip, until);
         }
-        if is_new && known.is_some() {
-            self.demand_by_requests(ip, now);
-        }
         known.filter(|_| is_new)
-    }
-
-    /// Extends the pause after a request while OVN is still making the row. On a busy node, further routers' requests are
-    /// queued in ovs-vswitchd then. A copy for one of those would fail ovn-controller's transaction, with all its rows.
-    pub(super) fn extend_pause(&mut self, now: Now) {
-        let is_copied = |ip| self.is_for_all(ip) && self.table.source_binding(ip).is_some();
-        if self.pace.is_quiet(now.at) && self.requests.recent(now.at).any(is_copied) {
-            self.pace.request(self.group.followers.len(), now.at);
-        }
     }
 
     /// Notes a follower's broadcast request for a neighbour that the source knows. Without steering, the follower would
@@ -61,7 +48,7 @@ impl Mirror {
             && !self.table.has(key)
             && !self.holds.is_lost(key)
         {
-            self.probes.expect_replies(ip, now.at);
+            self.macs.expect_replies(ip, now.at);
         }
     }
 

@@ -5,14 +5,10 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use super::{Mirror, evaluate::Judgement};
 use crate::{
     base::time::Now,
-    mirroring::mirror::{reasons::Skip, row_key::Key, server_clock::ServerClock},
+    mirroring::mirror::{reasons::Skip, row_key::Key},
 };
 
 impl Mirror {
-    pub(in crate::mirroring::mirror) const fn clock(&self) -> &ServerClock {
-        &self.clock
-    }
-
     pub(in crate::mirroring::mirror) const fn limit_in_flight(&mut self, in_flight: usize) {
         self.settings.in_flight = in_flight;
     }

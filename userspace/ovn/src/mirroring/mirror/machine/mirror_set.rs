@@ -45,10 +45,7 @@ impl MirrorSet {
     pub fn announce_groups(&mut self, groups: &Groups) {
         for (bridge, members) in groups {
             if !self.mirrors.contains_key(bridge) {
-                let mut mirror = Mirror::new(self.settings);
-                if let Some(other) = self.mirrors.values().next() {
-                    mirror.clock = other.clock.clone();
-                }
+                let mirror = Mirror::new(self.settings);
                 self.mirrors.insert(Arc::clone(bridge), mirror);
             }
             for port in members.ports() {
@@ -90,8 +87,7 @@ impl MirrorSet {
             if owner == Some(bridge) {
                 mirror.upsert(row, now);
             } else {
-                // Every timestamp shows the one server's clock. And an update may have changed the row's port.
-                mirror.clock.observe(row.timestamp, false, now);
+                // An update may have changed the row's port.
                 mirror.remove(row.uuid, now);
             }
         }

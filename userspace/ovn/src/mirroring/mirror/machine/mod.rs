@@ -8,7 +8,6 @@ mod by_router;
 mod choose_recipients;
 mod commit_or_refusal;
 mod evaluate;
-mod flow_counters;
 mod follower_requests;
 #[cfg(test)]
 mod inspect;
@@ -17,10 +16,14 @@ mod mirror_set;
 mod next_transaction;
 mod refresh_source;
 mod row_events;
+mod used_copies;
 
 pub use mirror_set::MirrorSet;
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use super::{
     admission::Admission,
@@ -28,20 +31,15 @@ use super::{
     binding_store::Table,
     binding_write::RowWrite,
     counters::Counters,
-    mac_flaps::{Moves, NextHopMoved},
     mirror_settings::Settings,
-    mirror_status::Status,
+    mirror_status::{ClockState, Status},
     mode::Mode,
-    old_mac_probes::OldMacProbes,
-    pace::Pace,
+    neighbour_macs::{NeighbourMacs, NextHopMoved},
     queue::{Cause, Lane, Queue, QueueDepth, Turns},
     reasons::Reason,
     regrouping::Group,
     repair_holds::Holds,
     row_key::Key,
-    row_usage::Usage,
-    server_clock::ServerClock,
-    unused_copies::UnusedCopies,
 };
 use crate::{
     base::time::{Millis, Now},
@@ -69,13 +67,11 @@ pub struct Mirror {
     settings: Settings,
     group: Group,
     table: Table,
-    clock: ServerClock,
+    clock: ClockState,
     admission: Admission,
-    claims: BTreeMap<IpAddr, Claim>,
-    probes: OldMacProbes,
-    usage: Usage,
-    copies: UnusedCopies,
-    moves: Moves,
+    /// The rows that followers need because they keep using the shared lookup; `None` without it.
+    used_pairs: Option<BTreeSet<Key>>,
+    macs: NeighbourMacs,
     next_hop_moves: Vec<NextHopMoved>,
     requests: Requests,
     /// The input for choosing the recipients. If `None`, `GroupMembers::recipients` is used as
@@ -83,7 +79,6 @@ pub struct Mirror {
     mode: Option<Mode>,
     /// Neighbours that the source has just learnt and that followers wait for.
     resolved: BTreeMap<IpAddr, Mac>,
-    pace: Pace,
     queue: Queue,
     /// Rows whose write the server has refused, and that wait for a retry in a separate transaction.
     suspects: BTreeMap<Key, Cause>,
@@ -95,8 +90,6 @@ pub struct Mirror {
     /// whether any row of a follower was written since.
     unserved: BTreeMap<IpAddr, (Millis, bool)>,
     writer: Writer<Key, RowWrite, Reason>,
-    /// For rows that are being written: the `Cause` with which to evaluate each again once its write has ended.
-    parked: BTreeMap<Key, Cause>,
     synced: bool,
     ever_synced: bool,
     compare_at: Millis,
@@ -116,13 +109,12 @@ impl Mirror {
         }
     }
 
-    /// A new mirror for another bridge, with this one's settings, rows and clock estimate, but no
+    /// A new mirror for another bridge, with this one's settings and rows, but no
     /// group yet.
     #[must_use]
     pub fn beside(&self) -> Self {
         Self {
             table: self.table.clone(),
-            clock: self.clock.clone(),
             ..Self::new(self.settings)
         }
     }
@@ -134,20 +126,11 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let mut ready = self.writer.pause_until;
-        if self.queue.len(Lane::Urgent) == 0 && !self.writer.has_halves() {
-            ready = ready.max(self.pace.until());
-        }
-        let restamps = self
-            .copies
-            .next()
-            .map(|at| at.max(ready).max(self.pace.until()));
-        let ready = self.waits().then_some(ready).into_iter().chain(restamps);
-        let ready = ready.min().filter(|_| self.has_room());
+        let ready = (self.waits() && self.has_room()).then_some(self.writer.pause_until);
         let timers = [
             self.wakes.next(),
             self.writer.next(),
-            self.probes.next(),
+            self.macs.timers.next(),
             ready,
         ];
         timers.into_iter().flatten().chain([self.compare_at]).min()
@@ -195,17 +178,8 @@ impl Mirror {
             },
             in_flight: self.writer.under_way().count(),
             lag_ms: unserved.map(|(seen, _)| now.at.since(*seen)).max(),
-            clock: self.clock.state(now),
+            clock: self.clock,
             counters: self.counters.clone(),
         }
     }
-}
-
-/// A neighbour's new MAC from an ARP or NDP frame. The mirror writes it into all existing rows, the source's too.
-#[derive(Clone, Copy, Debug)]
-struct Claim {
-    mac: Mac,
-    at: Millis,
-    /// The sender's MAC in a later multicast NS. If the source's row gets this MAC, the claim ends.
-    later: Option<Mac>,
 }

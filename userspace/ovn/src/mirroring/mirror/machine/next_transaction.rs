@@ -7,11 +7,9 @@ use crate::{
     base::time::Now,
     mirroring::mirror::{
         binding_write::{Batch, RowOperation, RowWrite},
-        decide::Need,
-        mirror_settings::BUDGET_ROWS,
+        decide::{Need, timestamp},
         queue::{Cause, Lane},
         row_key::{Key, Slot},
-        row_usage::READINGS,
     },
 };
 
@@ -30,8 +28,6 @@ const SUSPECT_ROWS: usize = 40;
 struct Taken {
     rows: Vec<(Key, RowOperation)>,
     urgent: bool,
-    /// Whether the rows count against the pace.
-    is_paced: bool,
     /// How many rows were evaluated for this transaction.
     evaluated: usize,
 }
@@ -52,16 +48,6 @@ impl Mirror {
                 break;
             }
         }
-        if taken.is_paced && self.mode.is_some() && self.settings.spread_ms > 0 {
-            let writes = taken.rows.iter().map(|(_, row)| &row.write);
-            let inserts = writes
-                .filter(|write| matches!(write, RowWrite::Insert { .. }))
-                .count();
-            // Beyond the default budget, the usual pace could not refresh all rows in time.
-            let speed = self.table.len() / BUDGET_ROWS;
-            self.pace
-                .wrote(inserts, taken.rows.len() - inserts, speed, now.at);
-        }
         taken.rows.extend(self.refresh_source(now));
         self.writer
             .send(taken.urgent, Vec::new(), taken.rows, now.at)
@@ -73,7 +59,7 @@ impl Mirror {
         while let Some(ip) = self.wakes.pop(now.at) {
             let cause = if self.requests.wait_for(ip, now.at) {
                 Cause::Requested
-            } else if self.moves.until(ip, now.at).is_some() {
+            } else if self.macs.flaps.until(ip, now.at).is_some() {
                 Cause::MacChange
             } else if self.holds.has(ip) {
                 Cause::Repair
@@ -83,8 +69,7 @@ impl Mirror {
             self.queue.push(ip, cause, Slot::FIRST);
         }
         for key in self.writer.expire(&mut self.counters.errors, now.at) {
-            let cause = self.parked.remove(&key).unwrap_or(Cause::Repair);
-            self.queue.push(key.ip, cause, key.slot);
+            self.queue.push(key.ip, Cause::Repair, key.slot);
         }
         if now.at >= self.compare_at {
             self.compare_at = now.at.after(self.settings.compare_ms);
@@ -113,52 +98,28 @@ impl Mirror {
         self.purge_at = now.at.after(self.settings.compare_ms);
         self.holds.purge(now.at);
         self.writer.refused.purge(now.at);
-        self.moves.purge(now.at);
-        self.purge_claims(now.at);
+        self.purge_macs(now.at);
         self.requests.purge(now.at);
-        (self.copies.renewed).retain(|ip, _| !self.table.stored(*ip).is_empty());
     }
 
     /// Adds the rows whose turn it is to `taken`. Returns whether there were any to evaluate.
     fn take_next(&mut self, now: Now, taken: &mut Taken) -> bool {
         if let Some(half) = self.writer.next_half() {
             for (key, reason) in half {
-                let cause = self.parked.remove(&key).unwrap_or(reason.into());
-                self.take_again(key, cause, now, taken);
+                self.take_again(key, reason.into(), now, taken);
             }
             return true;
         }
         let urgent = self.queue.len(Lane::Urgent) > 0;
         let has_suspects = !self.suspects.is_empty();
         let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
-        let others = others.any(|lane| self.queue.len(lane) > 0)
-            || has_suspects
-            || self.copies.next().is_some_and(|at| at <= now.at);
+        let others = others.any(|lane| self.queue.len(lane) > 0) || has_suspects;
         if self.turns.is_urgent_next(urgent, others) {
             self.take_lane(Lane::Urgent, now, taken);
             return true;
         }
         if !others {
-            self.pace.end_pause();
             return false;
-        }
-        self.extend_pause(now);
-        if self.pace.holds_back(now.at) {
-            return false;
-        }
-        taken.is_paced = true;
-        let on_link = &self.group.members.on_link;
-        let next_hop = self
-            .queue
-            .best(Lane::Backfill, |ip| on_link.is_next_hop(ip));
-        if next_hop.is_some_and(|ip| on_link.is_next_hop(ip)) {
-            self.take_lane(Lane::Backfill, now, taken);
-            return true;
-        }
-        // Renewals have a deadline. As they go first, the mirror makes no more copies than it can renew.
-        taken.rows = self.take_restamps(now);
-        if !taken.rows.is_empty() {
-            return true;
         }
         // Suspects take turns with the lanes, and go on if those are empty.
         self.last_was_suspect = has_suspects && !self.last_was_suspect;
@@ -179,7 +140,7 @@ impl Mirror {
     }
 
     /// Fills `taken` with the writes for the neighbours in a lane, oldest first. If the urgent lane is long, its newest
-    /// neighbours get half of the transaction. A backfill starts with next hops and the neighbours that pods use.
+    /// neighbours get half of the transaction.
     fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
@@ -191,11 +152,6 @@ impl Mirror {
             {
                 self.take_neighbour(ip, max / 2, now, taken);
             }
-        }
-        if lane == Lane::Backfill
-            && let Some(ip) = self.queue.best(lane, |ip| self.admission.rank(ip))
-        {
-            self.take_neighbour(ip, max, now, taken);
         }
         while taken.has_room(max)
             && let Some(ip) = self.queue.first(lane)
@@ -221,7 +177,7 @@ impl Mirror {
                     let key = Key { ip, slot };
                     taken.evaluated += 1;
                     if self.writable(key).is_some()
-                        && let Some(need) = self.due_write(key, waiting.cause, &view)
+                        && let Some(need) = self.due_write(key, &view)
                     {
                         if self.writer.refused.has(&key) {
                             self.suspects.insert(key, waiting.cause);
@@ -241,7 +197,8 @@ impl Mirror {
     /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be the source.
     fn next_follower(&self, ip: IpAddr, from: Slot) -> Option<Slot> {
         if !self.is_for_all(ip) {
-            return self.table.next_slot(ip, from);
+            let user = self.next_user(Key { ip, slot: from });
+            return user.into_iter().chain(self.table.next_slot(ip, from)).min();
         }
         let follower = self.group.followers.range(from..).next();
         let is_next = |&slot: &Slot| slot >= from && self.writable(Key { ip, slot }).is_some();
@@ -257,7 +214,7 @@ impl Mirror {
     fn take_again(&mut self, key: Key, cause: Cause, now: Now, taken: &mut Taken) {
         taken.evaluated += 1;
         if let Ok(view) = self.view(key.ip, now)
-            && let Some(need) = self.due_write(key, cause, &view)
+            && let Some(need) = self.due_write(key, &view)
         {
             self.take_row(key, cause, need, &view, taken);
         } else {
@@ -269,26 +226,14 @@ impl Mirror {
         let Some(follower) = self.writable(key) else {
             return;
         };
-        let timestamp = self
-            .clock
-            .stamp(view.source_binding.timestamp, view.times.now);
-        let Some(write) = RowWrite::of(need, follower, &view.source_binding, timestamp) else {
+        let binding = self.binding_for(key, view);
+        let timestamp = timestamp(&binding, key.ip, follower, &self.group.members, view.now);
+        let Some(write) = RowWrite::of(need, follower, &binding, timestamp) else {
             return;
         };
-        let reason = self.reason(key, cause, need, view.times.now);
+        let reason = self.reason(key, cause, need, view.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
-        if need == Need::Insert {
-            let now = view.times.now;
-            let age = u64::try_from(now.wall_ms.saturating_sub(timestamp)).unwrap_or(0);
-            let wait = (self.life(key.ip) / READINGS).saturating_sub(age);
-            self.usage.read_by(now.at.after(wait));
-            self.copies.inserted(key, view.confirmed());
-        }
-        // If the transaction is refused, due refreshes stay spread.
-        if matches!(cause, Cause::Start(_) | Cause::Resume(_)) {
-            self.parked.insert(key, cause);
-        }
-        self.holds.taken(key, reason, view.times.now.at);
+        self.holds.taken(key, reason, view.now.at);
         self.writer.take(key);
         taken.urgent |= cause.is_urgent();
         taken.rows.push((key, operation));

@@ -6,9 +6,9 @@ use crate::{
     mirroring::mirror::{
         binding_row::BindingRow,
         binding_write::{RowOperation, RowWrite},
+        decide::plausible_timestamp,
         reasons::Reason,
         row_key::Key,
-        server_clock::plausible_timestamp,
     },
 };
 
@@ -22,12 +22,16 @@ impl Mirror {
     ///
     /// Rows that the mirror has written do not count, or the two would keep each other alive.
     pub(super) fn used(&mut self, row: &BindingRow, view: &View) {
-        let (source_binding, now) = (&view.source_binding, view.times.now);
+        let (source_binding, now) = (&view.source_binding, view.now);
         let newer =
             plausible_timestamp(row.timestamp, now).saturating_sub(source_binding.timestamp);
         let newer = u64::try_from(newer).unwrap_or(0);
         let is_worth = view.source_age.is_some_and(|age| newer > age / PART_OF_AGE);
-        if is_worth && source_binding.timestamp > 0 && row.mac == Some(source_binding.mac) {
+        if is_worth
+            && !self.macs.is_disputed(row.ip)
+            && source_binding.timestamp > 0
+            && row.mac == Some(source_binding.mac)
+        {
             self.used.insert(row.ip, row.timestamp);
         }
     }

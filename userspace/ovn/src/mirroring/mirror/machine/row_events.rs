@@ -9,6 +9,8 @@ use crate::{
         mirror::{
             binding_row::{BindingRow, SourceBinding},
             members::GroupMembers,
+            mirror_status::ClockState,
+            neighbour_macs::MacEvent,
             queue::Cause,
             row_key::{Key, Slot},
         },
@@ -53,7 +55,6 @@ impl Mirror {
             self.push_all(Cause::Backfill, *first);
         }
         if let Some(first) = change.aged.iter().min() {
-            self.usage.read_by(now.at);
             self.push_all(Cause::Settle, *first);
         }
         for ip in change.nodes {
@@ -73,12 +74,12 @@ impl Mirror {
         }
     }
 
-    /// The source's neighbours for which followers have rows, or are to get them.
+    /// The source's neighbours for which followers have rows, or are to get them. Next hops are first.
     fn mirrored(&self) -> Vec<IpAddr> {
-        self.admission
-            .ips()
-            .filter(|ip| self.has_followers(*ip))
-            .collect()
+        let ips = self.admission.ips().filter(|ip| self.has_followers(*ip));
+        let mut ips: Vec<IpAddr> = ips.collect();
+        ips.sort_by_key(|ip| !self.group.members.on_link.is_next_hop(*ip));
+        ips
     }
 
     fn has_followers(&self, ip: IpAddr) -> bool {
@@ -91,9 +92,7 @@ impl Mirror {
         let slot = self.table.slot(&row.port);
         let is_source = self.group.source == Some(slot);
         let before = self.binding(row.ip);
-        let former_mac = self.table.source_binding(row.ip).map(|source| source.mac);
-        self.clock
-            .observe(row.timestamp, is_source && self.synced, now);
+        let former = self.table.source_binding(row.ip);
         self.table.put(slot, row);
         let key = Key { ip: row.ip, slot };
         let origin = self
@@ -101,9 +100,23 @@ impl Mirror {
             .observed(key, |write| self.table.shows(key, write));
         if is_source {
             self.counters.bad_rows.bad_mac += u64::from(row.mac.is_none());
-            let is_parked = self.parked.remove(&key).is_some();
-            if former_mac != row.mac || is_parked {
-                self.source_learns(row.ip, row.mac, now.at);
+            let is_restamped = former
+                .as_ref()
+                .is_none_or(|former| former.timestamp != row.timestamp);
+            if self.synced && is_restamped && row.timestamp > 0 && origin == writer::Origin::Others
+            {
+                self.clock = ClockState::of_age(now.wall_ms.saturating_sub(row.timestamp));
+            }
+            if former.map(|former| former.mac) != row.mac && origin != writer::Origin::Ours {
+                self.macs
+                    .apply(row.ip, MacEvent::SourceRow(row.mac), None, now.at);
+            }
+            if self
+                .macs
+                .source_mac(row.ip)
+                .is_some_and(|mac| row.mac != Some(mac))
+            {
+                self.queue.push(row.ip, Cause::MacChange, Slot::FIRST);
             }
             self.source_changed(row.ip, before, now);
             return;
@@ -116,10 +129,6 @@ impl Mirror {
         if origin == writer::Origin::Early {
             return;
         }
-        if origin == writer::Origin::Others {
-            self.copies.forget(key);
-        }
-        let cause = self.parked.remove(&key).unwrap_or(Cause::Settle);
         if self.ever_synced
             && self.group.followers.contains_key(&slot)
             && let Ok(view) = self.view(row.ip, now)
@@ -127,7 +136,7 @@ impl Mirror {
             if self.synced && origin == writer::Origin::Others {
                 self.used(row, &view);
             }
-            self.evaluate(key, cause, &view);
+            self.evaluate(key, &view);
         }
     }
 
@@ -140,10 +149,11 @@ impl Mirror {
         let before = self.binding(ip);
         self.table.remove(uuid);
         if self.group.source == Some(slot) {
+            self.macs
+                .apply(ip, MacEvent::SourceRowDeleted, None, now.at);
             // Followers keep their rows: those have traffic and timestamps of their own.
             self.source_changed(ip, before, now);
         } else {
-            self.copies.forget(Key { ip, slot });
             self.follower_row_gone(Key { ip, slot }, now);
         }
     }
@@ -159,19 +169,15 @@ impl Mirror {
         self.compare_at = now.at.after(self.settings.compare_ms);
         self.writer.connected(now.at);
         self.admit_all(now);
-        let ips = self.mirrored();
-        let step = self.settings.spread_ms / u64::try_from(ips.len().max(1)).unwrap_or(u64::MAX);
-        let mut at = now.at;
-        for ip in ips {
-            at = at.after(step);
+        for ip in self.mirrored() {
             let mac = self.binding(ip).map(|binding| binding.mac);
             let cause = if self.mode.is_some() && self.table.others(ip).any(|other| other != mac) {
-                // A failover during the outage must not wait for the pace.
+                // A failover during the outage must not wait for other rows.
                 Cause::MacChange
             } else if first {
-                Cause::Start(at)
+                Cause::Backfill
             } else {
-                Cause::Resume(at)
+                Cause::Settle
             };
             self.queue.push(ip, cause, Slot::FIRST);
         }
@@ -192,7 +198,7 @@ impl Mirror {
             return;
         }
         let Some(source_binding) = self.binding(ip) else {
-            if !self.claims.contains_key(&ip) {
+            if self.macs.follower_mac(ip).is_none() {
                 self.wakes.cancel(ip);
             }
             // Without the source's row, no deleted row is inserted again, so the holds can go.
@@ -205,7 +211,6 @@ impl Mirror {
         }
         if before.is_none() {
             self.requests.came_up(ip, now.at);
-            self.demand_by_requests(ip, now);
         }
         let is_new = before
             .as_ref()
@@ -224,7 +229,7 @@ impl Mirror {
             }
             Some(before) => {
                 self.moved(ip, [before.mac, source_binding.mac], now);
-                if let Some(until) = self.moves.holds_back(ip, source_binding.mac, now.at) {
+                if let Some(until) = self.macs.delay(ip, source_binding.mac, now.at) {
                     self.holds.release(ip);
                     self.wakes.no_later(ip, until);
                     return;

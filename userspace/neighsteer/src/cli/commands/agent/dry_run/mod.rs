@@ -232,7 +232,6 @@ pub(in crate::cli) fn mirrored(
 ) -> (Vec<RowOperation>, Status) {
     let mut mirror = Mirror::new(Settings {
         // Everything at once.
-        spread_ms: 0,
         in_flight: usize::MAX,
         ..settings
     });

@@ -16,7 +16,7 @@ use std::{
 use super::report::Tally;
 use crate::{
     ids::Mac,
-    mirror::{BindingRow, GroupMembers, Member, ServerClock, Settings, compare},
+    mirror::{BindingRow, GroupMembers, Member, Settings, compare_rows},
     ovsdb::Uuid,
     time::Now,
 };
@@ -37,7 +37,6 @@ struct Neighbour {
 #[derive(Debug)]
 pub struct Watch {
     settings: Settings,
-    clock: ServerClock,
     rows: BTreeMap<IpAddr, BTreeMap<Uuid, BindingRow>>,
     /// The address under which each row is stored in `rows`.
     address_of_row: HashMap<Uuid, IpAddr>,
@@ -56,7 +55,6 @@ impl Watch {
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
-            clock: ServerClock::default(),
             rows: BTreeMap::new(),
             address_of_row: HashMap::new(),
             groups: BTreeMap::new(),
@@ -69,7 +67,6 @@ impl Watch {
     /// Stores a new or changed row. `live` is true if the row was written just now, and false if it comes from a
     /// snapshot.
     pub fn upsert(&mut self, row: BindingRow, live: bool, now: Now) {
-        self.clock.observe(row.timestamp, live, now);
         if self
             .address_of_row
             .get(&row.uuid)
@@ -192,7 +189,7 @@ impl Watch {
             .filter_map(|row| Some((row, row.mac?)))
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))?;
         let mut followers = Tally::default();
-        for compared in compare(&rows, members, &self.settings, &self.clock, now) {
+        for compared in compare_rows(&rows, members, &self.settings, now) {
             followers.count(compared.state);
         }
         Some(Neighbour {

@@ -2,14 +2,12 @@
 
 mod aging;
 mod bridges;
-mod budget;
 mod claims;
 mod learning;
 mod members;
 mod neighbours;
 mod requests;
 mod transactions;
-mod unused_copies;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 

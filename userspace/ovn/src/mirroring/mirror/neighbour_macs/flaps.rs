@@ -57,14 +57,20 @@ pub struct Moving {
 
 /// The neighbours whose MAC has changed. `purge` removes those that are steady again.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Moves {
+pub(in crate::mirroring::mirror) struct Moves {
     movers: BTreeMap<IpAddr, Mover>,
 }
 
 impl Moves {
     /// Records a neighbour's change from `macs[0]` to `macs[1]`. Returns whether a new back-off begins, whose length
     /// `wait` gives. A back-off delays mirroring only for the changes beyond `BURST`.
-    pub(super) fn moved(&mut self, ip: IpAddr, macs: [Mac; 2], wait: Retry, now: Millis) -> bool {
+    pub(in crate::mirroring::mirror) fn moved(
+        &mut self,
+        ip: IpAddr,
+        macs: [Mac; 2],
+        wait: Retry,
+        now: Millis,
+    ) -> bool {
         let [former, last] = macs;
         let new = || Mover {
             macs,
@@ -104,13 +110,18 @@ impl Moves {
     }
 
     /// The end of the back-off for a neighbour whose MAC keeps changing; `None` if it is not in one.
-    pub(super) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
+    pub(in crate::mirroring::mirror) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let until = self.movers.get(&ip)?.until;
         (now < until).then_some(until)
     }
 
     /// Until when followers must not get this MAC for a neighbour; `None` if they may get it now.
-    pub(super) fn holds_back(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
+    pub(in crate::mirroring::mirror) fn holds_back(
+        &self,
+        ip: IpAddr,
+        mac: Mac,
+        now: Millis,
+    ) -> Option<Millis> {
         let mover = self.movers.get(&ip)?;
         let until = mover.until.min(mover.last.after(SETTLED_MS));
         let is_too_fast = mover.rate_used_until.since(mover.last) > BURST * SETTLED_MS;
@@ -118,7 +129,7 @@ impl Moves {
     }
 
     /// The neighbours that have had more than `FREE_MOVES` MAC changes in a minute, and that `purge` would still keep.
-    pub(super) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
+    pub(in crate::mirroring::mirror) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
         let moving = self.movers.iter();
         let moving = moving.filter(move |(_, mover)| mover.pauses > 0 && !mover.is_steady(now));
         moving.map(|(ip, mover)| Moving {
@@ -129,7 +140,7 @@ impl Moves {
     }
 
     /// Forgets the neighbours whose MAC has not changed for `STEADY_MS`, and whose back-off has ended.
-    pub(super) fn purge(&mut self, now: Millis) {
+    pub(in crate::mirroring::mirror) fn purge(&mut self, now: Millis) {
         self.movers.retain(|_, mover| !mover.is_steady(now));
     }
 }

@@ -1,33 +1,17 @@
-//! Estimates the southbound server's clock from the timestamps of its rows.
-//!
-//! Two clocks matter. The monotonic one drives deadlines. The wall clock goes into the rows, and it
-//! has to agree with the clock by which OVN ages them: a row with a timestamp of the future is removed
-//! at once by newer OVN, and one that is too old expires early.
+//! The estimate of the southbound server's clock that agents up to 0.3.0 stamped rows by.
 
 #[cfg(test)]
 mod tests;
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
-use crate::base::time::{Millis, Now};
+use crate::{
+    base::time::{Millis, Now},
+    mirroring::mirror::{
+        BindingRow, ClockState, Compared, GroupMembers, Settings, compare_rows, plausible_timestamp,
+    },
+};
 
-/// How this node's wall clock relates to the timestamps that others write.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", tag = "state", content = "ms")]
-pub enum ClockState {
-    /// The clocks cannot be compared: no row was seen just after it was written.
-    #[default]
-    Unknown,
-    /// This node's clock and the server's differ by at most 5 s.
-    Agrees,
-    /// This node's clock is ahead of the server's, by this many ms.
-    Ahead(i64),
-    /// This node's clock is behind the server's, by this many ms.
-    Behind(i64),
-}
-
-/// A timestamp further ahead of the node's clock than this is treated as invalid, ms.
-const MAX_AHEAD_MS: i64 = 2 * 3_600_000;
 /// Clocks that differ by no more than this count as agreeing, ms.
 const TOLERANCE_MS: i64 = 5_000;
 /// The least time for which an observed timestamp counts in the estimate, ms.
@@ -165,11 +149,32 @@ impl ServerClock {
     }
 }
 
-/// The timestamp, or 0 for none if it is negative or more than `MAX_AHEAD_MS` ahead of the node's clock.
-pub(super) fn plausible_timestamp(timestamp: i64, now: Now) -> i64 {
-    if timestamp > 0 && timestamp <= now.wall_ms.saturating_add(MAX_AHEAD_MS) {
-        timestamp
-    } else {
-        0
+impl ServerClock {
+    /// Estimates the southbound server's clock from the timestamps in the source's and the followers' rows.
+    #[must_use]
+    pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
+        let mut clock = Self::default();
+        let ports: BTreeSet<&str> = (members.source.iter().chain(&members.followers))
+            .map(|member| &*member.port)
+            .collect();
+        for row in rows {
+            if ports.contains(&*row.port) {
+                clock.observe(row.timestamp, false, now);
+            }
+        }
+        clock
     }
+}
+
+/// Compares all followers' rows with the source's, ordered by neighbour and then like
+/// `members.followers`. Rows age by `now`, so the clock has no effect.
+#[must_use]
+pub fn compare<'a>(
+    rows: &[&'a BindingRow],
+    members: &'a GroupMembers,
+    settings: &Settings,
+    _clock: &ServerClock,
+    now: Now,
+) -> Vec<Compared<'a>> {
+    compare_rows(rows, members, settings, now)
 }

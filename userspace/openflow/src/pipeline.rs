@@ -1,0 +1,87 @@
+//! The connection that reads, monitors and writes [`PipelineFlow`]s.
+
+pub use crate::pipeline_flow::{Field, Fields, PipelineAction, PipelineEvent, PipelineFlow};
+use crate::{
+    Cookie, Switch, SwitchError,
+    session::Session,
+    wire::{Request, Version},
+};
+
+/// An open connection to the integration bridge.
+#[derive(Debug)]
+pub struct Pipeline(Session);
+
+impl Pipeline {
+    /// Connects to a bridge.
+    ///
+    /// # Errors
+    /// Like all methods: if the bridge is unreachable or rejects a request.
+    pub async fn connect(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
+        let operation = "maintain the shared lookup";
+        let mut session = switch.connect(bridge, operation, Version::V1_3).await?;
+        session.pipeline_events = Some(Vec::new());
+        Ok(Self(session))
+    }
+
+    /// The flows with this cookie, if one is given, and with at least these fields. Call this
+    /// before [`monitor`](Self::monitor), whose events would mix with the result.
+    pub async fn dump(
+        &mut self,
+        cookie: Option<Cookie>,
+        fields: &Fields,
+    ) -> Result<Vec<PipelineFlow>, SwitchError> {
+        self.request(Request::PipelineFlows(cookie, fields)).await?;
+        let flows = self
+            .take_events()
+            .into_iter()
+            .filter_map(|event| match event {
+                PipelineEvent::Present(flow) => Some(flow),
+                PipelineEvent::Deleted(_) => None,
+            });
+        Ok(flows.collect())
+    }
+
+    /// Adds a monitor for a table's flows with at least these fields. Each installed flow has an
+    /// event when this returns.
+    pub async fn monitor(&mut self, table: u8, fields: &Fields) -> Result<(), SwitchError> {
+        self.request(Request::PipelineEvents(table, fields)).await
+    }
+
+    /// Waits until there are events to take. Cancel-safe.
+    pub async fn changed(&mut self) -> Result<(), SwitchError> {
+        while self.0.pipeline_events.as_ref().is_none_or(Vec::is_empty) {
+            self.0.next_event().await?;
+        }
+        Ok(())
+    }
+
+    /// The monitors' events since the last call.
+    pub fn take_events(&mut self) -> Vec<PipelineEvent> {
+        self.0
+            .pipeline_events
+            .replace(Vec::new())
+            .unwrap_or_default()
+    }
+
+    /// Deletes and then adds flows, in one bundle.
+    pub async fn write(
+        &mut self,
+        delete: &[&PipelineFlow],
+        add: &[&PipelineFlow],
+        hard_timeout: u16,
+    ) -> Result<(), SwitchError> {
+        self.0.send(Request::OpenBundle)?;
+        for flow in delete {
+            self.0.send(Request::DeletePipeline(flow))?;
+        }
+        for flow in add {
+            self.0.send(Request::AddPipeline(flow, hard_timeout))?;
+        }
+        self.request(Request::CommitBundle).await
+    }
+
+    async fn request(&mut self, request: Request<'_>) -> Result<(), SwitchError> {
+        self.0.restart_timeout();
+        self.0.list(request).await.map(drop)
+    }
+}

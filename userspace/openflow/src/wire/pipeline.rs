@@ -1,0 +1,132 @@
+//! Encodes and decodes the match and the actions of a [`PipelineFlow`].
+
+use bytes::{BufMut, BytesMut};
+
+use super::{
+    actions::{APPLY_ACTIONS, EXPERIMENTER, SET_FIELD, action, put_resubmit, put_set_field, tlv},
+    fields::{self, ETH_DST, ETH_TYPE, basic, put_match_with, read_fields, unsigned},
+    learn::put_arguments,
+    padding,
+    reader::{Reader, WireError},
+    writer::{Unwritable, with_length},
+};
+use crate::{
+    Action, Cookie, Match,
+    pipeline_flow::{Field, Fields, PipelineAction, PipelineFlow},
+};
+
+const METADATA: u32 = basic(2, 8);
+/// The NXM header of `reg0`. The other registers have their number in `REG_NUMBER`.
+const REG0: u32 = 1 << 16 | 4;
+const REG_NUMBER: u32 = 0xf << 9;
+
+/// A field's OXM header, and its length in bytes.
+fn header(field: Field) -> Result<(u32, u8), Unwritable> {
+    let header = match field {
+        Field::Metadata => METADATA,
+        Field::EthDst => ETH_DST,
+        Field::EthType => ETH_TYPE,
+        Field::Reg(number) => REG0 | u32::from(number) << 9,
+        Field::Other => return Err(Unwritable("an unknown field".to_owned())),
+    };
+    Ok((header, header as u8))
+}
+
+fn decode(field: &fields::Field<'_>) -> (Field, u64) {
+    let name = match field.header {
+        METADATA => Field::Metadata,
+        ETH_DST => Field::EthDst,
+        ETH_TYPE => Field::EthType,
+        header if header & !REG_NUMBER == REG0 => Field::Reg(((header & REG_NUMBER) >> 9) as u8),
+        _ => Field::Other,
+    };
+    (name, unsigned(field.payload).unwrap_or_default())
+}
+
+/// Appends a match and its padding, and returns the length without the padding.
+pub(super) fn put_fields(fields: &Fields, to: &mut BytesMut) -> Result<u16, Unwritable> {
+    let mut encoded = BytesMut::new();
+    for (field, value) in fields {
+        let (header, length) = header(*field)?;
+        encoded.put_u32(header);
+        encoded.put_uint(*value, length.into());
+    }
+    put_match_with(&Match::default(), None, &encoded, to)
+}
+
+pub(super) fn put_pipeline_actions(
+    actions: &[PipelineAction],
+    to: &mut BytesMut,
+) -> Result<(), Unwritable> {
+    with_length(to, 2, |to| {
+        to.put_u16(APPLY_ACTIONS);
+        to.put_bytes(0, 6);
+        actions.iter().try_for_each(|action| put_action(action, to))
+    })
+    .map(drop)
+}
+
+fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), Unwritable> {
+    match action {
+        PipelineAction::Resubmit(table) => put_resubmit(*table, to),
+        PipelineAction::Set(field, value) => {
+            let (header, length) = header(*field)?;
+            let mut bytes = Vec::new();
+            bytes.put_uint(*value, length.into());
+            put_set_field(header, &bytes, to)?;
+        }
+        PipelineAction::Learn {
+            table,
+            cookie,
+            hard_timeout,
+            fields,
+        } => {
+            let start = to.len();
+            with_length(to, 2, |to| {
+                to.put_u32(u32::from(EXPERIMENTER) << 16);
+                put_arguments(*table, *cookie, *hard_timeout, to);
+                for field in fields {
+                    let (header, length) = header(*field)?;
+                    to.put_u16(u16::from(length) * 8);
+                    for _ in ["source", "destination"] {
+                        to.put_u32(header);
+                        to.put_u16(0);
+                    }
+                }
+                to.put_bytes(0, padding(to.len() - start));
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Decodes a flow from its match on.
+pub(super) fn read_pipeline_flow(
+    (table, priority, cookie): (u8, u16, Cookie),
+    mut reader: Reader<'_>,
+) -> Result<PipelineFlow, WireError> {
+    let fields = read_fields(&mut reader)?.iter().map(decode).collect();
+    let mut actions = Vec::new();
+    for (kind, mut body) in reader.all(|reader| tlv("an instruction", reader))? {
+        if kind != APPLY_ACTIONS {
+            continue;
+        }
+        body.skip(4)?;
+        for (kind, mut body) in body.all(|reader| tlv("an action", reader))? {
+            if kind == SET_FIELD {
+                let (field, value) = decode(&fields::Field::read(&mut body)?);
+                actions.push(PipelineAction::Set(field, value));
+            } else if let Action::Resubmit(table) = action(kind, body)? {
+                actions.push(PipelineAction::Resubmit(table));
+            }
+        }
+    }
+    Ok(PipelineFlow {
+        table,
+        priority,
+        cookie,
+        fields,
+        actions,
+    })
+}

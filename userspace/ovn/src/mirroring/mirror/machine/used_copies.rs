@@ -1,0 +1,92 @@
+//! The copies for neighbours that followers keep reaching by the shared lookup.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use super::Mirror;
+use crate::{
+    ids::Mac,
+    mirroring::mirror::{
+        queue::Cause,
+        reasons::Skip,
+        row_key::{Key, Slot},
+    },
+};
+
+impl Mirror {
+    /// Sets the pairs of a follower's external port and a neighbour that need a row; `None` if the
+    /// lookup is not in use. A follower at its cap gets no copy, and keeps using the lookup.
+    #[doc(hidden)]
+    pub fn set_shared_lookup(&mut self, used: Option<&[(Arc<str>, IpAddr)]>) {
+        self.used_pairs = used.map(|used| self.admit_pairs(used));
+    }
+
+    fn admit_pairs(&mut self, used: &[(Arc<str>, IpAddr)]) -> BTreeSet<Key> {
+        let mut admitted = BTreeSet::new();
+        let mut counts = None;
+        for (port, ip) in used {
+            let key = self.table.slot_of(port).map(|slot| Key { ip: *ip, slot });
+            let Some(key) = key.filter(|key| !self.table.has(*key)) else {
+                continue;
+            };
+            let counts = counts.get_or_insert_with(|| self.rows_without_next_hops());
+            let rows = counts.entry(key.slot).or_default();
+            if *rows < self.admission.max {
+                *rows += 1;
+                admitted.insert(key);
+                self.queue.push(key.ip, Cause::Backfill, key.slot);
+            } else {
+                self.counters.skips.count(Skip::NoPlace, 1);
+            }
+        }
+        admitted
+    }
+
+    fn rows_without_next_hops(&self) -> HashMap<Slot, usize> {
+        let on_link = &self.group.members.on_link;
+        let ips = self.table.ips().filter(|ip| !on_link.is_next_hop(*ip));
+        let mut counts = HashMap::new();
+        for (slot, _) in ips.flat_map(|ip| self.table.rows_for(ip)) {
+            *counts.entry(slot).or_default() += 1;
+        }
+        counts
+    }
+
+    /// The first follower, at `from.slot` or later, that needs a copy for `from.ip`.
+    pub(super) fn next_user(&self, from: Key) -> Option<Slot> {
+        let next = self.used_pairs.as_ref()?.range(from..).next()?;
+        (next.ip == from.ip).then_some(next.slot)
+    }
+
+    /// Whether a follower without a row uses the source's binding.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_shared_lookup(&self) -> bool {
+        self.used_pairs.is_some()
+    }
+
+    /// The MAC that a follower without a row sends to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shared_mac(&self, ip: IpAddr) -> Option<Mac> {
+        let mac = self.table.source_binding(ip)?.mac;
+        let mac = self.macs.kept.get(&ip).copied().unwrap_or(mac);
+        let is_shared = self.has_shared_lookup() && self.group.members.refuse(ip, mac).is_none();
+        is_shared.then_some(mac)
+    }
+
+    /// The MACs that the lookup must give followers, because the source may have a rejected one.
+    #[doc(hidden)]
+    pub fn kept_macs(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
+        let has_row = |ip| {
+            self.group
+                .source
+                .is_some_and(|slot| self.table.has(Key { ip, slot }))
+        };
+        let kept = self.macs.kept.iter().map(|(ip, mac)| (*ip, *mac));
+        kept.filter(move |(ip, _)| has_row(*ip))
+    }
+}

@@ -1,0 +1,170 @@
+//! Decides which MAC each neighbour has, and when the rows may get it.
+//!
+//! The source's row is not enough. OVN's meter drops announcements, the source ignores them if it
+//! has no row, and it learns from frames that no follower would see without steering.
+
+mod flaps;
+mod states;
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+pub use flaps::{Moving, NextHopMoved};
+pub(crate) use states::{MacEvent, Stray};
+
+use self::{
+    flaps::Moves,
+    states::{LATE_WRITE_MS, REPLY_MS, State, TIMEOUT_MS},
+};
+use crate::{base::time::Millis, ids::Mac, mirroring::writer::Wakes};
+
+/// For how long a busy ovn-controller may still write a rejected MAC into the source's row, ms.
+const KEPT_MS: u64 = 30_000;
+/// The interval of probes while the followers keep another MAC than the source, ms.
+const SPLIT_MS: u64 = 150_000;
+/// The most addresses that keep their old MAC. Further addresses follow a stray frame at once.
+const MAX_KEPT: usize = 4_096;
+
+/// The MACs of one bridge's neighbours.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NeighbourMacs {
+    /// Each state other than `Following`, with its start.
+    states: BTreeMap<IpAddr, (State, Millis)>,
+    /// The followers' MAC for each address whose source may have a rejected one.
+    pub(super) kept: BTreeMap<IpAddr, Mac>,
+    pub(super) timers: Wakes<IpAddr>,
+    /// When a follower last resolved a known neighbour on demand.
+    requested: BTreeMap<IpAddr, Millis>,
+    pub(super) flaps: Moves,
+}
+
+impl NeighbourMacs {
+    fn state(&self, ip: IpAddr) -> State {
+        self.states
+            .get(&ip)
+            .map_or(State::Following, |(state, _)| *state)
+    }
+
+    /// Applies an event to a neighbour whose rows have `in_rows`. Returns whether its state changed.
+    pub(super) fn apply(
+        &mut self,
+        ip: IpAddr,
+        event: MacEvent,
+        in_rows: Option<Mac>,
+        now: Millis,
+    ) -> bool {
+        let (state, since) = self
+            .states
+            .get(&ip)
+            .copied()
+            .unwrap_or((State::Following, now));
+        let is_requested = self
+            .requested
+            .get(&ip)
+            .is_some_and(|at| now.since(*at) < REPLY_MS);
+        let has_room = self.kept.len() < MAX_KEPT || self.kept.contains_key(&ip);
+        let event = match event {
+            MacEvent::Reply(mac) if is_requested && has_room => MacEvent::Stray(mac, Stray::Reply),
+            MacEvent::Stray(mac, _) if !has_room => MacEvent::Claim(mac),
+            event => event,
+        };
+        let current = state.follower_mac().or(in_rows);
+        let Some(next) = current.and_then(|mac| state.next(event, mac, now.since(since))) else {
+            return false;
+        };
+        match (state, next) {
+            // The running probe keeps its timer.
+            (State::Probing { .. }, State::Probing { .. }) => {
+                self.timers.no_later(ip, now.after(TIMEOUT_MS))
+            }
+            // A flood of stray frames gets one probe for each timeout.
+            (State::Kept { .. } | State::Split { .. }, State::Probing { .. }) => {
+                self.timers.no_later(ip, since.after(TIMEOUT_MS));
+            }
+            (_, State::Probing { .. }) => self.timers.no_later(ip, now),
+            (_, State::Split { .. }) => {
+                self.timers.cancel(ip);
+                self.timers.no_later(ip, now.after(SPLIT_MS));
+            }
+            _ => self.timers.cancel(ip),
+        }
+        match next {
+            State::Probing { old, .. } | State::Kept { old, .. } | State::Split { old, .. } => {
+                self.kept.insert(ip, old)
+            }
+            _ => self.kept.remove(&ip),
+        };
+        match next {
+            State::Following => self.states.remove(&ip),
+            _ => self.states.insert(ip, (next, now)),
+        };
+        true
+    }
+
+    /// Records a request that a follower sends only because of steering.
+    pub(super) fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
+        self.requested.insert(ip, now);
+    }
+
+    /// The followers' MAC, unless the source's row decides.
+    pub(super) fn follower_mac(&self, ip: IpAddr) -> Option<Mac> {
+        self.state(ip).follower_mac()
+    }
+
+    /// The MAC to write into the source's row, if any.
+    pub(super) fn source_mac(&self, ip: IpAddr) -> Option<Mac> {
+        self.state(ip).source_mac()
+    }
+
+    /// When a frame decided the followers' MAC.
+    pub(super) fn decided(&self, ip: IpAddr) -> Option<Millis> {
+        let (state, since) = self.states.get(&ip)?;
+        state.source_mac().map(|_| *since)
+    }
+
+    /// The MAC that has got a probe and has not answered yet.
+    pub(super) fn probed(&self, ip: IpAddr) -> Option<Mac> {
+        match self.state(ip) {
+            State::Probing { old, sent: 1.., .. } => Some(old),
+            _ => None,
+        }
+    }
+
+    /// Whether the source and the followers may have different MACs on purpose.
+    pub(super) fn is_disputed(&self, ip: IpAddr) -> bool {
+        matches!(self.state(ip), State::Probing { .. } | State::Split { .. })
+    }
+
+    /// Whether some router is kept from this MAC.
+    pub(super) fn rejects(&self, ip: IpAddr, mac: Mac) -> bool {
+        self.is_disputed(ip) || matches!(self.state(ip), State::Kept { new, .. } if new == mac)
+    }
+
+    /// Until when no row may change to `mac`: during a probe, or while the MAC keeps changing.
+    pub(super) fn delay(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
+        match self.state(ip) {
+            State::Probing { .. } => Some(now.after(TIMEOUT_MS)),
+            _ => self.flaps.holds_back(ip, mac, now),
+        }
+    }
+
+    /// The neighbours whose MAC comes from a frame.
+    pub(super) fn claimed(&self) -> impl Iterator<Item = (IpAddr, Millis)> {
+        self.states.iter().map(|(ip, (_, since))| (*ip, *since))
+    }
+
+    /// Lets the source's row decide again if all rows have their MAC and no late write is expected.
+    pub(super) fn purge(&mut self, all_rows_have: impl Fn(IpAddr, Mac) -> bool, now: Millis) {
+        self.states.retain(|ip, (state, since)| {
+            let (mac, lasts_ms) = match *state {
+                State::Following | State::Probing { .. } => return true,
+                State::Claimed { mac, .. } => (mac, LATE_WRITE_MS),
+                State::Moved { new, .. } => (new, REPLY_MS),
+                State::Kept { old, .. } | State::Split { old, .. } => (old, KEPT_MS),
+            };
+            now.since(*since) < lasts_ms || !all_rows_have(*ip, mac)
+        });
+        self.kept.retain(|ip, _| self.states.contains_key(ip));
+        self.requested.retain(|_, at| now.since(*at) < REPLY_MS);
+        self.flaps.purge(now);
+    }
+}

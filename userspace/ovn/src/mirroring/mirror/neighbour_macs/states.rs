@@ -1,0 +1,201 @@
+//! The states of a neighbour's MAC, and their transitions.
+//!
+//! | state | followers get | the source gets |
+//! | --- | --- | --- |
+//! | following | the MAC of the source's row | what OVN writes |
+//! | claimed | the frame's MAC | the frame's MAC |
+//! | probing | the old MAC; no row changes | what OVN writes |
+//! | moved | the new MAC | the new MAC |
+//! | kept | the old MAC | the old MAC |
+//! | split | the old MAC | the new MAC |
+//!
+//! | state | event | next state |
+//! | --- | --- | --- |
+//! | any | an announcement or a reply names another MAC | claimed |
+//! | any | a stray frame names another MAC | probing |
+//! | any but probing | OVN writes another MAC into the source's row, a second or more later | following |
+//! | probing | the old MAC answers | kept; split if the source learns the frame without steering |
+//! | probing | an announcement names another MAC | kept, with that MAC |
+//! | probing | three probes time out | moved |
+//! | moved | the old MAC answers late | kept |
+//! | kept | OVN writes the rejected MAC, a second or more later | probing |
+//! | split | an announcement or a later reply names either MAC | claimed |
+//! | split | 150 s pass | probing |
+//! | split | the source's row is deleted | following |
+
+use crate::ids::Mac;
+
+/// How many probes the old MAC gets.
+const PROBES: u8 = 3;
+/// The timeout of one probe, ms.
+pub(super) const TIMEOUT_MS: u64 = 80;
+/// For how long after a request a reply counts as its answer, ms. Linux delays a proxy's reply by
+/// up to 800 ms.
+pub(super) const REPLY_MS: u64 = 2_000;
+/// For how long OVN may still write the MAC of an earlier frame into the source's row, ms.
+pub(super) const LATE_WRITE_MS: u64 = 1_000;
+/// For how long after the first answer to our probes further ones may be reported, ms.
+const DUPLICATE_MS: u64 = 500;
+
+/// A frame that would change no follower's row without steering.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stray {
+    /// A reply to a request that a follower sends only because of steering.
+    Reply,
+    /// A unicast NS, which would reach the host alone.
+    UnicastNs,
+    /// A multicast NS for another host. The source learns from it in some releases of OVN.
+    NsForOtherHost,
+    /// A frame that the source learns from without steering too, such as a request for the node.
+    ForSource,
+}
+
+/// Evidence of a neighbour's MAC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MacEvent {
+    /// A frame that all routers learn from without steering, except a unicast reply.
+    Claim(Mac),
+    /// A unicast reply.
+    Reply(Mac),
+    Stray(Mac, Stray),
+    /// A multicast NS that reaches all routers without steering. OVN's release decides whether
+    /// they learn from it.
+    Solicitation(Mac),
+    /// The source's row has got this MAC; `None` if the MAC is unreadable.
+    SourceRow(Option<Mac>),
+    SourceRowDeleted,
+    Timeout,
+}
+
+impl MacEvent {
+    /// The MAC that a frame names for its sender.
+    pub(crate) const fn sender(self) -> Option<Mac> {
+        match self {
+            Self::Claim(mac) | Self::Reply(mac) | Self::Stray(mac, _) | Self::Solicitation(mac) => {
+                Some(mac)
+            }
+            Self::SourceRow(_) | Self::SourceRowDeleted | Self::Timeout => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Following,
+    /// `solicitor` is the sender of a later multicast NS, which OVN may write at once.
+    Claimed {
+        mac: Mac,
+        solicitor: Option<Mac>,
+    },
+    Probing {
+        old: Mac,
+        new: Mac,
+        frame: Stray,
+        sent: u8,
+    },
+    Moved {
+        old: Mac,
+        new: Mac,
+    },
+    Kept {
+        old: Mac,
+        new: Mac,
+        frame: Stray,
+    },
+    Split {
+        old: Mac,
+        new: Mac,
+    },
+}
+
+impl State {
+    /// The followers' MAC, unless the source's row decides.
+    pub(super) const fn follower_mac(self) -> Option<Mac> {
+        match self {
+            Self::Following => None,
+            Self::Claimed { mac, .. } | Self::Moved { new: mac, .. } => Some(mac),
+            Self::Probing { old, .. } | Self::Kept { old, .. } | Self::Split { old, .. } => {
+                Some(old)
+            }
+        }
+    }
+
+    /// The MAC to write into the source's row, if any.
+    pub(super) const fn source_mac(self) -> Option<Mac> {
+        match self {
+            Self::Probing { .. } => None,
+            // The reply to our probe reaches the source, and OVN writes the old MAC back.
+            Self::Split { new, .. } => Some(new),
+            _ => self.follower_mac(),
+        }
+    }
+
+    /// The next state; `None` if the event changes nothing. The followers have `current`, and this
+    /// state is `age` ms old.
+    #[rustfmt::skip]
+    pub(super) fn next(self, event: MacEvent, current: Mac, age: u64) -> Option<Self> {
+        use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout};
+        use MacEvent::Stray as StrayFrame;
+        use State::{Claimed, Following, Kept, Moved, Probing, Split};
+        use Stray::{ForSource, NsForOtherHost};
+
+        let claimed = |mac| Claimed { mac, solicitor: None };
+        let probing = |new, frame| Probing { old: current, new, frame, sent: 0 };
+        let answered = |new, frame| match frame {
+            ForSource => Split { old: current, new },
+            _ => Kept { old: current, new, frame },
+        };
+        Some(match (self, event) {
+            (Probing { old, new, frame, sent }, event) => match event {
+                Claim(mac) | StrayFrame(mac, ForSource) if mac == old => claimed(old),
+                Reply(mac) | StrayFrame(mac, _) if mac == old => answered(new, frame),
+                // In a graceful handover, the former owner still answers our probe.
+                Claim(mac) | Reply(mac) => Kept { old: mac, new: old, frame: Stray::Reply },
+                StrayFrame(mac, kind) if mac == new && kind <= frame => return None,
+                StrayFrame(new, frame) => Probing { old, new, frame, sent },
+                SourceRow(mac) if mac == Some(new) && frame == NsForOtherHost => {
+                    Probing { old, new, frame: ForSource, sent }
+                }
+                Timeout if sent < PROBES => Probing { old, new, frame, sent: sent + 1 },
+                Timeout => Moved { old, new },
+                Solicitation(_) | SourceRow(_) | SourceRowDeleted => return None,
+            },
+
+            (Moved { old, new }, StrayFrame(mac, Stray::Reply)) if mac == old && age < REPLY_MS => {
+                Kept { old, new, frame: Stray::Reply }
+            }
+
+            // One request may get several replies, and eBPF and a packet-in report the same frame.
+            (Kept { new, frame: Stray::Reply, .. }, Reply(mac))
+            | (Kept { new, .. }, StrayFrame(mac, Stray::Reply))
+                if mac == new && age < REPLY_MS => return None,
+            (Kept { new, frame, .. }, StrayFrame(mac, kind))
+                if mac == new && kind <= frame && age < TIMEOUT_MS => return None,
+            (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
+                NsForOtherHost => Split { old, new },
+                _ if age < LATE_WRITE_MS => return None,
+                // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by now.
+                _ => probing(new, frame),
+            },
+
+            (Split { old, .. }, Reply(mac)) if mac == old && age < DUPLICATE_MS => return None,
+            (Split { .. }, Claim(mac) | Reply(mac)) => claimed(mac),
+            (Split { old, .. }, StrayFrame(mac, ForSource)) if mac == old => claimed(old),
+            (Split { old, .. }, StrayFrame(mac, Stray::Reply | Stray::UnicastNs))
+                if mac == old => self,
+            (Split { new, .. }, StrayFrame(mac, _)) if mac == new => return None,
+            (Split { new, .. }, Timeout) => probing(new, ForSource),
+            (Split { .. }, SourceRowDeleted) => Following,
+
+            (_, Claim(mac) | Reply(mac)) if mac != current => claimed(mac),
+            (_, StrayFrame(mac, frame)) if mac != current => probing(mac, frame),
+            (Following, _) => return None,
+            (_, Solicitation(mac)) if mac != current => {
+                Claimed { mac: current, solicitor: Some(mac) }
+            }
+            (Claimed { solicitor, .. }, SourceRow(mac @ Some(_))) if mac == solicitor => Following,
+            (_, SourceRow(mac)) if mac != self.source_mac() && age >= LATE_WRITE_MS => Following,
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! Reads tables, tunnel keys and addresses from OVN's flows.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::openflow::pipeline::{Field, Fields, PipelineAction, PipelineFlow};
+
+/// OVN's logical output port.
+pub(super) const OUTPORT: Field = Field::Reg(15);
+/// The priority of a `MAC_Binding` row's flow. Static and EVPN bindings have other priorities.
+pub(super) const DYNAMIC_PRIORITY: u16 = 100;
+/// The first of the four registers of an IPv6 next hop: from OVN 25.03 on, and before.
+const IPV6_REGISTERS: [u8; 2] = [4, 0];
+
+/// The tunnel keys of a logical port and of its datapath.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PortKeys {
+    /// The datapath's key, which flows have in `metadata`.
+    pub datapath: u64,
+    pub(super) port: u64,
+}
+
+impl PortKeys {
+    pub(super) fn of(fields: &Fields) -> Option<Self> {
+        Some(Self {
+            datapath: *fields.get(&Field::Metadata)?,
+            port: *fields.get(&OUTPORT)?,
+        })
+    }
+
+    /// Like [`of`](Self::of), for a flow that matches nothing else.
+    pub(super) fn of_output_flow(flow: &PipelineFlow) -> Option<Self> {
+        Self::of(&flow.fields).filter(|_| flow.fields.len() == 2)
+    }
+
+    pub(super) fn fields(self) -> Fields {
+        [(Field::Metadata, self.datapath), (OUTPORT, self.port)].into()
+    }
+}
+
+/// Among the flows with one port's cookie, finds the port's keys and OVN's logical-to-physical
+/// table. That table has one flow for each local port.
+#[must_use]
+pub fn port_table(flows: &[PipelineFlow]) -> Option<(u8, PortKeys)> {
+    let found = |flow: &PipelineFlow| Some((flow.table, PortKeys::of_output_flow(flow)?));
+    flows.iter().filter_map(found).max()
+}
+
+/// Among a router's flows, finds the table that `get_arp` resubmits to.
+#[must_use]
+pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
+    // The second resubmit is the `next` that follows the lookup.
+    let mut runs = flows.iter().flat_map(|flow| flow.actions.windows(3));
+    runs.find_map(|run| match run {
+        [
+            PipelineAction::Set(Field::EthDst, 0),
+            PipelineAction::Resubmit(table),
+            PipelineAction::Resubmit(_),
+        ] => Some(*table),
+        _ => None,
+    })
+}
+
+/// The next hops that a match may stand for, each with its first register. OVN's flows have one.
+pub(super) fn addresses(fields: &Fields) -> impl Iterator<Item = (IpAddr, u8)> {
+    let register = |number| u32::try_from(*fields.get(&Field::Reg(number))?).ok();
+    let ipv6 = IPV6_REGISTERS.into_iter().filter_map(move |first| {
+        let append = |bits: u128, number| Some(bits << 32 | u128::from(register(number)?));
+        let bits = (first..first + 4).try_fold(0, append)?;
+        Some((Ipv6Addr::from_bits(bits).into(), first))
+    });
+    let ipv4 = register(0).filter(|_| register(1).is_none());
+    ipv6.chain(ipv4.map(|bits| (Ipv4Addr::from_bits(bits).into(), 0)))
+}
+
+/// The match for a lookup of `ip` on a port.
+pub(super) fn lookup_fields(port: PortKeys, ip: IpAddr, ipv6_register: u8) -> Fields {
+    let mut fields = port.fields();
+    match ip {
+        IpAddr::V4(ip) => fields.extend([(Field::Reg(0), ip.to_bits().into())]),
+        IpAddr::V6(ip) => {
+            for (number, word) in (ipv6_register..).zip(ip.octets().as_chunks().0) {
+                fields.insert(Field::Reg(number), u32::from_be_bytes(*word).into());
+            }
+        }
+    }
+    fields
+}

@@ -1,0 +1,83 @@
+//! The routers that are to share a lookup, and whether they do.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::Mac,
+    model::{
+        rows::Rows,
+        topology::{BridgeGroup, GatewayRouter},
+    },
+    openflow::Cookie,
+};
+
+/// The groups by external bridge.
+pub type Groups = BTreeMap<Arc<str>, Group>;
+
+/// The addresses for which followers get another MAC than the source's, or with `None` no MAC.
+pub type Exceptions = BTreeMap<IpAddr, Option<Mac>>;
+
+/// The routers of one external bridge. A cookie is that of OVN's flows for a router's external port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// The source's cookie.
+    pub source: Cookie,
+    pub(super) followers: BTreeMap<Arc<str>, Cookie>,
+    /// The addresses for which the source's binding is not used.
+    pub exceptions: Exceptions,
+}
+
+/// The groups of these bridges, without the routers that have no `Port_Binding` row yet.
+pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -> Groups {
+    let ports = rows.port_bindings.iter();
+    let uuids: HashMap<_, _> = ports.map(|(uuid, row)| (&row.logical_port, uuid)).collect();
+    // OVN's cookie is the first 32 bits of the row's UUID.
+    let cookie = |router: &GatewayRouter| {
+        Some(Cookie(
+            uuids.get(&router.external_port)?.0.as_fields().0.into(),
+        ))
+    };
+    let follower =
+        |router: &GatewayRouter| Some((Arc::clone(&router.external_port), cookie(router)?));
+    let groups = bridges.filter_map(|bridge| {
+        let group = Group {
+            source: cookie(&bridge.source)?,
+            followers: bridge.followers.iter().filter_map(follower).collect(),
+            exceptions: Exceptions::new(),
+        };
+        Some((Arc::clone(&bridge.bridge), group))
+    });
+    groups.collect()
+}
+
+/// Whether a bridge's followers use the shared lookup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// The flows are installed, and have passed their check.
+    Active,
+    /// The flows are not installed yet.
+    #[default]
+    Starting,
+    /// The flows cannot be installed, or do not work.
+    Unavailable,
+    /// A setting turns the lookup off.
+    Off,
+}
+
+/// The shared lookup of one bridge, as `status` shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// Whether the lookup is in use.
+    #[serde(deserialize_with = "crate::base::lenient::or_default")]
+    pub state: State,
+    /// Why the lookup is not in use.
+    pub reason: Option<String>,
+}
