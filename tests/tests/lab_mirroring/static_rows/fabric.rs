@@ -6,7 +6,7 @@ use std::{
 };
 
 use neighsteer::ids::Mac;
-use neighsteer_tests::lab::{FlowSet, Lab, Network, node_manifest};
+use neighsteer_tests::lab::{BRIDGE, FlowSet, Lab, Network, node_manifest};
 
 use super::support::Nodes;
 use crate::rig::{Rig, TIMEOUT};
@@ -114,4 +114,30 @@ fn all_nodes_get_static_rows_once_a_router_has_resolved_one_to_its_own_mac() {
         nodes.rig.ping(Network(2), ip);
     }
     nodes.wait_for_static_rows();
+}
+
+#[test]
+fn mirror_all_copies_a_node_only_if_it_gets_no_static_bindings() {
+    let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
+    let peer = nodes.rig.lab.add_peer_node(1).unwrap();
+    nodes.manifests.put(&peer).unwrap();
+    let (addresses, mac) = (peer.addresses(), peer.mac());
+    nodes.peers.push(peer);
+    let behind_fabric = add_far_node(&nodes);
+    let _agent = nodes.agent(&["--mirror", "all"]);
+    wait_until_idle(&nodes, 3);
+    let rig = &nodes.rig;
+    for ip in behind_fabric {
+        rig.ping(Network::DEFAULT, ip);
+        rig.wait_for_bindings(ip, &[0, 1, 2]);
+    }
+
+    rig.lab.host_resolves(BRIDGE, addresses, mac).unwrap();
+    for ip in addresses {
+        rig.ping(Network::DEFAULT, ip);
+    }
+    nodes.wait_for_static_rows();
+    for ip in addresses {
+        rig.wait_for_bindings(ip, &[0]);
+    }
 }

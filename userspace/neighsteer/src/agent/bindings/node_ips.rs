@@ -78,7 +78,8 @@ pub struct NodeIps {
     /// The addresses that the mirror leaves alone: this node's, and those for which every follower
     /// has a static binding or gets one soon.
     pub not_mirrored: BTreeSet<IpAddr>,
-    /// The addresses that routers resolve on demand, because they are beyond the mirror's budget.
+    /// The addresses that get no copies yet: the source's first row for a node arrives before the
+    /// check that allows its static bindings.
     pub asked: BTreeSet<IpAddr>,
 }
 
@@ -313,9 +314,11 @@ impl NodeBindings {
             let written = self.rows.written(bridge);
             not_mirrored.retain(|ip| written.contains(ip) || bindings.own.contains(ip));
         }
+        let unresolved = self.confirmations.unresolved(bridge);
+        let is_static = *strategy == Strategy::Static;
         NodeIps {
             not_mirrored,
-            ..NodeIps::default()
+            asked: unresolved.filter(|_| is_static).collect(),
         }
     }
 

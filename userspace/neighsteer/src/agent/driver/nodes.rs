@@ -70,7 +70,10 @@ pub(super) fn members(
     let nodes = nodes.map(|nodes| nodes.node_ips(&group.bridge));
     let nodes = nodes.unwrap_or_default();
     let node_ips = &nodes.not_mirrored | &config.node_addresses;
-    GroupMembers::of(group, Arc::new(node_ips))
+    GroupMembers {
+        nodes: Arc::new(nodes.asked),
+        ..GroupMembers::of(group, Arc::new(node_ips))
+    }
 }
 
 /// Looks for the static bindings of earlier runs, including those at deleted ports. A failed read is logged, and gives an

@@ -154,6 +154,14 @@ impl Confirmations {
         is_changed
     }
 
+    /// A bridge's addresses whose static bindings wait for the first resolution.
+    pub fn unresolved(&self, bridge: &str) -> impl Iterator<Item = IpAddr> {
+        let addresses = self.bridges.get(bridge).into_iter().flatten();
+        addresses
+            .filter(|(_, known)| matches!(known, (Some(_), State::Unknown)))
+            .map(|(ip, _)| *ip)
+    }
+
     /// How many addresses get no rows although their Node object has a MAC.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
