@@ -229,6 +229,16 @@ impl Rig {
         })
     }
 
+    /// Waits until the agent counts every router as able to send to a neighbour, by a row or the
+    /// shared lookup.
+    pub fn wait_until_known_to_all(&self, address: IpAddr) {
+        eventually(format_args!("all routers to know {address}"), || {
+            let (listed, _) = self.query_json(&["neighbors", &address.to_string()]);
+            let is_known = listed[0]["routers"] == self.lab.networks().count();
+            is_known.then_some(()).ok_or(listed)
+        });
+    }
+
     /// `neighsteer` with a subcommand and the lab's connection flags.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.lab.neighsteer(arguments).unwrap();

@@ -2,32 +2,16 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-use serde_json::Value;
-
 use crate::frames::arp_reply;
 use crate::lab::{
     AgentProcess, BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, Lab, LabError, NODE_IPV4, Result,
     wait_until,
 };
 
-/// How long the agent may take until it steers, and for a mirror's write.
+/// How long the agent may take until it steers.
 const CONVERGED: Duration = Duration::from_secs(60);
 /// The priority of the steering flows.
 const STEERING: u16 = 52;
-
-/// How long it took.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Latency {
-    /// How often it was measured.
-    pub count: u64,
-    /// The newest, ms.
-    pub last: u64,
-    /// The median (an upper bound of it), ms.
-    pub p50: u64,
-    /// The longest, ms.
-    pub max: u64,
-}
 
 /// Waits until the agent steers, and holds the other routers back from floods.
 ///
@@ -62,48 +46,15 @@ pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
     })?
 }
 
-/// Whether the agent has chosen to give every follower every row.
-pub(crate) fn mirrors_all(lab: &Lab) -> Result<bool> {
-    wait_until(CONVERGED, "the agent to mirror", || {
+/// Waits until followers without a row use the source's bindings.
+pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> Result<()> {
+    wait_until(CONVERGED, "the shared lookup", || {
         let status = lab.status().map_err(|error| error.to_string())?;
-        let mirror = &status["mirror"][BRIDGE];
-        match mirror["mode"]["in_use"].as_str() {
-            Some(mode) if mirror["synced"] == true && status["settled"] == true => {
-                Ok(mode == "all")
-            }
-            _ => Err(mirror.to_string()),
+        let lookup = &status["shared_lookup"][BRIDGE];
+        if lookup["state"] == "active" && status["settled"] == true {
+            Ok(())
+        } else {
+            Err(lookup.to_string())
         }
     })
-}
-
-/// From a source's row to the last follower's; `None` before anything was mirrored.
-pub(crate) fn latency(lab: &Lab) -> Result<Option<Latency>> {
-    let status = lab.status()?;
-    find(&status["mirror"], "latency").map_or(
-        Err(LabError::Unexpected {
-            what: "the agent's status: no latency in it",
-            text: status.to_string(),
-        }),
-        |histogram| Ok(read(histogram)),
-    )
-}
-
-fn read(histogram: &Value) -> Option<Latency> {
-    Some(Latency {
-        count: histogram["count"].as_u64().filter(|count| *count > 0)?,
-        last: histogram["last"].as_u64()?,
-        p50: histogram["p50"].as_u64()?,
-        max: histogram["max"].as_u64()?,
-    })
-}
-
-/// The first value with this key, at whatever depth: statuses are kept by bridge.
-fn find<'a>(value: &'a Value, key: &str) -> Option<&'a Value> {
-    match value {
-        Value::Object(map) => map
-            .get(key)
-            .or_else(|| map.values().find_map(|value| find(value, key))),
-        Value::Array(list) => list.iter().find_map(|value| find(value, key)),
-        _ => None,
-    }
 }

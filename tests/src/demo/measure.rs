@@ -167,6 +167,26 @@ pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Resul
     })
 }
 
+/// Whether a pod's packet leaves for the first of [`new_neighbours`]. That neighbour answers no ARP
+/// request, so the router must have had its MAC.
+pub(super) fn sends_to_new_neighbour(
+    lab: &Lab,
+    network: Network,
+    addresses: &Addresses,
+) -> Result<bool> {
+    let (mac, ip) = addresses.neighbour(1);
+    let capture = lab.capture_outside()?;
+    // IPv4 has the EtherType 0x0800, at 12.
+    let is_packet = |frame: &[u8]| frame.starts_with(&mac.0) && frame.get(12..14) == Some(&[8, 0]);
+    let deadline = Instant::now() + PING;
+    let mut has_left = false;
+    while !has_left && Instant::now() < deadline {
+        lab.ping(network, ip.into(), Duration::from_secs(1))?;
+        has_left = capture.count(is_packet) > 0;
+    }
+    Ok(has_left)
+}
+
 /// Sends the frames of [`new_neighbours`] again, as hosts do every minute or so. Returns the CPU time of ovs-vswitchd for
 /// 1,000, in seconds.
 ///

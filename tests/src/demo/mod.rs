@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::lab::{Lab, LabError, Network, OvnVersion, Release, Result};
 
-pub use self::agent::{Latency, wait_until_steered};
+pub use self::agent::wait_until_steered;
 pub use self::measure::Translation;
 pub use self::measure::{
     Addresses, FRAMES, Neighbours, arp_reply, known_neighbours, new_neighbours, wait_until_idle,
@@ -66,16 +66,8 @@ pub fn run(
         &format!("--bpffs={}", lab.pins().display()),
     ])?;
     agent::wait_until_steered(&lab, &mut agent)?;
-    let mirrors_all = agent::mirrors_all(&lab)?;
-    let steered = measure_mode(
-        &lab,
-        last,
-        Addresses::of_run(2),
-        progress,
-        "steered",
-        mirrors_all,
-    )?;
-    let mirror_latency = agent::latency(&lab)?;
+    agent::wait_for_shared_lookup(&lab)?;
+    let steered = measure_mode(&lab, last, Addresses::of_run(2), progress, "steered", true)?;
     let agent_resident_bytes = agent.resident_bytes()?;
 
     progress.step("taking the lab down");
@@ -88,8 +80,6 @@ pub fn run(
         ovnkube: ovnkube.to_string(),
         legacy,
         steered,
-        mirrors_all,
-        mirror_latency,
         agent_resident_bytes,
     })
 }
@@ -100,7 +90,7 @@ fn measure_mode(
     addresses: Addresses,
     progress: &mut Progress,
     name: &str,
-    mirrored: bool,
+    has_shared_lookup: bool,
 ) -> Result<Mode> {
     progress.step(format_args!("{name}: following a frame of each kind"));
     let arp_reply = arp_reply(lab, &addresses)?;
@@ -108,7 +98,11 @@ fn measure_mode(
     let replies_to_who_has = measure::replies_to_who_has(lab)?;
 
     progress.step(format_args!("{name}: sending frames of new neighbours"));
-    let neighbours = new_neighbours(lab, &addresses, mirrored)?;
+    let mut neighbours = new_neighbours(lab, &addresses, false)?;
+    // Few networks have a pod, so the last UDN stands for all that use the shared lookup.
+    if has_shared_lookup && measure::sends_to_new_neighbour(lab, last, &addresses)? {
+        neighbours.routers = lab.networks().count();
+    }
     lab.clear_mac_bindings()?;
 
     progress.step(format_args!("{name}: connections that start together"));

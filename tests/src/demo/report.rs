@@ -4,7 +4,6 @@ use std::fmt::{self, Display};
 
 use serde::Serialize;
 
-use super::agent::Latency;
 use super::measure::{FRAMES, Translation};
 use super::together::{self, EACH, Together};
 use crate::lab::Versions;
@@ -30,7 +29,7 @@ pub struct Mode {
     pub vswitchd_cpu_seconds_per_1000_frames: f64,
     /// New neighbours, of the 50 that sent a frame, that any gateway router knows afterwards.
     pub neighbours_known: usize,
-    /// Gateway routers that hold a new neighbour's binding afterwards.
+    /// Gateway routers that can send to a new neighbour afterwards, by a row or the shared lookup.
     pub routers_with_binding: usize,
     /// Replies to one broadcast request for the node's address.
     pub replies_to_who_has: usize,
@@ -55,10 +54,6 @@ pub struct Report {
     pub legacy: Mode,
     /// Steered flows, with the agent's mirror.
     pub steered: Mode,
-    /// Whether the agent has chosen `--mirror all`, and not `asked`.
-    pub mirrors_all: bool,
-    /// The mirror's latency over the whole run.
-    pub mirror_latency: Option<Latency>,
     /// The agent's resident memory at the end.
     pub agent_resident_bytes: u64,
 }
@@ -95,9 +90,9 @@ impl Report {
         }
         let routers = usize::from(self.udns) + 1;
         promise(
-            !self.mirrors_all || steered.routers_with_binding == routers,
+            steered.routers_with_binding == routers,
             format!(
-                "mirrored, {} of {routers} routers hold a new neighbour's binding",
+                "steered, {} of {routers} routers can send to a new neighbour",
                 steered.routers_with_binding
             ),
         );
@@ -175,9 +170,10 @@ impl Report {
             both("new neighbours known after a frame of each", &|mode| {
                 format!("{} of {FRAMES}", mode.neighbours_known)
             }),
-            both("gateway routers with a new neighbour's binding", &|mode| {
-                format!("{} of {routers}", mode.routers_with_binding)
-            }),
+            both(
+                "gateway routers that can send to a new neighbour",
+                &|mode| format!("{} of {routers}", mode.routers_with_binding),
+            ),
             both(
                 "ovs-vswitchd CPU per 1,000 ARP frames, new neighbours",
                 &|mode| format!("{:.1} s", mode.vswitchd_cpu_seconds_per_1000_frames),
@@ -231,20 +227,6 @@ impl Display for Report {
             if number == 0 {
                 writeln!(formatter, "{}", "─".repeat(first + second + third + 6))?;
             }
-        }
-        let rows = if self.mirrors_all {
-            "every router gets every binding that fits the row budget"
-        } else {
-            "a router gets the bindings that it uses"
-        };
-        writeln!(formatter, "with the agent's default settings, {rows}")?;
-        if let Some(latency) = self.mirror_latency.filter(|_| self.mirrors_all) {
-            writeln!(
-                formatter,
-                "mirror over the run, the burst of {FRAMES} new neighbours included: {} bindings \
-                 to {} followers, median {} ms, longest {} ms",
-                latency.count, self.udns, latency.p50, latency.max
-            )?;
         }
         let mebibytes = self.agent_resident_bytes / (1 << 20);
         writeln!(formatter, "agent's resident memory: {mebibytes} MiB")?;
@@ -313,8 +295,6 @@ mod tests {
             ovnkube: "v1.3".to_owned(),
             legacy: mode(81, 4097, None),
             steered,
-            mirrors_all: true,
-            mirror_latency: None,
             agent_resident_bytes: 1 << 24,
         }
     }

@@ -51,7 +51,7 @@ fn bindings_counts_rows_from_the_fields_of_the_first_release_and_keeps_each_node
         prints(&json!([bridge]), number as i32)
     }));
     let lines = [
-        "node-001 br-ex 5000 2 5 1 0 1",
+        "node-001 br-ex 5000 2 5 1 0 1 0",
         "lists the rows:\n node-001\n",
     ];
     plugin.run("bindings").expect(1, &lines);
@@ -161,6 +161,9 @@ fn problems_come_from_the_json_and_an_older_agent_that_fails_is_never_healthy() 
                     {"found": "no reply", "advice": null, "is_incident": true},
                 ]);
                 status["groups"][0]["not_counted"] = json!("it has no uplink");
+                status["shared_lookup"] = json!({
+                    "br-ex": {"state": "unavailable", "reason": "no table"},
+                });
             }
             (_, ["status"]) => return Exec::Ends("trouble: a lock\n".into(), String::new(), 1),
             _ => {}
@@ -172,7 +175,8 @@ fn problems_come_from_the_json_and_an_older_agent_that_fails_is_never_healthy() 
         &[
             "observing 0 1\nnode-001",
             "node-000: a lock is lost; to do: wait",
-            "caveats:\n node-000: frames of br-ex are not counted: it has no uplink",
+            "node-000: frames of br-ex are not counted: it has no uplink",
+            "caveats:\n node-000: bridge br-ex: the shared lookup is unavailable: no table;",
         ],
     );
     let unknown = ["node-001: `neighsteer status` fails on this node"];

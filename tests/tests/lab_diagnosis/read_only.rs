@@ -181,16 +181,16 @@ fn trace(rig: &Rig) {
     look(rig, rig.command(&["trace", "--each", "--pcap", &file]));
 }
 
-/// Lets a host speak until every router knows it.
-fn speak(rig: &Rig, mac: Mac, ip: Ipv4Addr) {
+/// Lets a host speak until these networks have its row.
+fn speak(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
     let frame = arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
-    rig.wait_for_bindings(IpAddr::V4(ip), &[0, 1, 2, 3]);
+    rig.wait_for_bindings(IpAddr::V4(ip), networks);
 }
 
-/// What is other than before `look`.
-fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
-    speak(rig, GATEWAY_MAC, GATEWAY_IPV4);
+/// What is other than before `look`. The `learners` get a row from a new host's reply.
+fn written(rig: &Rig, learners: &[u16], look: impl FnOnce()) -> Vec<String> {
+    speak(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
     eventually("the four bindings to be flows", || {
         let is_binding =
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
@@ -202,7 +202,7 @@ fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
     look();
     // OVN takes frames in order: it has learned what there was to learn.
     let (speaker, ip) = SPEAKER;
-    speak(rig, speaker, ip);
+    speak(rig, speaker, ip, learners);
     let after = state(rig);
     let (speaker, routers) = (speaker.to_string(), BRIDGE_MAC.to_string());
     let is_expected = |line: &str| {
@@ -227,7 +227,7 @@ fn written(rig: &Rig, look: impl FnOnce()) -> Vec<String> {
 fn nothing_is_written_without_an_agent(version: OvnVersion) {
     let rig = rig(version);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    let written = written(&rig, || {
+    let written = written(&rig, &[0, 1, 2, 3], || {
         look_at_everything(&rig);
         trace(&rig);
     });
@@ -237,7 +237,10 @@ fn nothing_is_written_without_an_agent(version: OvnVersion) {
 fn nothing_is_written_beside_an_agent(version: OvnVersion) {
     let rig = rig(version);
     let _agent = rig.steering_agent();
-    let written = written(&rig, || {
+    rig.wait_for_status("the shared lookup", |status| {
+        (status["shared_lookup"]["br-ex"]["state"] == "active").then_some(())
+    });
+    let written = written(&rig, &[0], || {
         look_at_everything(&rig);
         look(&rig, rig.status_command());
         let mut stats = rig.lab.neighsteer(&["stats", "--bpffs"]).unwrap();

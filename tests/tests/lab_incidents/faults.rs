@@ -231,7 +231,16 @@ fn an_agent_that_steers_finds_them_too_and_names_the_network() {
 
 #[test]
 fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    routers_keep_an_old_mac(Mode::Observing, &[0, 1, 2]);
+}
+
+#[test]
+fn a_follower_without_a_row_counts_with_the_old_mac_of_the_shared_lookup() {
+    routers_keep_an_old_mac(Mode::Steering, &[0, 1]);
+}
+
+fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
+    let (rig, _agent) = node(Lab::builder(), mode);
     let mut peer = rig.lab.add_peer_node(1).unwrap();
     let (address, old) = (peer.ipv4(), peer.mac());
     assert!(
@@ -240,7 +249,7 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
             .unwrap()
             .is_some()
     );
-    rig.wait_for_bindings(address.into(), &[0, 1, 2]);
+    rig.wait_for_bindings(address.into(), with_row);
     eventually("three routers with the MAC", || {
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let found =

@@ -42,7 +42,7 @@ fn routers_that_keep_an_old_mac_are_named_and_why_says_so_of_them_alone() {
     // A redirect would deliver the followers' packets for a minute.
     let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect"]);
     arping(&rig, ONE, SHARED, 1).wait();
-    rig.wait_for_bindings(SHARED.into(), &[0, 1, 2]);
+    crate::give_followers_rows(&rig);
     // Another agent has the lock, and does nothing.
     let holder = Holder::start(&rig, "steal");
     rig.wait_for_status("a lock that is lost", |status| {

@@ -149,6 +149,18 @@ impl Drop for Ended {
     }
 }
 
+/// Gives both followers the source's row for `SHARED`, as if their pods used that host.
+fn give_followers_rows(rig: &Rig) {
+    let [ip, mac] = [SHARED.to_string(), ONE.to_string()];
+    rig.wait_for_bindings(SHARED.into(), &[0]);
+    for network in rig.lab.udns() {
+        let row = rig
+            .lab
+            .insert_mac_binding(network, &ip, &mac, rig::now_ms());
+        row.unwrap();
+    }
+}
+
 #[test]
 fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explained_and_closed() {
     let rig = Rig::start(2, &[0, 1]);

@@ -18,7 +18,7 @@ fn stale_rows_that_a_redirect_covers_raise_no_incident() {
     let rig = Rig::start(2, &[]);
     let _agent = rig.steering_agent();
     arping(&rig, ONE, SHARED, 1).wait();
-    rig.wait_for_bindings(SHARED.into(), &[0, 1, 2]);
+    crate::give_followers_rows(&rig);
     // Another agent has the lock, so the followers keep the old MAC.
     let _holder = Holder::start(&rig, "steal");
     rig.wait_for_status("a lock that is lost", |status| {

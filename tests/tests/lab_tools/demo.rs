@@ -28,8 +28,7 @@ fn the_demo_keeps_its_promises_on(ovn: OvnVersion) {
     assert_eq!(report["ovnkube"], "v1.3");
     assert_eq!(report["legacy"]["arp_reply"]["routers_that_learn"], 6);
     assert_eq!(report["steered"]["arp_reply"]["routers_that_learn"], 1);
-    let routers = if report["mirrors_all"] == true { 6 } else { 1 };
-    assert_eq!(report["steered"]["routers_with_binding"], routers);
+    assert_eq!(report["steered"]["routers_with_binding"], 6);
     assert_eq!(report["steered"]["together"]["connections"], 30);
     // Progress goes to standard error, line by line where that is no terminal.
     assert!(

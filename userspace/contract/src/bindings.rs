@@ -18,6 +18,9 @@ pub struct Bindings {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Rows {
     pub right: u64,
+    /// Absent rows that the shared lookup serves; 0 from an agent up to 0.3.0.
+    #[serde(default)]
+    pub shared: u64,
     pub missing: u64,
     pub stale: u64,
     pub wrong: u64,

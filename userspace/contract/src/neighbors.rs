@@ -29,7 +29,7 @@ pub struct Neighbor<T = Text, Networks = First<Text>> {
     pub node: Option<Mac>,
     /// The port in the bridge's FDB entry for the MAC that `routers` counts; `None` without such an entry.
     pub port: Option<T>,
-    /// How many gateway routers have a binding with the neighbour's MAC. That is the MAC of the latest claim, or else
+    /// How many gateway routers send to the neighbour's MAC. That is the MAC of the latest claim, or else
     /// of the source's binding, or else of the first router's binding.
     pub routers: usize,
     /// How many gateway routers have another MAC than the ones counted in `routers`.
@@ -92,8 +92,10 @@ pub struct Record {
     pub answered_ms: Option<i64>,
     /// The number of TCP SYNs and echo requests to the address since its last packet; 0 if a firewall may explain them.
     pub unanswered_packets: u64,
-    /// The MACs that the gateway routers' bindings have for the address.
+    /// The MACs that the gateway routers' bindings and the shared lookup have for the address.
     pub sent_to: BTreeSet<Mac>,
+    /// The MAC that followers without a row get from the shared lookup.
+    pub shared_lookup: Option<Mac>,
     /// The MACs that unicast ARP replies, NAs and RAs from other hosts have claimed for the address.
     pub replied_from: BTreeSet<Mac>,
     /// The source MACs of the answers to TCP SYNs and echo requests to the address. For a next hop, the answers of

@@ -29,6 +29,9 @@ pub struct Status {
     /// The mirrors, by bridge.
     #[serde(default)]
     pub mirror: BTreeMap<Text, Mirror>,
+    /// The shared lookups, by bridge.
+    #[serde(default)]
+    pub shared_lookup: BTreeMap<Text, SharedLookup>,
     /// The routers, ports and bridges that the agent ignores, such as a router of another chassis or a bridge without
     /// an uplink.
     #[serde(default)]
@@ -70,6 +73,24 @@ pub struct Steering {
 pub struct Mirror {
     /// The mirror's mode (`all` or `asked`) and the reason for it; `None` if the agent is too old to report that.
     pub mode: Option<MirrorMode>,
+}
+
+/// Whether a bridge's followers use the source's binding when they have no row.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SharedLookup {
+    /// `active`, `starting`, `unavailable` or `off`.
+    pub state: Text,
+    pub reason: Option<Text>,
+}
+
+/// The warning about a shared lookup that is `unavailable`.
+#[must_use]
+pub fn shared_lookup_warning(reason: Option<&str>) -> String {
+    format!(
+        "the shared lookup is unavailable: {}; connections that start together to a neighbour \
+         that their network has not used may wait a second",
+        reason.unwrap_or("see the agent's log")
+    )
 }
 
 /// Which followers of a bridge get a new neighbour's row, and why.

@@ -4,6 +4,7 @@ mod agent;
 mod forwarding;
 mod next_hops;
 mod routes;
+mod shared_lookup;
 mod wire;
 
 use std::{

@@ -28,8 +28,10 @@ fn a_node_that_lists_the_gateway_and_thousands_of_hosts_takes_none_of_them_away(
     nodes.rig.lab.add_external_host(host).unwrap();
     for address in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into(), host] {
         nodes.rig.ping(Network(3), address);
-        let macs = nodes.rig.wait_for_bindings(address, &[0, 1, 2, 3]);
-        assert_eq!(macs, vec![GATEWAY_MAC.to_string(); 4], "{address}");
+        nodes.rig.wait_until_known_to_all(address);
+        for row in nodes.rig.lab.mac_bindings(address).unwrap() {
+            assert_eq!(row.mac, GATEWAY_MAC.to_string(), "{row:?}");
+        }
     }
     nodes.wait_for_static_rows();
 

@@ -110,7 +110,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_standing_down(rig, false);
         rig.source_learns("172.18.7.8");
-        rig.wait_for_bindings("172.18.7.8".parse().unwrap(), &[0, 1, 2]);
+        rig.wait_until_known_to_all("172.18.7.8".parse().unwrap());
         assert_eq!(nodes.written(), nodes.wanted());
     });
     assert!(answered > 0);

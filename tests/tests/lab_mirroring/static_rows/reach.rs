@@ -84,9 +84,7 @@ fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() 
         nodes.rig.ping(POD, address);
     }
     for address in all(&nodes) {
-        nodes
-            .rig
-            .wait_for_bindings(address, &Vec::from_iter(0..=UDNS));
+        nodes.rig.wait_until_known_to_all(address);
     }
     agent.terminate(PING).unwrap();
 
@@ -127,7 +125,7 @@ fn without_a_word_of_nodes_the_agent_steers_and_mirrors_and_deletes_no_row() {
             .unwrap()
             .is_some()
     );
-    nodes.rig.wait_for_bindings(host, &[0, 1, 2, 3]);
+    nodes.rig.wait_until_known_to_all(host);
     assert_eq!(nodes.written(), rows);
 }
 

@@ -46,7 +46,7 @@ fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirro
     });
     for address in new.addresses() {
         nodes.rig.ping(Network(3), address);
-        nodes.rig.wait_for_bindings(address, &[0, 1, 2, 3]);
+        nodes.rig.wait_until_known_to_all(address);
     }
     nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();
     nodes.peers.push(new);

@@ -39,6 +39,7 @@ impl Report for BindingsReport {
             "MISSING",
             "STALE",
             "WRONG",
+            "SHARED",
             "EXPIRING",
             "OTHER-DATAPATH",
         ];
@@ -50,6 +51,7 @@ impl Report for BindingsReport {
                     rows.missing,
                     rows.stale,
                     rows.wrong,
+                    rows.shared,
                     rows.expiring,
                     rows.other_datapath,
                 ];
@@ -60,7 +62,7 @@ impl Report for BindingsReport {
                 cells
             })
         });
-        let mut lines = table(&header, if is_wide { header.len() } else { 8 }, rows);
+        let mut lines = table(&header, if is_wide { header.len() } else { 9 }, rows);
         let faulty = self.nodes.iter().filter(|(_, answer)| answer.has_fault);
         let faulty = Vec::from_iter(faulty.map(|(node, _)| node));
         let faulty = (!faulty.is_empty()).then(|| names(faulty, is_wide));

@@ -1,13 +1,16 @@
 //! What makes a node's answer incomplete or uncertain. A caveat is printed, and is no finding.
 
 use neighsteer_contract::{
-    audit::Audit, incidents::Incidents, neighbors::Neighbor, status::Status,
+    audit::Audit,
+    incidents::Incidents,
+    neighbors::Neighbor,
+    status::{Status, shared_lookup_warning},
 };
 
 use crate::text::{Text, count};
 
 /// The caveats of a status: an agent too old to list problems, bridges whose frames are not counted, warnings about the
-/// mirror's mode, and objects left out of the topology.
+/// mirror's mode and the shared lookup, and objects left out of the topology.
 pub(crate) fn of_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
@@ -21,6 +24,12 @@ pub(crate) fn of_status(status: &Status) -> Vec<Text> {
     for (bridge, mirror) in &status.mirror {
         let warning = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref());
         caveats.extend(warning.map(|warning| format!("bridge {bridge}: {warning}")));
+    }
+    for (bridge, lookup) in &status.shared_lookup {
+        if &*lookup.state == "unavailable" {
+            let warning = shared_lookup_warning(lookup.reason.as_deref());
+            caveats.push(format!("bridge {bridge}: {warning}"));
+        }
     }
     if status.skipped.0 > 0 {
         let objects = count(status.skipped.0, "object");

@@ -141,9 +141,9 @@ impl NodeCheck {
             if bridge.waits_for_manager {
                 warn("the agent would wait for the flows of ovnkube-node");
             }
-            // A full budget of `auto` is normal on a large segment.
-            let has_budget = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
-            if bridge.neighbours_left_out > 0 && !has_budget {
+            // With `auto`, only 0.3.0 leaves neighbours out, which is normal on a large segment.
+            let is_auto = bridge.mirror.iter().any(|mode| &*mode.setting == "auto");
+            if bridge.neighbours_left_out > 0 && !is_auto {
                 let neighbours = count(bridge.neighbours_left_out, "neighbour");
                 warn(&format!(
                     "{neighbours} would not be mirrored: see --mirror-neighbours"

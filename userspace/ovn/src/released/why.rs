@@ -82,6 +82,7 @@ impl Evidence<'_> {
             wire: copy.wire,
             static_binding: copy.static_binding,
             before: copy.before,
+            shared: None,
             after: copy.after,
             redirected: copy.redirected,
             port: copy.port,

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, fmt, fs};
 
+use neighsteer_ovn::shared_lookup::State;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _, text::encode},
@@ -130,6 +131,11 @@ const BINDINGS: Metric = gauge(
     &["bridge"],
     "MAC bindings that the source gateway router has learnt",
 );
+const SHARED_LOOKUP: Metric = gauge(
+    "neighsteer_shared_lookup_active",
+    &["bridge"],
+    "1 if followers without a row use the source's binding, else 0. Absent if the shared lookup is off",
+);
 const LEFT_OUT: Metric = gauge(
     "neighsteer_neighbours_not_mirrored",
     &["bridge"],
@@ -230,6 +236,7 @@ pub const METRICS: &[Metric] = &[
     INCIDENTS_OPENED,
     NEXT_HOP_INCIDENTS,
     BINDINGS,
+    SHARED_LOOKUP,
     LEFT_OUT,
     LAG,
     ROWS_WRITTEN,
@@ -291,6 +298,12 @@ impl Samples {
             samples.add(ROWS_WRITTEN, bridge, mirror.counters.writes.total() as f64);
             samples.add(REQUESTS, bridge, mirror.counters.questions as f64);
             samples.add(UNANSWERED, bridge, mirror.unanswered as f64);
+        }
+        for (bridge, lookup) in status.shared_lookup.iter().flatten() {
+            if lookup.state != State::Off {
+                let is_active = lookup.state == State::Active;
+                samples.add(SHARED_LOOKUP, [&**bridge], f64::from(is_active));
+            }
         }
         for (bridge, redirects) in &status.redirects {
             let bridge = [&**bridge];

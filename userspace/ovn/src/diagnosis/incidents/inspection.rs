@@ -139,6 +139,22 @@ impl Inspection<'_> {
         self.evidence.book.get(VlanAddress { vlan, address })
     }
 
+    /// The MAC that followers without a row get from the shared lookup.
+    pub(super) fn shared_mac(&self, address: IpAddr) -> Option<Mac> {
+        self.evidence.mirror?.shared_mac(address)
+    }
+
+    /// Adds the followers that use the shared lookup to the routers that have a row. This takes a
+    /// pass over the followers, so call it only for a finding.
+    pub(super) fn add_shared<'s>(&'s self, address: IpAddr, rows: &mut Vec<(&'s Arc<str>, Mac)>) {
+        if let Some(mac) = self.shared_mac(address) {
+            let with_row: BTreeSet<_> = rows.iter().map(|(port, _)| *port).collect();
+            let followers = self.evidence.group.followers.iter();
+            let shared = followers.map(|follower| (&follower.external_port, mac));
+            rows.extend(shared.filter(|(port, _)| !with_row.contains(port)));
+        }
+    }
+
     pub(super) fn is_next_hop(&self, address: IpAddr) -> bool {
         self.gateway.role(address) == Role::NextHop
     }

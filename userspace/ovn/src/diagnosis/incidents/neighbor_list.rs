@@ -41,7 +41,7 @@ pub struct Listed {
     /// The port on which the bridge has learnt the neighbour's MAC.
     pub port: Option<Arc<str>>,
     /// The number of gateway routers that have the current MAC: that of the latest claim, or else the source router's,
-    /// or else that of the first router with a row.
+    /// or else that of the first router with a row. A MAC from the shared lookup counts too.
     pub routers: usize,
     /// The number of gateway routers that have a different MAC for the address.
     pub others: usize,
@@ -134,10 +134,12 @@ impl Inspection<'_> {
                 .and_then(|known| known.mac())
                 .or(source)
                 .or_else(|| Some(rows.first()?.1));
-            let routers = rows
-                .iter()
-                .filter(|(_, row_mac)| Some(*row_mac) == mac)
-                .count();
+            let shared = self.shared_mac(address).filter(|_| is_own);
+            let with_mac = shared.map_or(rows.len(), |_| rows.len().max(group.followers.len() + 1));
+            let mut routers = rows.iter().filter(|(_, known)| Some(*known) == mac).count();
+            if shared == mac {
+                routers += with_mac - rows.len();
+            }
             let node = evidence.node_mac(address).filter(|_| is_own);
             let claims = neighbour.iter().flat_map(|known| &known.claims);
             Listed {
@@ -176,7 +178,7 @@ impl Inspection<'_> {
                 host: evidence.host.get(&address).copied().filter(|_| is_own),
                 port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
                 routers,
-                others: rows.len() - routers,
+                others: with_mac - routers,
                 asked_by: if is_own {
                     asked.get(&address).cloned().unwrap_or_default()
                 } else {

@@ -32,7 +32,9 @@ impl Inspection<'_> {
         let (now, mut record) = (self.now, Record::default());
         if vlan == self.gateway.vlan() {
             let rows = rows.into_iter().flat_map(|rows| rows.macs(address));
+            record.shared_lookup = self.shared_mac(address);
             record.sent_to = rows.map(|(_, mac)| mac).collect();
+            record.sent_to.extend(record.shared_lookup);
             let attempts = self.attempts.iter();
             let attempts = attempts.filter(|attempts| attempts.address == address);
             record.unanswered_packets = attempts.map(|attempts| attempts.count).max().unwrap_or(0);

@@ -168,10 +168,11 @@ impl Inspection<'_> {
 
     fn no_answer(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
         let (name, sent) = (self.named(address), self.sent(address, series, waiting));
-        let rows = self
+        let mut rows = self
             .bindings
             .map(|rows| rows.index().macs(address))
             .unwrap_or_default();
+        self.add_shared(address, &mut rows);
         let last_seen = self.neighbour(address).and_then(Neighbour::mac);
         let mac = rows.first().map(|(_, mac)| *mac).or(last_seen);
         let check = "check that the host is up, and that its switch port is in this network";

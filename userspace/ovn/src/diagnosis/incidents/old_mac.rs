@@ -55,7 +55,10 @@ impl Inspection<'_> {
         }
         let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
         let mut routers = routers.unwrap_or_default();
-        let with_row = routers.len();
+        if routers.iter().any(|(_, known)| is_old(*known)) {
+            self.add_shared(address, &mut routers);
+        }
+        let with_mac = routers.len();
         routers.retain(|(_, known)| is_old(*known));
         let source = &self.evidence.group.source.external_port;
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
@@ -91,7 +94,7 @@ impl Inspection<'_> {
             ..self.about(Cause::OldMac, address)
         };
         Some(diagnosis.with(Figures {
-            limit: Some(with_row as u64),
+            limit: Some(with_mac as u64),
             macs: std::iter::once(mac).chain(old).collect(),
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::of(routers.len(), "routers")

@@ -198,6 +198,7 @@ impl Inspection<'_> {
         let (mac, destination) = (attempts.mac, attempts.address);
         let seconds = attempts.last.since(attempts.first).div_ceil(1_000);
         let mut routers = rows.map(|rows| rows.macs(address)).unwrap_or_default();
+        self.add_shared(address, &mut routers);
         routers.retain(|(_, row_mac)| *row_mac == mac);
         let known = match routers.len() {
             0 => String::new(),

@@ -49,7 +49,7 @@ impl Evidence<'_> {
     pub(super) fn bound(&self) -> Option<(Mac, Option<StaticBinding>)> {
         match (self.static_binding, self.before[0]) {
             (Some(row), learnt) if row.overrides || learnt.is_none() => Some((row.mac, Some(row))),
-            (_, learnt) => Some((learnt?, None)),
+            (_, learnt) => Some((learnt.or(self.shared)?, None)),
         }
     }
 
@@ -73,7 +73,11 @@ impl Evidence<'_> {
                 "{router} had no MAC for {ip}, and resolves it when a pod sends{source}"
             ));
         };
-        let table = row.map_or("MAC_Binding", |_| "Static_MAC_Binding");
+        let (table, after) = match (row, self.shared) {
+            (Some(_), _) => ("Static_MAC_Binding", None),
+            (None, Some(_)) => ("shared lookup of the source's MAC_Binding", self.after[1]),
+            (None, None) => ("MAC_Binding", self.after[0]),
+        };
         let Some(on_wire) = self.mac().filter(|on_wire| *on_wire != mac) else {
             return Part::Binding.ok(format!("{router} has {mac} for {ip} ({table})"));
         };
@@ -112,7 +116,7 @@ impl Evidence<'_> {
                 "start the agent with --steer, or delete its rows with `neighsteer cleanup`"
                     .to_owned()
             }
-            _ if self.after[0] == Some(on_wire) => format!(
+            _ if after == Some(on_wire) => format!(
 "the probe has corrected the row; have the host announce a new MAC (on Linux: {})",
 if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP requests from outside the node's subnet" } else if ip.is_ipv4() {
                     "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"

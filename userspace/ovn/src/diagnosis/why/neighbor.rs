@@ -35,6 +35,8 @@ pub struct Evidence<'a> {
     pub static_binding: Option<StaticBinding>,
     /// The MACs of the router's and the source's `MAC_Binding` rows, before the probe.
     pub before: [Option<Mac>; 2],
+    /// The MAC that the shared lookup gave the router before the probe, if it had no row.
+    pub shared: Option<Mac>,
     /// The MACs of the router's and the source's `MAC_Binding` rows, after the probe.
     pub after: [Option<Mac>; 2],
     /// The new MAC for each old one, if a redirect takes the router's packets.

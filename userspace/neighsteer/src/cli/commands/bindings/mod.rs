@@ -61,12 +61,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         reports = read(&source, bridge, node_addresses).await?;
         lasting = &lasting & &differences(&reports);
     }
-    // A mirror gives all rows one MAC.
-    let shared = if is_unmirrored {
-        shared_rows(&source, &reports).await
-    } else {
-        BTreeSet::new()
-    };
+    let shared = shared_rows(&source, &reports, is_unmirrored).await;
     lasting.retain(|fault| !shared.contains(fault));
     let controller = controller_fault(&source).await;
     output.report(&reports, |output| {
@@ -113,10 +108,11 @@ fn faults(reports: &[BindingsReport], is_unmirrored: bool) -> BTreeSet<(String, 
 }
 
 /// The followers' rows whose MAC differs from the source's although both MACs are current, as when hosts share the load
-/// of an address.
+/// of an address. A mirror gives all followers one MAC: after a stray frame, the old one that answers.
 async fn shared_rows(
     source: &Source,
     reports: &[BindingsReport],
+    is_unmirrored: bool,
 ) -> BTreeSet<(String, IpAddr, RowState)> {
     let mut shared = BTreeSet::new();
     if reports.iter().all(|report| report.total.wrong == 0) {
@@ -131,7 +127,8 @@ async fn shared_rows(
             .filter(|entry| *entry.bridge == *report.bridge)
         {
             let macs = &entry.record.current;
-            if entry.source.is_some_and(|mac| macs.contains(&mac)) {
+            current.extend((entry.record.shared_lookup).map(|mac| (entry.address, Some(mac))));
+            if is_unmirrored && entry.source.is_some_and(|mac| macs.contains(&mac)) {
                 current.extend(macs.iter().map(|mac| (entry.address, Some(*mac))));
             }
         }
@@ -209,6 +206,13 @@ async fn read(
             now,
         );
         report.left_out = agent.waiting(bridge);
+        if agent.shared.contains(bridge) {
+            let by_neighbour = report.bindings.iter_mut().map(|row| &mut row.followers);
+            let by_follower = report.followers.iter_mut().map(|router| &mut router.rows);
+            for tally in by_neighbour.chain(by_follower).chain([&mut report.total]) {
+                tally.count_as_shared();
+            }
+        }
         Some(report)
     });
     Ok(reports.collect())

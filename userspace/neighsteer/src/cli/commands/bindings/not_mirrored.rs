@@ -1,6 +1,12 @@
 //! Queries the running agent for what it does not mirror, so that `bindings` expects no rows for it.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use neighsteer_ovn::shared_lookup::State;
 
 use crate::{
     agent::{
@@ -22,6 +28,8 @@ pub(super) struct NotMirrored {
     nodes: BTreeMap<Arc<str>, NodeIps>,
     /// The mirror's status of each bridge.
     mirrors: BTreeMap<String, mirror::Status>,
+    /// The bridges whose shared lookup is active.
+    pub(super) shared: BTreeSet<Arc<str>>,
 }
 
 impl NotMirrored {
@@ -38,8 +46,13 @@ impl NotMirrored {
 
     /// Builds the value from the agent's answers to `Nodes` and `Status`.
     pub(super) fn of(nodes: BTreeMap<Arc<str>, NodeIps>, status: AgentStatus) -> Self {
-        let mirrors = status.mirror;
-        Self { nodes, mirrors }
+        let lookups = status.shared_lookup.into_iter().flatten();
+        let active = lookups.filter(|(_, lookup)| lookup.state == State::Active);
+        Self {
+            nodes,
+            mirrors: status.mirror,
+            shared: active.map(|(bridge, _)| bridge).collect(),
+        }
     }
 
     /// A bridge's routers as the agent mirrors them. `others` are further addresses that are not mirrored

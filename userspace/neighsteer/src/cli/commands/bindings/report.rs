@@ -16,6 +16,8 @@ use crate::{
 pub(super) struct Tally {
     /// Rows with the source's MAC that are not due for a refresh. They may still be about to expire.
     pub(super) right: usize,
+    /// Absent rows that are not needed, because the follower uses the shared lookup.
+    pub(super) shared: usize,
     /// Rows with the source's MAC that are due for a refresh.
     pub(super) stale: usize,
     /// Rows that a follower should have and lacks.
@@ -43,6 +45,11 @@ impl Tally {
         } += 1;
     }
 
+    /// Counts the rows that are absent on purpose as served by the shared lookup.
+    pub(super) fn count_as_shared(&mut self) {
+        self.shared += std::mem::take(&mut self.unasked) + std::mem::take(&mut self.expiring);
+    }
+
     /// Whether no row needs to be written.
     pub(super) const fn is_settled(&self) -> bool {
         self.stale == 0 && self.missing == 0 && self.wrong == 0 && self.other_datapath == 0
@@ -53,6 +60,7 @@ impl std::iter::Sum for Tally {
     fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
         tallies.fold(Self::default(), |sum, tally| Self {
             right: sum.right + tally.right,
+            shared: sum.shared + tally.shared,
             stale: sum.stale + tally.stale,
             missing: sum.missing + tally.missing,
             expiring: sum.expiring + tally.expiring,

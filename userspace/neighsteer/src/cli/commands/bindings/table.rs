@@ -55,14 +55,15 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
     if !report.bindings.is_empty() {
         writeln!(output)?;
         let rows = report.bindings.iter().map(|binding| {
-            let [right, stale, missing, wrong] = counts(binding.followers);
+            let [right, shared, stale, missing, wrong] = counts(binding.followers);
             let mac = binding.mac.map(|mac| mac.to_string());
             let mac = mac.unwrap_or_else(|| "unreadable".to_owned());
             let (ip, age) = (binding.ip.to_string(), age(binding.age_ms));
-            [ip, mac, age, right, stale, missing, wrong, note(binding)]
+            let note = note(binding);
+            [ip, mac, age, right, shared, stale, missing, wrong, note]
         });
-        let header = "neighbour|mac|age|right|stale|missing|wrong|";
-        output.table(header, rows, 2..7)?;
+        let header = "neighbour|mac|age|right|shared|stale|missing|wrong|";
+        output.table(header, rows, 2..8)?;
     }
     let listed = |follower: &&FollowerBindings| {
         all || !follower.rows.is_settled() || !follower.learned_elsewhere.is_empty()
@@ -71,33 +72,27 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
     if followers.peek().is_some() {
         writeln!(output)?;
         let rows = followers.map(|follower| {
-            let [right, stale, missing, wrong] = counts(follower.rows);
+            let [right, shared, stale, missing, wrong] = counts(follower.rows);
             let (port, own) = (follower.port.clone(), follower.own.to_string());
-            [
-                port,
-                right,
-                stale,
-                missing,
-                wrong,
-                own,
-                describe_differences(follower),
-            ]
+            let what = describe_differences(follower);
+            [port, right, shared, stale, missing, wrong, own, what]
         });
-        let header = "follower|right|stale|missing|wrong|own|what";
-        output.table(header, rows, 1..6)?;
+        let header = "follower|right|shared|stale|missing|wrong|own|what";
+        output.table(header, rows, 1..7)?;
     }
     Ok(())
 }
 
-fn counts(tally: Tally) -> [String; 4] {
+fn counts(tally: Tally) -> [String; 5] {
     let wrong = tally.wrong + tally.other_datapath;
-    [tally.right, tally.stale, tally.missing, wrong].map(|count| count.to_string())
+    [tally.right, tally.shared, tally.stale, tally.missing, wrong].map(|count| count.to_string())
 }
 
 /// Formats the counts as `3 right, 1 missing`. Zero counts are left out, except for `right`.
 pub(super) fn sum(tally: Tally) -> String {
     let mut text = format!("{} right", tally.right);
     for (count, kind) in [
+        (tally.shared, "by the shared lookup"),
         (tally.stale, "stale"),
         (tally.missing, "missing"),
         (tally.wrong, "wrong"),

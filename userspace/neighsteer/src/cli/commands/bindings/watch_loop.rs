@@ -63,6 +63,7 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         due: None,
         lost: BTreeSet::new(),
     };
+    watcher.watch.shared.clone_from(&watcher.agent.shared);
     for batch in &batches {
         watcher.model.apply(&batch.changes);
     }

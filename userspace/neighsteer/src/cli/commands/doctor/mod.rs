@@ -159,7 +159,7 @@ async fn check_ovs_and_ovn(
         mirror::check_release(report, &dry_run::mode(config, &model));
     }
     if let Some(config) = config.filter(|config| config.gates.steering()) {
-        mirror::check(report, config, &model).await;
+        mirror::check(report, &dry_run::mode(config, &model), &model);
     }
     Some(model)
 }

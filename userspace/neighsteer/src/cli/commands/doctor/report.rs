@@ -64,11 +64,6 @@ impl Report {
         faults.any(|fault| found.contains(&fault.found))
     }
 
-    pub(super) fn has_warning(&self, check: &str) -> bool {
-        let mut checks = self.checks.iter();
-        checks.any(|earlier| earlier.check == check && earlier.verdict == Verdict::Warning)
-    }
-
     pub(super) fn has_errors(&self) -> bool {
         self.checks
             .iter()

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use neighsteer_ovn::shared_lookup::State;
+
 use super::report::Report;
 use crate::{
     agent::{
@@ -10,7 +12,7 @@ use crate::{
         process::lock,
         state::StateFile,
     },
-    cli::args::agent::AgentSettings,
+    cli::{args::agent::AgentSettings, commands::status::describe_lookup},
 };
 
 /// The running agent's status, or why it cannot be queried.
@@ -116,10 +118,16 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
     }
     for (bridge, mirror) in &status.mirror {
         let check = format!("mirror on {bridge}");
-        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref())
-            && !report.has_warning(&check)
-        {
+        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
             report.warn(check, warning, "restart the agent with --mirror auto");
+        }
+    }
+    for (bridge, lookup) in status.shared_lookup.iter().flatten() {
+        let check = format!("shared lookup on {bridge}");
+        let advice = "check ovn-controller; if this lasts, set --no-shared-lookup or --mirror all";
+        match lookup.state {
+            State::Unavailable => report.warn(check, describe_lookup(lookup), advice),
+            _ => report.ok(check, describe_lookup(lookup)),
         }
     }
     if other_mode.is_none() && !other_gate {

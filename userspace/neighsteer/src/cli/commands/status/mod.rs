@@ -6,6 +6,8 @@ mod resubmits;
 use std::io;
 
 use clap::ValueEnum as _;
+use neighsteer_contract::status::shared_lookup_warning;
+use neighsteer_ovn::shared_lookup::{self, State};
 
 use super::plural::count;
 use crate::{
@@ -120,6 +122,13 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
             )?;
         }
     }
+    for (bridge, lookup) in status.shared_lookup.iter().flatten() {
+        let text = describe_lookup(lookup);
+        match lookup.state {
+            State::Unavailable => writeln!(output, "warning: bridge {bridge}: {text}")?,
+            _ => writeln!(output, "mirror {bridge}: {text}")?,
+        }
+    }
     for (bridge, redirects) in &status.redirects {
         output.lines(&format!("redirect {bridge}: "), redirect_lines(redirects))?;
     }
@@ -215,23 +224,26 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
 }
 
 /// One line on which neighbours the followers get.
-pub(super) fn describe_mode(mode: &mirror::ModeStatus, mirror: &mirror::Status) -> String {
-    if (mode.setting, mode.in_use) != (mirror::MirrorTo::Auto, mirror::MirrorTo::All) {
-        let name = mode.in_use.to_possible_value();
-        let name = name.as_ref().map_or("", |value| value.get_name());
-        return format!("mode {name}, because {}", mode.why);
-    }
-    let budget = count(mirror.most_neighbours, "neighbour");
-    match mirror.left_out {
-        0 => format!("mode auto: every follower gets every neighbour, within a budget of {budget}"),
-        others => format!(
-            "mode auto: the budget of {budget} is full, so followers resolve {others} more on demand"
-        ),
-    }
+pub(super) fn describe_mode(mode: &mirror::ModeStatus) -> String {
+    let name = mode.setting.to_possible_value();
+    let name = name.as_ref().map_or("", |value| value.get_name());
+    format!("mode {name} ({})", mode.why)
+}
+
+/// One line on whether the shared lookup is in use, and why not.
+pub(super) fn describe_lookup(lookup: &shared_lookup::Status) -> String {
+    let state = match lookup.state {
+        State::Active => "in use: a follower without a row uses the source's binding",
+        State::Starting => "starting",
+        State::Off => "off",
+        State::Unavailable => return shared_lookup_warning(lookup.reason.as_deref()),
+    };
+    let reason = lookup.reason.as_ref().map(|reason| format!(": {reason}"));
+    format!("the shared lookup is {state}{}", reason.unwrap_or_default())
 }
 
 fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
-    let mut lines = Vec::from_iter(mirror.mode.iter().map(|mode| describe_mode(mode, mirror)));
+    let mut lines: Vec<_> = mirror.mode.iter().map(describe_mode).collect();
     lines.push(format!(
         "{} has {} for {}; together they have {}",
         mirror.source.as_deref().unwrap_or("the source"),
@@ -312,6 +324,20 @@ steering br-ex: the flows last: none was removed in the past minute
 mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
 "
         );
+    }
+
+    #[test]
+    fn only_an_unavailable_shared_lookup_is_a_warning_and_none_is_a_problem() {
+        for state in ["active", "starting", "off", "unavailable"] {
+            let lookup = json!({ "state": state, "reason": "no table" });
+            let status = read(json!({ "shared_lookup": { "br-ex": lookup } }));
+            let text = printed(|output| print(&status, output));
+            assert!(text.contains("no table"), "{text}");
+            for words in ["warning: ", "may wait a second"] {
+                assert_eq!(text.contains(words), state == "unavailable", "{text}");
+            }
+            assert_eq!(problems(&status), Vec::<String>::new());
+        }
     }
 
     #[test]

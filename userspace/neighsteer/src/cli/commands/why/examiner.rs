@@ -18,7 +18,7 @@ use super::{
     trace::{Trace, Tracer, port_name, steering},
 };
 use crate::{
-    agent::{messages::Probe, model::Model},
+    agent::{api::socket::Command, messages::Probe, model::Model},
     audit::{Fields, FollowerNoFlood, PortNames},
     cli::client::{
         live,
@@ -69,15 +69,19 @@ impl<'a> Examiner<'a> {
         // The reply to the probe corrects a stale row or forwarding entry, so these are read first.
         let entries_before = self.entries().await?;
         let before = self.bindings(neighbor).await?;
+        let shared = match before[0] {
+            Some(_) => None,
+            None => self.shared_mac(neighbor).await,
+        };
         let redirected = running::redirected(self.source, group, neighbor, self.args.address).await;
         let static_binding = self.static_binding(neighbor).await?;
         let overriding = static_binding.filter(|row| row.overrides || before[0].is_none());
-        let bound = overriding.map(|row| row.mac).or(before[0]);
+        let bound = overriding.map(|row| row.mac).or(before[0]).or(shared);
         let (wire, reply) = self.wire(neighbor, bound).await?;
         let mac = wire
             .mac(gateway)
             .or(static_binding.map(|row| row.mac))
-            .or(before[0]);
+            .or(bound);
 
         let entries = self.entries().await?;
         let mut tracer = self.tracer().await?;
@@ -95,6 +99,7 @@ impl<'a> Examiner<'a> {
             wire,
             static_binding,
             before,
+            shared,
             after: before,
             redirected,
             port: frames.port.map(name),
@@ -378,10 +383,17 @@ impl<'a> Examiner<'a> {
         Ok([self.router, &self.group.source].map(|router| table.mac(router, neighbor)))
     }
 
-    /// Whether the router has a learnt or static binding for the neighbour.
+    /// Whether the router has a MAC for the neighbour: learnt, static or by the shared lookup.
     pub(super) async fn has_binding(&self, neighbor: IpAddr) -> anyhow::Result<bool> {
         let [learnt, _] = self.bindings(neighbor).await?;
-        Ok(learnt.is_some() || self.static_binding(neighbor).await?.is_some())
+        Ok(learnt.is_some()
+            || self.static_binding(neighbor).await?.is_some()
+            || self.shared_mac(neighbor).await.is_some())
+    }
+
+    async fn shared_mac(&self, neighbor: IpAddr) -> Option<Mac> {
+        let listed: Vec<_> = self.source.agent(Command::Neighbours).await.ok()?;
+        running::shared_mac(&listed, (self.group, self.router), neighbor)
     }
 
     async fn static_binding(&self, neighbor: IpAddr) -> anyhow::Result<Option<StaticBinding>> {

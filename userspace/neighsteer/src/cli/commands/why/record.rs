@@ -182,6 +182,8 @@ impl<'a> Bridge<'a> {
                 let key = (Arc::clone(&router.external_port), neighbor);
                 let bound = self.statics.get(&key).copied();
                 let bound = bound.or_else(|| self.learnt.mac(router, neighbor));
+                let bound =
+                    bound.or_else(|| running::shared_mac(&node.listed, (group, router), neighbor));
                 let seen = seen.entry((neighbor, bound));
                 let seen =
                     seen.or_insert_with(|| running::last_mac(&node.listed, group, neighbor, bound));

@@ -15,7 +15,7 @@ use crate::{
     diagnosis::why::{Agent, Check, CheckedPath, Part},
     ids::Mac,
     redirect::Redirect,
-    topology::BridgeGroup,
+    topology::{BridgeGroup, GatewayRouter},
 };
 
 /// Whether the agent is absent, observing, paused or steering; and `true` if it leaves this bridge to another program.
@@ -95,14 +95,28 @@ pub(super) fn last_mac(
     neighbor: IpAddr,
     bound: Option<Mac>,
 ) -> Option<Mac> {
-    let vlan = group.gateway_vlan.unwrap_or_default();
-    let is_its = |entry: &&Neighbor| {
-        entry.bridge == group.bridge && entry.vlan == vlan && entry.address == neighbor
-    };
-    let entry = listed.iter().find(is_its)?;
+    let entry = find(listed, group, neighbor)?;
     let (last, shared) = (entry.claims.first()?.mac, &entry.record.shared_by);
     let bound = bound.filter(|mac| shared.contains(mac) && shared.contains(&last));
     Some(bound.unwrap_or(last))
+}
+
+/// The MAC that a router without a row gets from the shared lookup.
+pub(super) fn shared_mac(
+    listed: &[Neighbor],
+    (group, router): (&BridgeGroup, &GatewayRouter),
+    neighbor: IpAddr,
+) -> Option<Mac> {
+    let mac = find(listed, group, neighbor)?.record.shared_lookup;
+    mac.filter(|_| router.name != group.source.name)
+}
+
+fn find<'a>(listed: &'a [Neighbor], group: &BridgeGroup, address: IpAddr) -> Option<&'a Neighbor> {
+    let vlan = group.gateway_vlan.unwrap_or_default();
+    let mut entries = listed.iter();
+    entries.find(|entry| {
+        entry.address == address && entry.vlan == vlan && entry.bridge == group.bridge
+    })
 }
 
 /// The checks for the open incidents, and a note if the agent cannot detect some.

@@ -223,7 +223,7 @@ pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
 }
 
 /// Simulates a mirror that starts with `rows`. Returns its writes, sorted by neighbour, and its status.
-pub(in crate::cli) fn mirrored(
+fn mirrored(
     members: GroupMembers,
     mode: Option<Mode>,
     rows: Vec<BindingRow>,
@@ -285,8 +285,7 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             output.lines(&format!("{name}: {verb}"), changes)?;
         }
         if let Some(mode) = &bridge.mirror {
-            let in_use = &mode.in_use;
-            writeln!(output, "{name}: mirror mode {in_use}: {}", mode.why)?;
+            writeln!(output, "{name}: mirror mode {}: {}", mode.setting, mode.why)?;
             output.lines(&format!("{name}: "), &mode.warning)?;
         }
         if bridge.neighbours_left_out > 0 {

@@ -41,6 +41,8 @@ pub struct Watch {
     /// The address under which each row is stored in `rows`.
     address_of_row: HashMap<Uuid, IpAddr>,
     groups: BTreeMap<Arc<str>, GroupMembers>,
+    /// The bridges whose shared lookup is active.
+    pub(super) shared: BTreeSet<Arc<str>>,
     /// Each bridge's neighbours as they were last reported.
     reported: BTreeMap<Arc<str>, BTreeMap<IpAddr, Neighbour>>,
     /// The neighbours with unreported changes, each with the time of its first change in ms since the Unix epoch.
@@ -58,6 +60,7 @@ impl Watch {
             rows: BTreeMap::new(),
             address_of_row: HashMap::new(),
             groups: BTreeMap::new(),
+            shared: BTreeSet::new(),
             reported: BTreeMap::new(),
             changed: BTreeMap::new(),
             regrouped: BTreeMap::new(),
@@ -191,6 +194,9 @@ impl Watch {
         let mut followers = Tally::default();
         for compared in compare_rows(&rows, members, &self.settings, now) {
             followers.count(compared.state);
+        }
+        if self.shared.contains(bridge) {
+            followers.count_as_shared();
         }
         Some(Neighbour {
             mac,

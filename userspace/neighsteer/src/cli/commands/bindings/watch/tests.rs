@@ -300,7 +300,7 @@ fn a_record_has_the_same_as_data() {
             "ip": "172.18.0.1", "mac": OTHER_MAC, "former_mac": MAC, "node": false,
             "origin": "source",
             "followers": {"total": 2, "right": 0, "stale": 0, "missing": 0, "expiring": 0,
-                "wrong": 2, "other_datapath": 0, "unasked": 0},
+                "wrong": 2, "other_datapath": 0, "unasked": 0, "shared": 0},
         })
     );
     watched.regroup(&[], 200);

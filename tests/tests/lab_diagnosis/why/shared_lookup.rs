@@ -1,0 +1,115 @@
+//! A follower without a row knows the source's neighbours, but only with the shared lookup.
+
+use std::time::Duration;
+
+use neighsteer_tests::{
+    frames::who_has,
+    lab::{AgentProcess, Daemon, GATEWAY_IPV4, Lab, NODE_IPV4, Release},
+    monitoring::http_get,
+};
+
+use super::{OTHER, expect, ping, why};
+use crate::rig::{Rig, STEER};
+
+const HOST: &str = "172.18.0.9";
+
+/// A steered node on which only the source has a row for [`HOST`].
+fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
+    let rig = Rig::build(Lab::builder().release(Release::Master), 2, &[0, 1]);
+    let agent = rig.steering_agent_with(&[&STEER, flags].concat());
+    rig.wait_for_status(state, |status| {
+        (status["shared_lookup"]["br-ex"]["state"] == state).then_some(())
+    });
+    rig.lab.add_external_host(HOST.parse().unwrap()).unwrap();
+    ping(&rig, 0, HOST, true);
+    rig.wait_for_bindings(HOST.parse().unwrap(), &[0]);
+    (rig, agent)
+}
+
+/// Checks what the commands print on the node, and `why` and `bindings` for its bundle too.
+fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
+    expect(0, &[lookup], || rig.query(&["status"]).output().unwrap());
+    let check = format!("ok      shared lookup on br-ex: {lookup}");
+    expect(0, &[&check], || rig.run(&["doctor", STEER[0], STEER[1]]));
+    expect(0, &["no findings"], || rig.run(&["audit"]));
+    why(rig, &format!("tenant-1 {HOST}"), 0, &[binding]);
+    let state = rig.lab.state_directory().display().to_string();
+    expect(0, &[rows], || rig.run(&["bindings", "--state-dir", &state]));
+
+    let file = rig.lab.directory().join("bundle.tar.gz");
+    let file = file.to_str().unwrap();
+    expect(0, &[], || rig.run(&["bundle", file]));
+    for (words, text) in [
+        (&["why", "tenant-1", HOST][..], binding),
+        (&["bindings"], rows),
+    ] {
+        let mut command = rig.lab.neighsteer(words).unwrap();
+        command.args(["--from", file]);
+        expect(0, &[text], || command.output().unwrap());
+    }
+}
+
+#[test]
+fn a_neighbour_of_the_source_is_known_to_followers_and_so_is_its_stale_mac() {
+    let (rig, _agent) = node(&[], "active");
+    let binding = "(shared lookup of the source's MAC_Binding)";
+    expect_reports(
+        &rig,
+        "the shared lookup is in use",
+        binding,
+        "2 by the shared lookup",
+    );
+    rig.wait_until_known_to_all(HOST.parse().unwrap());
+
+    let moved = "172.18.0.10";
+    rig.lab.add_external_host(moved.parse().unwrap()).unwrap();
+    rig.source_learns(moved);
+    rig.lab.sync().unwrap();
+    ping(&rig, 1, moved, false);
+    let texts = [binding, "the probe has corrected the row"];
+    why(&rig, &format!("tenant-1 {moved}"), 1, &texts);
+    ping(&rig, 1, moved, true);
+}
+
+#[test]
+fn with_the_lookup_off_only_rows_count_and_nothing_warns() {
+    let (rig, _agent) = node(&["--no-shared-lookup"], "off");
+    expect_reports(
+        &rig,
+        "the shared lookup is off",
+        "had no MAC",
+        "2 not requested",
+    );
+    assert_eq!(rig.query_json(&["neighbors", HOST]).0[0]["routers"], 1);
+}
+
+#[test]
+fn a_mac_that_followers_keep_after_a_stray_frame_is_no_fault() {
+    let (rig, _agent) = node(&[], "active");
+    ping(&rig, 0, &GATEWAY_IPV4.to_string(), true);
+    rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
+    let stray = who_has(OTHER, GATEWAY_IPV4, NODE_IPV4);
+    rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
+    let state = rig.lab.state_directory().display().to_string();
+    expect(0, &["several MACs answer"], || {
+        rig.run(&["bindings", "--state-dir", &state])
+    });
+}
+
+#[test]
+fn an_unavailable_lookup_is_a_warning_and_its_metric_is_zero() {
+    let port = "127.0.0.1:9410";
+    let (mut rig, _agent) = node(&["--http", port], "active");
+    let assert_metric = |rig: &Rig, value: u8| {
+        let metrics = http_get(rig.lab.node_netns(), port, "/metrics").unwrap();
+        let line = format!("neighsteer_shared_lookup_active{{bridge=\"br-ex\"}} {value}");
+        assert!(metrics.contains(&line), "{metrics}");
+    };
+    assert_metric(&rig, 1);
+    rig.lab.kill_daemon(Daemon::Controller).unwrap();
+    rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
+    let texts = ["warning shared lookup on br-ex", "may wait a second"];
+    expect(1, &texts, || rig.run(&["doctor", STEER[0], STEER[1]]));
+    assert_metric(&rig, 0);
+    assert_eq!(rig.query_json(&["neighbors", HOST]).0[0]["routers"], 1);
+}
