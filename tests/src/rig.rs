@@ -211,6 +211,37 @@ impl Rig {
             .unwrap();
     }
 
+    /// [`Rig::source_learns`], and adds a route through the address. Every mode copies a next hop's
+    /// row to all followers.
+    pub fn source_learns_next_hop(&self, ip: &str) {
+        let prefix = if ip.contains(':') {
+            "2001:db8:7::/48"
+        } else {
+            "203.0.113.0/24"
+        };
+        let (router, port) = (
+            Network::DEFAULT.gateway_router(),
+            Network::DEFAULT.external_port(),
+        );
+        self.nbctl(&["--ecmp", "lr-route-add", &router, prefix, ip, &port]);
+        self.source_learns(ip);
+    }
+
+    /// Waits until a bridge's shared lookup has this state, and returns its part of the status.
+    pub fn wait_for_lookup(&self, bridge: &str, state: &str) -> Value {
+        eventually(
+            format_args!("the shared lookup of {bridge} to be {state}"),
+            || {
+                let lookup = self.status()["shared_lookup"][bridge].clone();
+                if lookup["state"] == state {
+                    Ok(lookup)
+                } else {
+                    Err(lookup)
+                }
+            },
+        )
+    }
+
     /// Waits until these networks' routers, and only they, have a binding; returns its MACs.
     pub fn wait_for_bindings(&self, address: IpAddr, networks: &[u16]) -> Vec<String> {
         let mut wanted: Vec<String> = networks
@@ -408,9 +439,14 @@ pub fn gateway_reply() -> Vec<u8> {
 
 /// Whether a frame is an ARP request or NS of the node for an address, with or without a VLAN tag.
 pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
+    frame[6..12] == BRIDGE_MAC.0 && is_request_of_any_mac(frame, ip)
+}
+
+/// [`is_request`], whichever host has sent the frame.
+pub fn is_request_of_any_mac(frame: &[u8], ip: IpAddr) -> bool {
     let tag = if frame[12..14] == [0x81, 0] { 4 } else { 0 };
     let (kind, body) = frame[12 + tag..].split_at(2);
-    let is_for_address = match ip {
+    match ip {
         IpAddr::V4(ip) => {
             kind == [8, 6] && body.get(7) == Some(&1) && body.get(24..28) == Some(&ip.octets())
         }
@@ -419,8 +455,7 @@ pub fn is_request(frame: &[u8], ip: IpAddr) -> bool {
                 && body.get(40) == Some(&135)
                 && body.get(48..64) == Some(&ip.octets())
         }
-    };
-    frame[6..12] == BRIDGE_MAC.0 && is_for_address
+    }
 }
 
 /// Milliseconds since the epoch.

@@ -34,15 +34,7 @@ impl Lab {
     ) -> Result<()> {
         self.create_namespaces()?;
         for daemon in [Daemon::OvsDatabase, Daemon::Northbound, Daemon::Southbound] {
-            let Some((_, database, schema)) = daemon.serves() else {
-                continue;
-            };
-            let database = self.directory().join(database);
-            run(self
-                .tool("ovsdb-tool")
-                .arg("create")
-                .arg(database)
-                .arg(self.programs.schema(schema)))?;
+            self.create_database(daemon)?;
             self.start_daemon(daemon)?;
         }
         self.with_database(Daemon::Northbound, |northbound| {
@@ -73,6 +65,38 @@ impl Lab {
         self.sync()?;
         self.wait_for_patch_ports(networks.iter().map(|network| network.patch_port()))?;
         self.set_flows(flows)
+    }
+
+    fn create_database(&self, daemon: Daemon) -> Result<()> {
+        let Some((_, database, schema)) = daemon.serves() else {
+            return Ok(());
+        };
+        let database = self.directory().join(database);
+        let _is_new = std::fs::remove_file(&database);
+        run(self
+            .tool("ovsdb-tool")
+            .arg("create")
+            .arg(database)
+            .arg(self.programs.schema(schema)))?;
+        Ok(())
+    }
+
+    /// Replaces the southbound database with an empty one, and waits until OVN has filled it.
+    ///
+    /// # Errors
+    /// When OVN does not follow.
+    pub fn rebuild_southbound(&mut self) -> Result<()> {
+        // ovn-controller 25.03 can crash if its database is replaced. Its flows stay on br-int.
+        self.kill_daemon(Daemon::Controller)?;
+        self.stop_daemon(Daemon::Northd)?;
+        self.stop_daemon(Daemon::Southbound)?;
+        self.create_database(Daemon::Southbound)?;
+        self.start_daemon(Daemon::Southbound)?;
+        self.start_daemon(Daemon::Northd)?;
+        self.sync_northd()?;
+        self.start_daemon(Daemon::Controller)?;
+        self.wait_for_chassis()?;
+        self.sync()
     }
 
     fn create_namespaces(&self) -> Result<()> {

@@ -120,7 +120,7 @@ fn commands_and_the_mirror_work_while_updates_arrive_faster_than_the_agent_appli
         });
         // More transactions than the mirror has in flight at once.
         for ip in (1..=6).map(|host| format!("172.18.7.{host}")) {
-            rig.source_learns(&ip);
+            rig.source_learns_next_hop(&ip);
             rig.wait_for_bindings(ip.parse().unwrap(), &[0, 1]);
             rig.wait_for_status("an answer", |status| status["version"].as_str().map(drop));
         }

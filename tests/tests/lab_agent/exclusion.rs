@@ -43,14 +43,14 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
         (status["mirror"]["br-ex"]["synced"] == true).then_some(())
     });
     let [one, two] = ["172.18.7.7", "172.18.7.8"].map(|ip| ip.parse().unwrap());
-    rig.source_learns("172.18.7.7");
+    rig.source_learns_next_hop("172.18.7.7");
     only_the_source_has(&rig, one);
     drop(first);
     wait_for_lock(&rig, "held");
     rig.wait_for_bindings(one, &[0, 1, 2]);
     let thief = Holder::start(&rig, "steal");
     wait_for_lock(&rig, "stolen");
-    rig.source_learns("172.18.7.8");
+    rig.source_learns_next_hop("172.18.7.8");
     only_the_source_has(&rig, two);
     drop(thief);
     wait_for_lock(&rig, "held");

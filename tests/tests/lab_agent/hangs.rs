@@ -30,7 +30,7 @@ fn wait_until_steered(rig: &Rig) {
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 fn agent_command(rig: &Rig) -> Command {
-    rig.command(&[&["agent", "--mirror=all"], &STEER[..]].concat())
+    rig.command(&[&["agent"], &STEER[..]].concat())
 }
 
 /// An agent that steers, and its log.

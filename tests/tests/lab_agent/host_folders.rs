@@ -45,7 +45,7 @@ fn run_directory(rig: &Rig) -> PathBuf {
 
 /// An agent in a pod that lacks a folder of the host.
 fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
-    let arguments = [&["agent", "--mirror=all"], &STEER[..], flags].concat();
+    let arguments = [&["agent"], &STEER[..], flags].concat();
     in_pod(rig, &Pod::of_the_chart(), missing, &arguments)
 }
 

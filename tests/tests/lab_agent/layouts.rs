@@ -87,7 +87,7 @@ fn follows_failing_members(rig: &Rig) {
         let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed).unwrap()]);
         rig.lab.add_external_host(neighbour).unwrap();
         reaches(rig, 1, neighbour);
-        rig.wait_for_bindings(neighbour, &[0, 1, 2]);
+        rig.wait_for_bindings(neighbour, &[0, 1]);
         assert!(steered_replies(rig)[other] > before[other]);
         prints(
             rig,
@@ -214,7 +214,7 @@ fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
     let neighbour = IpAddr::from([172, 18, 5, 1]);
     lab.add_external_host(neighbour).unwrap();
     reaches(&rig, 1, neighbour);
-    rig.wait_for_bindings(neighbour, &[0, 1, 2]);
+    rig.wait_for_bindings(neighbour, &[0, 1]);
     prints(&rig, &["audit"], 0, BRIDGE);
     prints(&rig, &why, 0, "nothing is wrong");
 }

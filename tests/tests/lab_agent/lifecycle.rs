@@ -214,7 +214,7 @@ fn the_commands_that_look_agree_with_what_the_agent_did() {
     let _agent = rig.steering_agent();
     let after = rig.run(&["flows", "--diff"]);
     assert_eq!(after.status.code(), Some(0), "{after:?}");
-    rig.source_learns("172.18.7.7");
+    rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
     let bindings = rig.run(&["bindings", "--output", "json"]);
     assert_eq!(bindings.status.code(), Some(0), "{bindings:?}");

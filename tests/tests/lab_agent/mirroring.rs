@@ -19,7 +19,7 @@ const OTHER: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 
 #[test]
 fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
-    let rig = Rig::start(3, &[3]);
+    let rig = Rig::start(3, &[3]).mirroring_to_all();
     let _agent = rig.steering_agent();
     for host in [HOST, HOST6] {
         rig.lab.add_external_host(host).unwrap();
@@ -42,7 +42,7 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
 
 #[test]
 fn a_new_follower_gets_every_binding_of_the_source_at_once() {
-    let mut rig = Rig::start(1, &[]);
+    let mut rig = Rig::start(1, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.lab
         .send_from_outside(
@@ -101,7 +101,7 @@ fn a_followers_row_that_vanishes_under_a_live_source_is_put_back_and_pings_go_on
 /// OVN learns any address from a reply, and any MAC.
 #[test]
 fn what_a_host_says_of_addresses_elsewhere_or_with_no_hosts_mac_reaches_no_follower() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     let elsewhere = Ipv4Addr::new(8, 8, 8, 8);
     let reply = |ip| arp_reply(OTHER, ip, BRIDGE_MAC, NODE_IPV4);
@@ -129,7 +129,7 @@ fn what_a_host_says_of_addresses_elsewhere_or_with_no_hosts_mac_reaches_no_follo
 
 #[test]
 fn a_source_row_that_goes_leaves_the_followers_rows() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.lab
         .insert_mac_binding(Network::DEFAULT, "172.18.7.7", &OTHER.to_string(), now_ms())
@@ -148,7 +148,7 @@ fn a_source_row_that_goes_leaves_the_followers_rows() {
 
 #[test]
 fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
-    let rig = Rig::start(1, &[]);
+    let rig = Rig::start(1, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     for (ip, mac) in [
         ("", "02:aa:00:00:00:09"),
@@ -187,7 +187,7 @@ fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
 
 #[test]
 fn a_refreshed_source_row_fills_a_follower_that_lacks_it() {
-    let rig = Rig::start(2, &[]);
+    let rig = Rig::start(2, &[]).mirroring_to_all();
     rig.lab
         .insert_mac_binding(Network::DEFAULT, "172.18.7.7", &OTHER.to_string(), now_ms())
         .unwrap();

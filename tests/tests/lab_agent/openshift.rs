@@ -86,7 +86,7 @@ impl Host {
     /// An agent steers and counts, and the commands beside it find nothing wrong.
     fn works(&self, mounts: &[(&str, &str)], capabilities: &[String]) {
         let mut agent = self.neighsteer(mounts, capabilities);
-        agent.args(["agent", "--mirror=all"]).args(STEER);
+        agent.arg("agent").args(STEER);
         let agent = self.rig.lab.start_agent(agent).unwrap();
         steers_and_mirrors(&self.rig, "172.18.7.1");
         self.rig.wait_for_status("the datapath", |status| {

@@ -3,11 +3,11 @@
 use neighsteer_tests::lab::BRIDGE;
 pub use neighsteer_tests::rig::*;
 
-/// Waits until bridges are steered, and a binding is mirrored.
+/// Waits until bridges are steered, and a next hop's binding is mirrored.
 pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
     rig.wait_for_status("steering", |status| {
         is_steered(status, bridge(status, BRIDGE)?).then_some(())
     });
-    rig.source_learns(neighbour);
+    rig.source_learns_next_hop(neighbour);
     rig.wait_for_bindings(neighbour.parse().unwrap(), &[0, 1]);
 }

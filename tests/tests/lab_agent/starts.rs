@@ -103,7 +103,7 @@ fn where_no_program_can_be_attached_steering_and_mirroring_go_on() {
     let file = rig.lab.directory().join("no-bpffs");
     fs::write(&file, "").unwrap();
     let file = file.display().to_string();
-    let flags = [&STEER[..], &["--mirror=all", "--bpffs", &file]].concat();
+    let flags = [&STEER[..], &["--bpffs", &file]].concat();
     let mut agent = rig.lab.agent(&flags).unwrap();
     goes_on_without(&rig, "172.18.7.1", "bpffs");
     assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -123,7 +123,7 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     let mut all = Pod::of_the_chart().capabilities();
     let rig = Rig::start(1, &[]);
     let pins = rig.bpffs().display().to_string();
-    let flags = [&STEER[..], &["--mirror=all", "--bpffs", &pins]].concat();
+    let flags = [&STEER[..], &["--bpffs", &pins]].concat();
     // Only the probe of `why` needs NET_RAW.
     for (nth, missing) in all
         .iter()
@@ -222,7 +222,7 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
             .any(|error| error.contains("No space left"))
             .then_some(())
     });
-    rig.source_learns("172.18.7.7");
+    rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
     // What could not be recorded is not on the bridge either.
     assert!(!rig.lab.has_static_fdb_entry().unwrap());

@@ -109,7 +109,7 @@ fn all_have(records: &[Value], ip: &str, followers: u64) -> bool {
 
 #[test]
 fn whoever_watches_sees_bindings_come_and_go_through_new_groups_and_lost_connections() {
-    let mut rig = Rig::start(2, &[]);
+    let mut rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     let mut watching = Watching::start(&rig);
     watching.wait("the bridge as it is", |records| {
@@ -179,7 +179,7 @@ fn a_watch_ends_when_it_is_interrupted_or_nobody_reads_although_nothing_happens(
 
 #[test]
 fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_learned_elsewhere() {
-    let rig = Rig::start(3, &[]);
+    let rig = Rig::start(3, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.source_learns(HOST);
     rig.wait_for_bindings(HOST.parse().unwrap(), &[0, 1, 2, 3]);

@@ -1,4 +1,4 @@
-//! Copies that no packet uses add nothing to the wire, and OVN's ageing works as without the agent.
+//! Idle neighbours add nothing to the wire, and OVN's ageing works as without the agent.
 
 use std::{
     env,
@@ -19,7 +19,7 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    known_neighbours::{add_host, used_hosts, wait_for_copies},
+    known_neighbours::{add_host, used_hosts, wait_for_source},
     rig::{Rig, STEER, is_request},
 };
 
@@ -29,14 +29,14 @@ const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 /// The idle hosts of each family.
 const HOSTS: u8 = 10;
 
-/// The routers' age threshold. A real node has 300 s. With less than 32 s, a busy machine makes renewals late.
+/// The routers' age threshold. A real node has 300 s.
 fn threshold() -> Duration {
     let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(32, |text| text.parse().unwrap());
     Duration::from_secs(seconds)
 }
 
 /// These tests mostly wait, so their labs run side by side.
-fn at_once<I: Send, T: Send, const N: usize>(
+pub fn at_once<I: Send, T: Send, const N: usize>(
     items: [I; N],
     work: impl Fn(I) -> T + Sync,
 ) -> [T; N] {
@@ -47,10 +47,14 @@ fn at_once<I: Send, T: Send, const N: usize>(
 }
 
 /// Measures on each release in each mode, once all labs are up.
-fn measure<T: Send>(udns: u16, work: impl Fn(&Rig, bool) -> T + Sync) -> [(OvnVersion, [T; 3]); 2] {
+fn measure<T: Send, const N: usize>(
+    modes: [Option<&[&str]>; N],
+    udns: u16,
+    work: impl Fn(&Rig, bool) -> T + Sync,
+) -> [(OvnVersion, [T; N]); 2] {
     let versions = [OvnVersion::V25_03, OvnVersion::newest()];
     let nodes =
-        versions.map(|version| (version, at_once(MODES, |mode| start(version, udns, mode))));
+        versions.map(|version| (version, at_once(modes, |mode| start(version, udns, mode))));
     at_once(nodes.each_ref(), |(version, nodes)| {
         (
             *version,
@@ -82,7 +86,7 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
         .send_from_outside(&frames, Duration::from_millis(50))
         .unwrap();
     if has_agent {
-        wait_for_copies(rig, &hosts);
+        wait_for_source(rig, &hosts);
     }
     // The window of the measurement.
     thread::sleep((3 * threshold()).saturating_sub(start.elapsed()));
@@ -95,8 +99,10 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
 
 #[test]
 fn the_node_sends_no_more_requests_than_without_the_agent() {
-    let counts = measure(20, idle_requests);
-    println!("ARP requests and NS with {MODES:?}: {counts:?}");
+    // Not `--mirror all`: OVN probes its unused copies.
+    let modes = [None, Some(&[][..])];
+    let counts = measure(modes, 20, idle_requests);
+    println!("ARP requests and NS with {modes:?}: {counts:?}");
     for (version, [without, with @ ..]) in counts {
         // Without the agent, OVN 25.03 probes a host once or never, by the phase of its timer.
         let most = without.map(|requests| requests.max(HOSTS.into()));
@@ -115,7 +121,8 @@ fn the_node_sends_no_more_requests_than_without_the_agent() {
 fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
     let (dead, moved) = (used_hosts(rig, 1), used_hosts(rig, 2));
     let hosts = [dead[0], dead[1], moved[0], moved[1]];
-    wait_for_copies(rig, &hosts);
+    wait_for_source(rig, &hosts);
+    rig.lab.sync().unwrap();
     for host in dead {
         rig.lab.remove_external_host(host).unwrap();
     }
@@ -152,7 +159,7 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
 
 #[test]
 fn a_dead_neighbour_expires_and_a_silent_move_is_found_about_as_soon_as_without_the_agent() {
-    let times = measure(3, recovery_times);
+    let times = measure(MODES, 3, recovery_times);
     println!("dead and moved hosts with {MODES:?}: {times:.1?}");
     // ovn-controller looks at rows every 3/16 of the threshold, and the labs do not share the phase.
     let tolerance = threshold() / 2;
@@ -167,20 +174,18 @@ fn a_dead_neighbour_expires_and_a_silent_move_is_found_about_as_soon_as_without_
 }
 
 #[test]
-fn status_and_doctor_report_the_default_as_all_and_warn_of_no_probes() {
+fn status_and_doctor_warn_of_no_probes_in_the_default_mode() {
     let rig = Rig::build(Lab::builder().version(OvnVersion::newest()), 3, &[]);
-    for setting in MODES.into_iter().flatten() {
-        let flags = [&STEER, setting].concat();
-        let _agent = rig.steering_agent_with(&flags);
-        assert_eq!(rig.status()["mirror"]["br-ex"]["mode"]["in_use"], "all");
-        let status = rig.query(&["status"]).output().unwrap().stdout;
-        let doctor = rig.run(&[&["doctor"], &flags[..]].concat()).stdout;
-        for (text, line) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
-            let text = String::from_utf8(text).unwrap();
-            assert!(
-                text.contains(line) && !text.contains("expect up to"),
-                "{text}"
-            );
-        }
+    let _agent = rig.steering_agent();
+    let mode = &rig.status()["mirror"]["br-ex"]["mode"];
+    assert_eq!([&mode["setting"], &mode["in_use"]], ["auto", "asked"]);
+    let status = rig.query(&["status"]).output().unwrap().stdout;
+    let doctor = rig.run(&[&["doctor"], &STEER[..]].concat()).stdout;
+    for (text, line) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
+        let text = String::from_utf8(text).unwrap();
+        assert!(
+            text.contains(line) && !text.contains("expect up to"),
+            "{text}"
+        );
     }
 }

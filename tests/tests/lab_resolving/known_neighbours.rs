@@ -9,8 +9,9 @@ use std::{
 use neighsteer_tests::{
     frames::{Arp, Mac, neighbor_solicitation, unicast_solicitation, who_has},
     lab::{
-        BRIDGE_MAC, Daemon, EXTERNAL_INTERFACE, Family, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
-        Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, Release, TCP_RETRY,
+        BRIDGE, BRIDGE_MAC, Builder, Daemon, EXTERNAL_INTERFACE, Family, GATEWAY_IPV4,
+        GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, OvnVersion, Release,
+        TCP_RETRY,
     },
     responder::{reply, with_responders},
     tools::stdout,
@@ -27,9 +28,12 @@ const REPLY_REUSE: Duration = Duration::from_secs(6);
 /// Between ARP frames that OVN's meter is to let pass.
 const METERED_PACE: Duration = Duration::from_millis(50);
 
-/// A node with the fan-out, and with pods in its first UDNs.
 fn rig(version: OvnVersion, release: Release, udns: u16, pods: u16) -> Rig {
-    let builder = Lab::builder().version(version).release(release);
+    rig_of(Lab::builder().version(version).release(release), udns, pods)
+}
+
+/// A node with the fan-out, and with pods in its first UDNs.
+pub fn rig_of(builder: Builder, udns: u16, pods: u16) -> Rig {
     let rig = Rig::on(builder.udns(udns).pods(1..=pods).start().unwrap());
     // The external host's own requests would correct wrong rows.
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
@@ -44,12 +48,17 @@ fn rig(version: OvnVersion, release: Release, udns: u16, pods: u16) -> Rig {
     rig
 }
 
-/// Gives the external host one more address.
-pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
-    let host = match family {
+/// An address on the external network.
+pub fn host(family: Family, number: u8) -> IpAddr {
+    match family {
         Family::Ipv4 => Ipv4Addr::new(172, 18, 60, number).into(),
         Family::Ipv6 => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0x60, number.into()).into(),
-    };
+    }
+}
+
+/// Gives the external host one more address.
+pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
+    let host = host(family, number);
     rig.lab.add_external_host(host).unwrap();
     host
 }
@@ -63,17 +72,25 @@ pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
     })
 }
 
-/// Waits until every router has these hosts' rows, and ovn-controller has applied them.
-pub fn wait_for_copies(rig: &Rig, hosts: &[IpAddr]) {
-    let all = Vec::from_iter(rig.lab.networks().map(|network| network.0));
-    for host in hosts {
-        rig.wait_for_bindings(*host, &all);
-    }
-    rig.lab.sync().unwrap();
+/// Waits until every router can send to these hosts by the source's rows.
+fn wait_until_shared(rig: &Rig, hosts: &[IpAddr]) {
+    wait_for_source(rig, hosts);
+    rig.wait_for_lookup(BRIDGE, "active");
+    rig.lab.sync_datapath().unwrap();
+}
+
+/// Waits until the source has these hosts' rows.
+pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
+    eventually("the source's rows", || {
+        let missing = hosts
+            .iter()
+            .find(|host| !has_mac(rig, Network::DEFAULT, **host, GATEWAY_MAC));
+        missing.map_or(Ok(()), Err)
+    });
 }
 
 /// Lets pods resolve their own routers, which is not what is tested.
-fn warm_up(rig: &Rig, networks: &[Network]) {
+pub fn warm_up(rig: &Rig, networks: &[Network]) {
     for gateway in GATEWAYS {
         rig.lab
             .connect_together(networks, 1, gateway, PING)
@@ -82,7 +99,7 @@ fn warm_up(rig: &Rig, networks: &[Network]) {
 }
 
 #[track_caller]
-fn assert_no_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
+pub fn assert_no_retry(rig: &Rig, pairs: &[(Network, IpAddr)]) {
     let times = rig.lab.connect_pairs(pairs, PING).unwrap();
     let retried = times
         .iter()
@@ -103,7 +120,7 @@ fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str)
         thread::sleep(Duration::from_millis(100));
         for &host in hosts {
             assert!(
-                has_mac(rig, network, host, GATEWAY_MAC),
+                !has_mac(rig, network, host, OTHER),
                 "{case}: the row of {network:?} for {host} has moved"
             );
             let answer = rig.lab.ping(network, host, PING).unwrap();
@@ -121,7 +138,7 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
     let rig = rig(version, Release::LATEST, 5, 3);
     let _agent = rig.steering_agent();
     let hosts = used_hosts(&rig, 200);
-    wait_for_copies(&rig, &hosts);
+    wait_until_shared(&rig, &hosts);
     warm_up(&rig, &[Network(2), Network(3)]);
     for host in hosts {
         assert_no_retry(&rig, &[(Network(2), host); 20]);
@@ -146,7 +163,7 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
             rig.lab.send_from_outside(&replies, pace).unwrap();
             replies.is_empty().then_some(()).ok_or(replies.len())
         });
-        wait_for_copies(&rig, &hosts);
+        wait_until_shared(&rig, &hosts);
         assert_no_retry(
             &rig,
             &Vec::from_iter(hosts.iter().map(|host| (Network(2), *host))),
@@ -160,7 +177,7 @@ pub fn known_neighbours_need_no_retry_from_24_networks_at_once(version: OvnVersi
     let networks = Vec::from_iter(rig.lab.udns());
     let hosts = used_hosts(&rig, 1);
     warm_up(&rig, &networks);
-    wait_for_copies(&rig, &hosts);
+    wait_until_shared(&rig, &hosts);
     for host in hosts {
         let pairs = Vec::from_iter(networks.iter().map(|network| (*network, host)));
         assert_no_retry(&rig, &pairs.repeat(3));
@@ -179,7 +196,7 @@ pub fn known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too(versio
         rig.wait_for_lease(true);
         let hosts = used_hosts(&rig, number);
         if flags.is_empty() {
-            wait_for_copies(&rig, &hosts);
+            wait_until_shared(&rig, &hosts);
         } else {
             thread::sleep(REPLY_REUSE);
         }

@@ -8,6 +8,7 @@ mod relay;
 mod resolver;
 mod scans;
 mod scenarios;
+mod shared_lookup;
 mod twins;
 mod versions;
 

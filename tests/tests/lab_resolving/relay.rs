@@ -260,7 +260,8 @@ pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(versi
     thread::scope(|scope| {
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
         let _ends_the_scan = stop;
-        rig.wait_for_bindings(host, &[0, 1, 2]);
+        rig.wait_for_bindings(host, &[0]);
+        rig.wait_for_lookup("br-ex", "active");
         lab.sync_datapath().unwrap();
         rig.ping(Network(2), host);
     });

@@ -38,7 +38,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
         let now = packets(&rig, "arp-reply", "steer-arp");
         if now > counted { Ok(()) } else { Err(now) }
     });
-    rig.source_learns("172.18.7.7");
+    rig.source_learns_next_hop("172.18.7.7");
     assert_eq!(rig.status()["mirror"], serde_json::json!({}));
 
     agent.terminate(TIMEOUT).unwrap();

@@ -45,7 +45,7 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
         (status["mirror"] == serde_json::json!({})).then_some(())
     });
     let seven = "172.18.7.7".parse().unwrap();
-    rig.source_learns("172.18.7.7");
+    rig.source_learns_next_hop("172.18.7.7");
     assert_eq!(rig.lab.mac_bindings(seven).unwrap().len(), 1);
 
     let (theirs, _) = theirs.split_once(" actions=").unwrap();

@@ -216,7 +216,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     let claims =
         [0xa, 0xb].map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED, NOBODY));
     fs::write(lab.directory().join("frame.hex"), frames::hex(&claims[0])).unwrap();
-    rig.source_learns("172.18.7.7");
+    rig.source_learns_next_hop("172.18.7.7");
 
     let mut steps = Steps::new(&rig);
     let dry_run = format!("agent --dry-run {} --nodes $LAB/{nodes}", STEER.join(" "));
@@ -271,7 +271,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
             .ok_or_else(|| watch.log())
     };
     wait_until(TIMEOUT, "the first record of bindings --watch", has_started).unwrap();
-    rig.source_learns("172.18.7.8");
+    rig.source_learns_next_hop("172.18.7.8");
     // A recording has no facts to wait for.
     let settle = || fixtures::recording().inspect(|_| thread::sleep(Duration::from_secs(10)));
     if let Some(folder) = settle() {

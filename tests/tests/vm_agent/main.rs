@@ -5,6 +5,7 @@ mod bond;
 mod costs;
 mod ovs_bond;
 mod redirect;
+mod shared_lookup;
 mod twins;
 
 use std::{fs, process::Command, time::Duration};

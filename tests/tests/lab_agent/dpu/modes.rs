@@ -159,7 +159,7 @@ fn check(cell: Cell) {
         }
     });
     wait_for_connections(&rig, &agent, cell.databases);
-    rig.source_learns(NEIGHBOUR);
+    rig.source_learns_next_hop(NEIGHBOUR);
     let neighbour: IpAddr = NEIGHBOUR.parse().unwrap();
     if cell.mirrors {
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);

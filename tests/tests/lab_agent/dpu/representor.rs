@@ -73,7 +73,7 @@ fn the_host_behind_a_representor_is_steered_to_and_answered() {
 
 #[test]
 fn bindings_of_ipv4_are_mirrored_and_those_of_ipv6_are_not() {
-    let rig = dpu(2, REPRESENTOR);
+    let rig = dpu(2, REPRESENTOR).mirroring_to_all();
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     let six: IpAddr = "fd00:18::99".parse().unwrap();

@@ -53,8 +53,8 @@ fn send(rig: &Rig, frames: &[Vec<u8>], last: Neighbour) {
         let frame = std::slice::from_ref(frame);
         rig.lab.send_from_outside(frame, Duration::ZERO).unwrap();
     }
-    rig.wait_for_bindings(last.ipv4.into(), &[0, 1]);
-    rig.wait_for_bindings(last.ipv6.into(), &[0, 1]);
+    rig.wait_for_bindings(last.ipv4.into(), &[0]);
+    rig.wait_for_bindings(last.ipv6.into(), &[0]);
 }
 
 /// The source's MACs for a neighbour, IPv4 and IPv6.

@@ -67,7 +67,7 @@ pub fn the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(version: OvnV
         rig.lab.add_external_host(host).unwrap();
         assert!(rig.lab.mac_bindings(host).unwrap().is_empty());
         rig.ping(Network(3), host);
-        rig.wait_for_bindings(host, &[0, 1, 2, 3]);
+        rig.wait_for_bindings(host, &[0, 3]);
     }
 }
 

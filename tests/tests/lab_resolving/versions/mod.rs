@@ -17,7 +17,7 @@ fn on_ovn_23_03_the_agent_steers_and_a_first_packet_is_answered() {
 
 /// A lab of a version without fan-out flows, with one pod in its last UDN.
 fn rig(version: OvnVersion, udns: u16) -> Rig {
-    let rig = Rig::build(Lab::builder().version(version), udns, &[udns]).mirroring_to_all();
+    let rig = Rig::build(Lab::builder().version(version), udns, &[udns]);
     let running = rig.lab.versions().unwrap();
     assert!(
         running.ovn.starts_with(&format!("{version}.")),

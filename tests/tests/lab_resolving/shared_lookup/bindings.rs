@@ -1,0 +1,132 @@
+//! Which of the source's bindings a follower uses.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
+
+use neighsteer_tests::{
+    frames::{arp_announcement, hex, unsolicited_advertisement, who_has},
+    lab::{BRIDGE, EXTERNAL_INTERFACE, NODE_IPV4, Network, wait_until},
+};
+
+use super::{
+    MACS, Sent, absent_hosts, agent, learn, on_two_releases, row_count, sent, sent_on, start,
+};
+use crate::rig::{Rig, eventually};
+
+#[test]
+fn a_follower_uses_the_sources_present_dynamic_bindings_and_no_others() {
+    on_two_releases(|builder| {
+        let rig = start(builder, 2, 1);
+        let excluded = absent_hosts(1);
+        let [ipv4, ipv6] = excluded.map(|ip| format!("--node-address={ip}"));
+        let _agent = agent(&rig, &[&ipv4, &ipv6]);
+        learn(&rig, Network::DEFAULT, &excluded, MACS[0]);
+        assert_eq!(sent(&rig, excluded), [Sent::Request; 2], "--node-address");
+        assert_eq!(
+            sent(&rig, absent_hosts(2)),
+            [Sent::Request; 2],
+            "unknown hosts"
+        );
+
+        static_bindings_stay_with_their_router(&rig);
+        a_deleted_binding_is_not_used(&rig);
+        a_request_for_another_host_makes_no_row(&rig);
+        a_mac_changes_before_the_follower_has_a_row(&rig);
+    });
+}
+
+fn static_bindings_stay_with_their_router(rig: &Rig) {
+    let (of_source, of_follower) = (absent_hosts(3), absent_hosts(4));
+    for (network, hosts) in [(Network::DEFAULT, of_source), (Network(1), of_follower)] {
+        for host in hosts {
+            let (ip, mac) = (host.to_string(), MACS[1].to_string());
+            rig.lab
+                .insert_static_binding(&network.external_port(), &ip, &mac)
+                .unwrap();
+        }
+    }
+    learn(rig, Network::DEFAULT, &of_follower, MACS[0]);
+    assert_eq!(sent(rig, of_follower), [Sent::DatagramTo(MACS[1]); 2]);
+    wait_until_sent(rig, of_source, Sent::Request);
+    assert_eq!(row_count(rig, Network(1), &of_source), 0);
+}
+
+fn a_deleted_binding_is_not_used(rig: &Rig) {
+    let hosts = absent_hosts(5);
+    learn(rig, Network::DEFAULT, &hosts, MACS[0]);
+    assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
+    for host in hosts {
+        rig.lab
+            .delete_mac_binding(Network::DEFAULT, &host.to_string())
+            .unwrap();
+    }
+    rig.lab.sync_datapath().unwrap();
+    assert_eq!(sent(rig, hosts), [Sent::Request; 2]);
+}
+
+/// A router learns from such a request only if `lookup_arp_ip` finds the sender, in the table of
+/// the shared lookup. Followers get these requests while no agent runs.
+fn a_request_for_another_host_makes_no_row(rig: &Rig) {
+    let [known, other, last] = [1, 2, 3].map(|number| Ipv4Addr::new(172, 18, 61, number));
+    learn(rig, Network::DEFAULT, &[known.into()], MACS[0]);
+    let port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
+    for frame in [
+        who_has(MACS[0], known, other),
+        who_has(MACS[0], last, NODE_IPV4),
+    ] {
+        let frame: String = hex(&frame).split_whitespace().collect();
+        let packet = format!("in_port=controller packet={frame} actions=output:{port}");
+        rig.lab
+            .ofctl_on(BRIDGE, &["packet-out"], &[&packet])
+            .unwrap();
+    }
+    eventually("the row from the last request", || {
+        let rows = row_count(rig, Network(1), &[last.into()]);
+        (rows == 1).then_some(()).ok_or(rows)
+    });
+    rig.lab.sync().unwrap();
+    assert_eq!(row_count(rig, Network(1), &[known.into()]), 0);
+}
+
+fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
+    let hosts = absent_hosts(6);
+    learn(rig, Network::DEFAULT, &hosts, MACS[0]);
+    assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
+    let announcements = hosts.map(|host| match host {
+        IpAddr::V4(ip) => arp_announcement(MACS[1], ip),
+        IpAddr::V6(ip) => unsolicited_advertisement(MACS[1], ip),
+    });
+    rig.lab
+        .send_from_outside(&announcements, Duration::ZERO)
+        .unwrap();
+    wait_until_sent(rig, hosts, Sent::DatagramTo(MACS[1]));
+    eventually("the follower's rows", || {
+        assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[1]); 2]);
+        let rows = row_count(rig, Network(1), &hosts);
+        (rows == 2).then_some(()).ok_or(rows)
+    });
+    for host in hosts {
+        assert_eq!(
+            rig.wait_for_bindings(host, &[0, 1]),
+            [&*MACS[1].to_string(); 2]
+        );
+    }
+}
+
+/// The deadline is too short for a periodic renewal of the flows, and for a copied row.
+#[track_caller]
+fn wait_until_sent(rig: &Rig, hosts: [IpAddr; 2], expected: Sent) {
+    for host in hosts {
+        wait_until(
+            Duration::from_secs(4),
+            format_args!("{expected:?} for {host}"),
+            || {
+                let sent = sent_on(rig, EXTERNAL_INTERFACE, Network(1), host);
+                (sent == expected).then_some(()).ok_or(format!("{sent:?}"))
+            },
+        )
+        .unwrap();
+    }
+}

@@ -1,0 +1,107 @@
+//! A router port reads only the source of its own bridge.
+
+use std::net::IpAddr;
+
+use neighsteer_tests::{
+    lab::{BRIDGE, Daemon, EGRESS_BRIDGE, EXTERNAL_INTERFACE, Lab, Network, UPLINK_BRIDGE},
+    tools::stdout,
+};
+
+use super::{MACS, Sent, absent_hosts, agent, learn, on_two_releases, sent_on, start};
+use crate::rig::{Rig, eventually};
+
+/// Of br-ex and of the second bridge, like [`MACS`].
+const SOURCES: [Network; 2] = [Network::DEFAULT, Network(2)];
+const FOLLOWERS: [Network; 2] = [Network(1), Network(3)];
+
+fn request_tunnel_keys(rig: &Rig, keys: [u32; 2]) {
+    for (source, key) in SOURCES.into_iter().zip(keys) {
+        let option = format!("options:requested-tnl-key={key}");
+        rig.nbctl(&["set", "Logical_Router", &source.gateway_router(), &option]);
+    }
+}
+
+#[test]
+fn two_bridges_with_one_mac_keep_their_own_neighbours_also_after_their_sources_swap_tunnel_keys() {
+    on_two_releases(|builder| {
+        let mut rig = start(builder, 3, 3);
+        request_tunnel_keys(&rig, [1001, 1002]);
+        rig.lab.move_to_uplink(&[2, 3]).unwrap();
+        let second = format!("{}p", rig.lab.second_uplink());
+        stdout(
+            rig.lab
+                .external_netns()
+                .command("ip")
+                .args(["link", "set", &second, "up"]),
+        );
+        let interfaces = [EXTERNAL_INTERFACE, &second];
+        let _agent = agent(&rig, &[]);
+        rig.wait_for_lookup(UPLINK_BRIDGE, "active");
+
+        let only_on_br_ex = absent_hosts(1);
+        learn(&rig, SOURCES[0], &only_on_br_ex, MACS[0]);
+        for host in only_on_br_ex {
+            for network in [SOURCES[1], FOLLOWERS[1]] {
+                assert_eq!(sent_on(&rig, &second, network, host), Sent::Request);
+            }
+        }
+
+        // A router may resolve on demand while the lookup starts, but never sends to the other MAC.
+        let mut numbers = 2..;
+        let mut wait_for_own_macs = |rig: &Rig| {
+            eventually("each follower to use its source's binding", || {
+                let hosts = absent_hosts(numbers.next().unwrap());
+                for (source, mac) in SOURCES.into_iter().zip(MACS) {
+                    learn(rig, source, &hosts, mac);
+                }
+                for host in hosts {
+                    for bridge in 0..2 {
+                        match sent_on(rig, interfaces[bridge], FOLLOWERS[bridge], host) {
+                            Sent::DatagramTo(mac) => assert_eq!(mac, MACS[bridge], "{host}"),
+                            Sent::Request => return Err(rig.status()["shared_lookup"].take()),
+                        }
+                    }
+                }
+                Ok(())
+            });
+        };
+        wait_for_own_macs(&rig);
+
+        rig.lab.stop_daemon(Daemon::Northd).unwrap();
+        request_tunnel_keys(&rig, [1002, 1001]);
+        rig.lab.rebuild_southbound().unwrap();
+        wait_for_own_macs(&rig);
+        rig.wait_for_lookup(BRIDGE, "active");
+    });
+}
+
+#[test]
+fn the_port_on_the_egress_gateway_bridge_shares_only_the_bindings_of_that_bridge() {
+    let rig = start(Lab::builder(), 2, 2);
+    rig.lab.add_egress_gateway_bridge().unwrap();
+    let _agent = agent(&rig, &[]);
+    rig.wait_for_lookup(EGRESS_BRIDGE, "active");
+    // OVN learns any address from a reply, so a host on br-ex can create this row.
+    let host = IpAddr::from([172, 19, 7, 7]);
+    learn(&rig, Network::DEFAULT, &[host], MACS[0]);
+    assert_eq!(sent_on(&rig, "ext1", Network(1), host), Sent::Request);
+
+    let row = rig.lab.mac_bindings(host).unwrap().remove(0);
+    stdout(
+        rig.lab
+            .tool("ovn-sbctl")
+            .args(["create", "MAC_Binding"])
+            .args([
+                format!("logical_port=exgw-{}", row.logical_port),
+                format!("datapath={}", row.datapath),
+                format!("timestamp={}", row.timestamp),
+                format!("ip={host}"),
+                format!("mac=\"{}\"", MACS[1]),
+            ]),
+    );
+    rig.lab.sync_datapath().unwrap();
+    assert_eq!(
+        sent_on(&rig, "ext1", Network(2), host),
+        Sent::DatagramTo(MACS[1])
+    );
+}

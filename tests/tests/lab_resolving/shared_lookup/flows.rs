@@ -1,0 +1,124 @@
+//! When br-int has the lookup's flows, and what the node does without them.
+
+use neighsteer_tests::{
+    lab::{BRIDGE, Daemon, Lab, Network},
+    tools::stdout,
+};
+
+use super::{
+    COOKIE, MACS, Sent, absent_hosts, agent, known_hosts, learn, lookup_flows, sent, start,
+};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually};
+
+#[track_caller]
+fn assert_shares(rig: &Rig, number: u8) {
+    rig.wait_for_lookup(BRIDGE, "active");
+    let hosts = absent_hosts(number);
+    learn(rig, Network::DEFAULT, &hosts, MACS[0]);
+    assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[0]); 2]);
+}
+
+#[track_caller]
+fn assert_resolves_on_demand(rig: &Rig, number: u8) {
+    for host in known_hosts(rig, number..=number) {
+        rig.ping(Network(1), host);
+        rig.wait_for_bindings(host, &[0, 1]);
+    }
+}
+
+#[test]
+fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
+    let rig = start(Lab::builder(), 2, 1);
+    let mut observer = rig.agent(&[]);
+    rig.wait_for_status("a pass", |status| (status["settled"] == true).then_some(()));
+    rig.run(&["agent", "--dry-run", "--steer"]);
+    rig.run(&["doctor", "--steer"]);
+    assert_eq!(lookup_flows(&rig), [""; 0]);
+    observer.terminate(TIMEOUT).unwrap();
+
+    for (number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
+        agent(&rig, &[]).terminate(TIMEOUT).unwrap();
+        let left = lookup_flows(&rig);
+        assert!(!left.is_empty(), "the flows are to last through a restart");
+        assert!(
+            left.iter().all(|flow| flow.contains("hard_timeout=")),
+            "{left:#?}"
+        );
+        let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
+        rig.wait_for_lookup(BRIDGE, "off");
+        eventually(format_args!("no flow with {flag}"), || {
+            lookup_flows(&rig).pop().map_or(Ok(()), Err)
+        });
+        assert_resolves_on_demand(&rig, number);
+    }
+
+    let _agent = agent(&rig, &[]);
+    stdout(&mut rig.query(&["pause"]));
+    assert_eq!(lookup_flows(&rig), [""; 0]);
+    stdout(&mut rig.query(&["resume"]));
+    assert_shares(&rig, 3);
+}
+
+#[test]
+fn a_foreign_flow_that_hides_the_lookup_is_reported_and_followers_resolve_on_demand() {
+    let rig = start(Lab::builder(), 2, 1);
+    let _agent = agent(&rig, &[]);
+    // The dump is sorted by table, and OVN's table has the lowest number.
+    let flows = lookup_flows(&rig);
+    let table = flows[0]
+        .split(", ")
+        .find(|part| part.starts_with("table="))
+        .unwrap();
+    let foreign = format!("cookie=0xf0,{table},priority=5,actions=drop");
+    rig.lab
+        .ofctl_on("br-int", &["add-flow"], &[&foreign])
+        .unwrap();
+    assert_resolves_on_demand(&rig, 1);
+
+    let lookup = rig.wait_for_lookup(BRIDGE, "unavailable");
+    let reason = lookup["reason"].as_str().unwrap();
+    for mut command in [rig.query(&["status"]), rig.command(&["doctor", "--steer"])] {
+        let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        let words: Vec<_> = text.split_whitespace().collect();
+        assert!(words.join(" ").contains(reason), "{reason}: {text}");
+    }
+    assert_resolves_on_demand(&rig, 2);
+
+    rig.lab
+        .ofctl_on("br-int", &["del-flows"], &["cookie=0xf0/-1"])
+        .unwrap();
+    assert_shares(&rig, 3);
+}
+
+/// A starting ovnkube takes any flow on br-int as a sign that ovn-controller is ready.
+#[test]
+fn deleted_flows_come_back_but_not_before_those_of_ovn() {
+    let mut rig = start(Lab::builder(), 2, 1);
+    let mut first = agent(&rig, &[]);
+    let ours = format!("cookie={COOKIE}/-1");
+    rig.lab
+        .ofctl_on("br-int", &["del-flows"], &[&ours])
+        .unwrap();
+    eventually("our flows", || lookup_flows(&rig).pop().ok_or("none"));
+    assert_shares(&rig, 1);
+
+    rig.lab.kill_daemon(Daemon::Controller).unwrap();
+    rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
+    let assert_empty = |number: u8| {
+        rig.wait_for_status("a lookup that is not active", |status| {
+            (status["shared_lookup"][BRIDGE]["state"].as_str()? != "active").then_some(())
+        });
+        // The agent has been at work since.
+        let next_hop = format!("172.18.7.{number}");
+        rig.source_learns_next_hop(&next_hop);
+        rig.wait_for_bindings(next_hop.parse().unwrap(), &[0, 1, 2]);
+        assert_eq!(rig.lab.flows("br-int").unwrap(), [""; 0]);
+    };
+    assert_empty(1);
+    first.terminate(TIMEOUT).unwrap();
+    let _second = rig.steering_agent();
+    assert_empty(2);
+
+    rig.lab.start_daemon(Daemon::Controller).unwrap();
+    assert_shares(&rig, 2);
+}

@@ -1,0 +1,99 @@
+//! Which pairs of a follower and a neighbour get a row.
+
+use std::{net::IpAddr, thread, time::Duration};
+
+use neighsteer_tests::lab::{Daemon, GATEWAY_IPV4, Lab, Network};
+
+use super::{MACS, agent, known_hosts, on_two_releases, row_count, start};
+use crate::{
+    known_neighbours::assert_no_retry,
+    rig::{Rig, eventually, now_ms},
+};
+
+fn pairs(network: Network, hosts: &[IpAddr]) -> Vec<(Network, IpAddr)> {
+    hosts.iter().map(|host| (network, *host)).collect()
+}
+
+/// Connects each pair twice a second, until `has_rows`.
+fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool) {
+    eventually("rows for the pairs in use", || {
+        assert_no_retry(rig, pairs);
+        thread::sleep(Duration::from_millis(500));
+        has_rows().then_some(()).ok_or_else(|| rig.status())
+    });
+}
+
+#[test]
+fn pools_and_a_scan_need_no_retry_and_only_pairs_that_stay_in_use_get_a_row() {
+    on_two_releases(|builder| {
+        let rig = start(builder, 10, 3);
+        let _agent = agent(&rig, &[]);
+        let hosts = known_hosts(&rig, 1..=25);
+        let [pool, scanner, steady] = [1, 2, 3].map(Network);
+        for host in &hosts[..6] {
+            assert_no_retry(&rig, &[(pool, *host); 20]);
+        }
+        assert_no_retry(&rig, &pairs(scanner, &hosts));
+
+        // These pairs start last, so a row for any other pair would be there before theirs.
+        let used = &hosts[..2];
+        use_until(&rig, &pairs(steady, used), || {
+            row_count(&rig, steady, used) == 2
+        });
+        let rows: usize = rig.lab.udns().map(|udn| row_count(&rig, udn, &hosts)).sum();
+        assert_eq!(rows, used.len(), "OVN {}", rig.lab.state().ovn);
+
+        let state = rig.lab.state_directory().display().to_string();
+        for command in [&["bindings", "--state-dir", &state][..], &["audit"]] {
+            let output = rig.run(command);
+            assert!(output.status.success(), "{output:?}");
+        }
+        let (incidents, _) = rig.query_json(&["incidents"]);
+        assert_eq!(incidents["open"], serde_json::json!([]));
+    });
+}
+
+#[test]
+fn a_follower_at_its_cap_keeps_using_the_lookup_and_others_still_get_rows() {
+    let rig = start(Lab::builder(), 2, 2);
+    let _agent = agent(&rig, &["--mirror-neighbours=6"]);
+    let hosts = known_hosts(&rig, 1..=8);
+    let [busy, other] = [1, 2].map(Network);
+    let mut used = pairs(busy, &hosts);
+    use_until(&rig, &used, || row_count(&rig, busy, &hosts) > 0);
+    used.extend(pairs(other, &hosts[14..]));
+    use_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
+    let rows = row_count(&rig, busy, &hosts);
+    assert!(rows <= 6, "{rows} rows");
+}
+
+/// ovn-northd deletes expired rows, and may be the last to start.
+#[test]
+fn after_a_boot_yesterdays_rows_are_neither_refreshed_nor_copied() {
+    let mut rig = start(Lab::builder(), 3, 1);
+    rig.lab.clear_mac_bindings().unwrap();
+    rig.lab.stop_daemon(Daemon::Northd).unwrap();
+    let gateway = IpAddr::from(GATEWAY_IPV4);
+    let yesterday = now_ms() - 24 * 3_600_000;
+    for (network, later) in [(0, 60_000), (1, 0), (2, 120_000)] {
+        let (ip, mac) = (gateway.to_string(), MACS[0].to_string());
+        rig.lab
+            .insert_mac_binding(Network(network), &ip, &mac, yesterday + later)
+            .unwrap();
+    }
+    let expired = rig.lab.mac_bindings(gateway).unwrap();
+    let _agent = agent(&rig, &[]);
+    // The mirror handles the rows of its first snapshot before this one.
+    rig.source_learns_next_hop("172.18.7.7");
+    rig.wait_for_bindings([172, 18, 7, 7].into(), &[0, 1, 2, 3]);
+    assert_eq!(rig.lab.mac_bindings(gateway).unwrap(), expired);
+
+    rig.lab.start_daemon(Daemon::Northd).unwrap();
+    eventually("the expired rows to go", || {
+        let rows = rig.lab.mac_bindings(gateway).unwrap();
+        let old = rows.iter().find(|row| row.mac == MACS[0].to_string());
+        old.map_or(Ok(()), |row| Err(format!("{row:?}")))
+    });
+    rig.lab.sync_datapath().unwrap();
+    rig.ping(Network(1), gateway);
+}

@@ -1,0 +1,45 @@
+//! The shared lookup in the kernel's datapath.
+
+use std::{net::IpAddr, thread, time::Duration};
+
+use neighsteer_tests::{
+    lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Network, TCP_RETRY},
+    rig::{PING, eventually, now_ms},
+};
+
+use crate::{agent, start};
+
+#[test]
+#[ignore = "needs `cargo xtask vm run`"]
+fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
+    let Some(rig) = start() else { return };
+    let lab = &rig.lab;
+    let _agent = agent(&rig, &[]);
+    // The pod resolves its own router.
+    rig.wait_for_lease(true);
+    rig.ping(Network(1), GATEWAY_IPV4.into());
+    rig.ping(Network(1), GATEWAY_IPV6.into());
+    let hosts: [IpAddr; 2] = ["172.18.7.7", "fd00:18::7:7"].map(|ip| ip.parse().unwrap());
+    for host in hosts {
+        lab.add_external_host(host).unwrap();
+        let (ip, mac) = (host.to_string(), GATEWAY_MAC.to_string());
+        lab.insert_mac_binding(Network::DEFAULT, &ip, &mac, now_ms())
+            .unwrap();
+    }
+    rig.wait_for_lookup(BRIDGE, "active");
+    lab.sync_datapath().unwrap();
+    for host in hosts {
+        let times = lab.connect_together(&[Network(1)], 20, host, PING).unwrap();
+        let is_prompt = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
+        assert!(times.iter().all(is_prompt), "{host}: {times:?}");
+        assert_eq!(lab.mac_bindings(host).unwrap().len(), 1, "{host}");
+    }
+    // These packets match cached datapath flows, so only a revalidator runs the `learn` action.
+    eventually("the follower's rows", || {
+        lab.connect_pairs(&hosts.map(|host| (Network(1), host)), PING)
+            .unwrap();
+        thread::sleep(Duration::from_millis(500));
+        let rows = hosts.map(|host| lab.mac_bindings(host).unwrap().len());
+        (rows == [2, 2]).then_some(()).ok_or(format!("{rows:?}"))
+    });
+}
