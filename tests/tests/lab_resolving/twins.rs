@@ -18,6 +18,17 @@ fn on_masters_bridge_no_pod_reaches_less_or_later() {
 }
 
 #[test]
+fn on_masters_bridge_the_source_keeps_the_mac_of_a_request_for_the_node() {
+    let cases = [
+        "agent start; move a4 h1; ping a4 0; share a4 h2; send a4 h2 request-for-node; \
+         leave a4 h1; wait 1; talk a4 0 2",
+        "agent start; move a4 h1; proxy a4 h3; ping a4 0; send a4 h1 request-for-node; \
+         wait 1; talk a4 0 2",
+    ];
+    play(Release::Master, &[Mode::Auto], &cases.map(written));
+}
+
+#[test]
 fn no_pod_reaches_less_during_a_redirect() {
     let cases = [
         (
