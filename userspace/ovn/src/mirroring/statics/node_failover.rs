@@ -287,6 +287,13 @@ impl Failovers {
             // run's rows.
             return address.wire.take_if(|_| is_inherited).is_some();
         };
+        // The winner's reply may have counted as a claim. A probe for it would make `claim` ignore
+        // an earlier frame of another MAC that is reported late.
+        if address.claimant.take_if(|mac| *mac == winner).is_some()
+            && let Some(due) = address.due.take()
+        {
+            self.waiting.remove(&(due, key));
+        }
         let wire = (winner != address.node).then_some(winner);
         std::mem::replace(&mut address.wire, wire) != wire
     }
@@ -349,6 +356,16 @@ mod tests {
         let mut failovers = Failovers::default();
         planned(&mut failovers, MAC_A, 0);
         failovers
+    }
+
+    #[test]
+    fn the_winners_reply_starts_no_second_probe() {
+        let (mut failovers, bridge, ip) = (started(), "breth0".into(), IP.parse().unwrap());
+        failovers.claim(&bridge, ip, MAC_B, Millis(1));
+        let probe = failovers.take_probe(Millis(1)).unwrap();
+        failovers.claim(&bridge, ip, MAC_B, Millis(130));
+        failovers.settle(&probe, Some(MAC_B));
+        assert_eq!(failovers.next_deadline(), None);
     }
 
     #[test]
