@@ -107,11 +107,15 @@ impl Driver {
             scans: &self.scans,
             incidents: &self.neighbours.incidents,
         });
+        let lookups = self.lookup_status();
+        let active = &self.lookup.report.borrow().active;
         AgentStatus {
+            // `pause` waits until the lookup's flows are gone too.
+            settled: status.settled && active.iter().all(|bridge| lookups.contains_key(bridge)),
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
-            shared_lookup: Some(self.lookup_status()),
+            shared_lookup: Some(lookups),
             ..status
         }
     }
