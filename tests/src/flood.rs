@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use neighsteer::{
     agent::{clock::Clock, databases::MAC_BINDING},
-    mirror::{Settings, Status},
+    mirror::{MirrorTo, Settings, Status},
     ovsdb::{Change, Operation, Uuid},
 };
 
@@ -93,13 +93,18 @@ pub async fn flood(
     forged: usize,
     honest: u8,
     settings: Settings,
+    mode: MirrorTo,
 ) -> anyhow::Result<Flood> {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND)?;
     let writer = southbound::writer(server.remote()).await?;
     let datapaths = southbound::datapaths(&writer, followers + 1).await?;
     let (group, remotes) = (group(&datapaths, AGE)?, vec![server.remote()]);
     let clock = Clock::start();
-    let agent = Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
+    let mut agent =
+        Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;
+    // With `all`, a packet waits for a copy only if there are no packet-ins.
+    agent.set_mode(mode, mode != MirrorTo::All);
+    agent.is_used = |ip| matches!(ip, std::net::IpAddr::V4(ip) if ip.is_documentation());
     let mut mirror = FloodedMirror {
         agent,
         datapath: *datapaths.first().context("no source")?,
@@ -134,7 +139,10 @@ pub async fn flood(
         before_honest = before_honest.max(mirror.mirrored(&ip).await?);
     }
     let is_done = |status: &Status| {
-        let mirrored = status.bindings - status.left_out;
+        let mirrored = match mode {
+            MirrorTo::All => status.bindings - status.left_out,
+            _ => honest.into(),
+        };
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
     // A status looks at every neighbour.

@@ -1,6 +1,11 @@
 //! The agent's mirror on a database of one's own: no OVN, no switch, no agent process.
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context as _;
 use neighsteer::{
@@ -9,9 +14,9 @@ use neighsteer::{
         mirroring::{Done, Mirrors},
     },
     ids::{Mac, OfPort},
-    mirror::{GroupMembers, RowOperation, Settings, Status},
+    mirror::{GroupMembers, MirrorTo, Mode, RowOperation, Settings, Status},
     ovsdb::{
-        Batch, Client, Event, Monitor, MonitorCondition, OperationResult, Options, Remote,
+        Batch, Change, Client, Event, Monitor, MonitorCondition, OperationResult, Options, Remote,
         SessionError, TransactError, Uuid,
     },
     topology::{AgeThreshold, BridgeGroup, GatewayRouter, HostEndpoint, IngressPort, OnLink},
@@ -36,6 +41,10 @@ pub fn follower_port(number: usize) -> String {
 pub struct Mirroring {
     /// The mirrors.
     pub mirrors: Mirrors,
+    /// Whether all followers keep using a neighbour, once the source knows it.
+    pub is_used: fn(IpAddr) -> bool,
+    followers: Vec<Arc<str>>,
+    report_at: Instant,
     monitor: Monitor,
     driver: JoinHandle<()>,
 }
@@ -65,7 +74,7 @@ enum Woken {
 }
 
 impl Mirroring {
-    /// Connects, and mirrors this group once its rows are known; with a lock, only while it is held.
+    /// Connects, and mirrors this group in the default mode once its rows are known; with a lock, only while it is held.
     ///
     /// # Errors
     /// If the server does not answer, or the lock's name is none.
@@ -89,18 +98,51 @@ impl Mirroring {
         let driver = tokio::spawn(driver.run());
         southbound::synced(&mut monitor).await?;
         let lock = lock.map(|name| client.lock(name)).transpose()?;
-        let mut mirrors = Mirrors::new(client, lock, clock, settings);
-        mirrors.regroup(wanted(group));
-        mirrors.synced();
-        Ok(Self {
-            mirrors,
+        let mut mirroring = Self {
+            mirrors: Mirrors::new(client, lock, clock, settings),
+            is_used: |_| true,
+            followers: Vec::new(),
+            report_at: Instant::now(),
             monitor,
             driver,
-        })
+        };
+        mirroring.set_mode(MirrorTo::default(), true);
+        mirroring.regroup(group);
+        mirroring.mirrors.synced();
+        Ok(mirroring)
+    }
+
+    /// Sets `--mirror`.
+    pub fn set_mode(&mut self, setting: MirrorTo, has_packet_ins: bool) {
+        let mode = Mode {
+            setting,
+            ovn_version: None,
+            has_packet_ins,
+            drops_requests: false,
+        };
+        self.mirrors.set_modes([(BRIDGE.into(), mode)].into());
+    }
+
+    /// Stands in for the shared lookup, which needs a switch.
+    fn report_used_pairs(&mut self) {
+        let mut used = Vec::new();
+        if let Some(mirror) = self.mirrors.of_bridge(BRIDGE) {
+            for ip in mirror.known().filter(|ip| (self.is_used)(*ip)) {
+                used.extend(self.followers.iter().map(|port| (Arc::clone(port), ip)));
+            }
+        }
+        self.mirrors
+            .set_shared_lookup(&[BRIDGE.into()].into(), &used);
+        self.report_at = Instant::now() + Duration::from_millis(100);
     }
 
     /// Gives the group another composition.
     pub fn regroup(&mut self, group: &BridgeGroup) {
+        self.followers = group
+            .followers
+            .iter()
+            .map(|router| Arc::clone(&router.external_port))
+            .collect();
         self.mirrors.regroup(wanted(group));
     }
 
@@ -115,6 +157,7 @@ impl Mirroring {
             event = self.monitor.next() => Woken::Event(event.context("the client has ended")?),
             done = self.mirrors.finished() => Woken::Done(done),
             () = due(deadline) => Woken::Due,
+            () = due(Some(self.report_at)) => Woken::Due,
         };
         let turn = match woken {
             Woken::Event(Event::Changes(batch)) => {
@@ -143,6 +186,12 @@ impl Mirroring {
             }
             Woken::Due => Turn::Other,
         };
+        // A new neighbour is used at once, so that a test's fault comes amid its writes.
+        let has_new_neighbour =
+            matches!(&turn, Turn::Changes(batch) if batch.changes.iter().any(is_new_neighbour));
+        if has_new_neighbour || self.report_at <= Instant::now() {
+            self.report_used_pairs();
+        }
         self.mirrors.pump();
         Ok(turn)
     }
@@ -165,6 +214,14 @@ impl Drop for Mirroring {
     fn drop(&mut self) {
         self.driver.abort();
     }
+}
+
+fn is_new_neighbour(change: &Change) -> bool {
+    let port = change
+        .new
+        .as_ref()
+        .and_then(|row| row.string("logical_port").ok());
+    change.old.is_none() && port.as_deref() == Some(SOURCE)
 }
 
 /// A group as the driver hands it to the mirrors, with no nodes.

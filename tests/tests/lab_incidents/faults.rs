@@ -235,14 +235,13 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
 }
 
 #[test]
-fn a_follower_without_a_row_counts_with_the_old_mac_of_the_shared_lookup() {
-    routers_keep_an_old_mac(Mode::Steering, &[0, 1]);
+fn a_follower_without_a_row_counts_with_the_mac_of_the_shared_lookup() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let peer = rig.lab.add_peer_node(1).unwrap();
+    three_routers_know(&rig, peer.ipv4(), peer.mac(), &[0, 1]);
 }
 
-fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
-    let (rig, _agent) = node(Lab::builder(), mode);
-    let mut peer = rig.lab.add_peer_node(1).unwrap();
-    let (address, old) = (peer.ipv4(), peer.mac());
+fn three_routers_know(rig: &Rig, address: Ipv4Addr, mac: Mac, with_row: &[u16]) {
     assert!(
         rig.lab
             .ping(Network(1), address.into(), PING)
@@ -254,10 +253,17 @@ fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let found =
             ["source", "routers", "others", "routers_not_read"].map(|field| &listed[0][field]);
-        (json!(found) == json!([old.to_string(), 3, 0, 0]))
+        (json!(found) == json!([mac.to_string(), 3, 0, 0]))
             .then_some(())
             .ok_or(listed)
     });
+}
+
+fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
+    let (rig, _agent) = node(Lab::builder(), mode);
+    let mut peer = rig.lab.add_peer_node(1).unwrap();
+    let (address, old) = (peer.ipv4(), peer.mac());
+    three_routers_know(&rig, address, old, with_row);
 
     // The host has another MAC and announces nothing. Its reply to a probe of the node's kernel reaches no router.
     rig.lab.pause_manager().unwrap();

@@ -1,4 +1,4 @@
-//! The mirror.
+//! The mirror in its default mode, with followers that keep using every neighbour.
 
 mod clocks;
 mod clusters;
@@ -48,7 +48,6 @@ pub fn settings() -> Settings {
         retry: Retry::new(100, 1_000),
         moving: Retry::new(100, 1_000),
         compare_ms: 1_000,
-        spread_ms: 500,
         ..Settings::default()
     }
 }

@@ -109,7 +109,8 @@ impl Mirrors {
     }
 
     /// Sets, by bridge, the value of `--mirror` and whether packet-ins work.
-    pub(crate) fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
+    #[doc(hidden)]
+    pub fn set_modes(&mut self, modes: BTreeMap<Arc<str>, Mode>) {
         self.modes = modes;
         self.apply_modes();
     }
@@ -142,13 +143,10 @@ impl Mirrors {
     }
 
     /// Sets the bridges whose followers use the shared lookup, and the pairs that need a row.
-    pub(crate) fn set_shared_lookup(
-        &mut self,
-        active: &BTreeSet<Arc<str>>,
-        used: &[(Arc<str>, IpAddr)],
-    ) {
+    #[doc(hidden)]
+    pub fn set_shared_lookup(&mut self, active: &BTreeSet<Arc<str>>, used: &[(Arc<str>, IpAddr)]) {
         for (bridge, mirror) in &mut self.set.mirrors {
-            mirror.set_shared_lookup(active.contains(bridge).then_some(used));
+            mirror.set_shared_lookup(active.contains(bridge).then_some(used), self.clock.now());
         }
     }
 

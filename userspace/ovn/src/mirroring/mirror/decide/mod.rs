@@ -56,7 +56,7 @@ pub(super) fn decide(
         None => None,
     };
     // OVN is about to remove the source's row, and has perhaps removed the follower's already.
-    let expired = source > 0 && source_expiry.is_some_and(|expiry| expiry <= now.wall_ms);
+    let expired = is_expired(source_binding, ages.source, now);
     let Some(row) = row else {
         return if expired {
             Need::Nothing(Skip::SourceExpiring, None)
@@ -85,6 +85,12 @@ pub(super) fn decide(
         return Need::Nothing(Skip::Cooldown, Some(due));
     }
     Need::Refresh(row.uuid)
+}
+
+/// Whether the source's row has reached its age threshold `age`, in ms.
+pub(super) fn is_expired(source_binding: &SourceBinding, age: Option<u64>, now: Now) -> bool {
+    let stamped = plausible_timestamp(source_binding.timestamp, now);
+    stamped > 0 && age.is_some_and(|age| stamped.saturating_add_unsigned(age) <= now.wall_ms)
 }
 
 /// The timestamp for a follower's row. A copy is no evidence that the neighbour is alive, so it

@@ -24,17 +24,13 @@ fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
         mac,
         datapath: DATAPATH,
     });
-    decide(&source_binding, row.as_ref(), DATAPATH, ages, times())
+    decide(&source_binding, row.as_ref(), DATAPATH, ages, now())
 }
 
-fn times() -> Times {
-    Times {
-        now: Now {
-            at: Millis(0),
-            wall_ms: NOW,
-        },
-        earliest: NOW,
-        latest: NOW,
+fn now() -> Now {
+    Now {
+        at: Millis(0),
+        wall_ms: NOW,
     }
 }
 
@@ -72,9 +68,9 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
         // No timestamp at all: no age either.
         (NOW, None, EQUAL, Need::Insert),
         (NOW, right(200_000), EQUAL, rest(Skip::Fresh)),
-        // Wrong or unreadable: corrected, whatever the ages.
+        // Wrong or unreadable: corrected, unless the source's row has expired.
         (0, wrong(0), EQUAL, Need::Correct(ROW)),
-        (300_000, wrong(0), EQUAL, Need::Correct(ROW)),
+        (300_000, wrong(0), EQUAL, rest(Skip::SourceExpiring)),
         (0, Some((None, 0)), NEITHER_AGES, Need::Correct(ROW)),
         // Right: refreshed if it would expire first, and is old enough.
         (0, right(0), EQUAL, rest(Skip::Fresh)),
@@ -120,43 +116,7 @@ fn a_row_of_another_datapath_is_left_alone() {
         datapath: Uuid(uuid::Uuid::from_u128(9)),
     };
     assert_eq!(
-        decide(&source_binding, Some(&row), DATAPATH, EQUAL, times()),
+        decide(&source_binding, Some(&row), DATAPATH, EQUAL, now()),
         Need::Nothing(Skip::OtherDatapath, None)
     );
-}
-
-/// When the node's clock is ahead, ages are judged by another clock than the one rows are stamped with.
-#[test]
-fn a_row_that_is_always_due_is_not_written_again_at_once() {
-    const HOUR: i64 = 3_600_000;
-    let source_binding = SourceBinding {
-        row: ROW,
-        mac: RIGHT,
-        timestamp: 0,
-        text: "192.0.2.1".into(),
-    };
-    let behind = Times {
-        earliest: NOW - HOUR,
-        ..times()
-    };
-    for (age, expected) in [
-        (0, Need::Nothing(Skip::Newer, Some(NOW + 37_500))),
-        (1, Need::Nothing(Skip::Cooldown, Some(NOW + 37_499))),
-        (37_500, Need::Refresh(ROW)),
-    ] {
-        let row = StoredRow {
-            uuid: ROW,
-            timestamp: NOW - HOUR - age,
-            mac: Some(RIGHT),
-            datapath: DATAPATH,
-        };
-        let need = decide(
-            &source_binding,
-            Some(&row),
-            DATAPATH,
-            ONLY_FOLLOWER_AGES,
-            behind,
-        );
-        assert_eq!(need, expected, "{age}");
-    }
 }

@@ -83,7 +83,12 @@ impl Mirror {
     pub(super) fn finish(&mut self, ip: IpAddr, now: Now) {
         let waits = self.queue.get(ip);
         let waits = waits.is_some_and(|waiting| waiting.cause.is_urgent());
-        if !waits
+        if let Some(until) = self.requests.delay(ip, now.at)
+            && self.unserved.contains_key(&ip)
+        {
+            // Copies may still follow.
+            self.wakes.no_later(ip, until);
+        } else if !waits
             && !self.writer.is_writing(all(ip))
             && let Some((seen, true)) = self.unserved.remove(&ip)
         {

@@ -61,6 +61,8 @@ impl Mirror {
                 Cause::Requested
             } else if self.macs.flaps.until(ip, now.at).is_some() {
                 Cause::MacChange
+            } else if self.unserved.contains_key(&ip) {
+                Cause::NewBinding
             } else if self.holds.has(ip) {
                 Cause::Repair
             } else {

@@ -6,10 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use super::Mirror;
+use super::{Mirror, evaluate::View};
 use crate::{
+    base::time::Now,
     ids::Mac,
     mirroring::mirror::{
+        decide::is_expired,
         queue::Cause,
         reasons::Skip,
         row_key::{Key, Slot},
@@ -20,16 +22,16 @@ impl Mirror {
     /// Sets the pairs of a follower's external port and a neighbour that need a row; `None` if the
     /// lookup is not in use. A follower at its cap gets no copy, and keeps using the lookup.
     #[doc(hidden)]
-    pub fn set_shared_lookup(&mut self, used: Option<&[(Arc<str>, IpAddr)]>) {
-        self.used_pairs = used.map(|used| self.admit_pairs(used));
+    pub fn set_shared_lookup(&mut self, used: Option<&[(Arc<str>, IpAddr)]>, now: Now) {
+        self.used_pairs = used.map(|used| self.admit_pairs(used, now));
     }
 
-    fn admit_pairs(&mut self, used: &[(Arc<str>, IpAddr)]) -> BTreeSet<Key> {
+    fn admit_pairs(&mut self, used: &[(Arc<str>, IpAddr)], now: Now) -> BTreeSet<Key> {
         let mut admitted = BTreeSet::new();
         let mut counts = None;
         for (port, ip) in used {
             let key = self.table.slot_of(port).map(|slot| Key { ip: *ip, slot });
-            let Some(key) = key.filter(|key| !self.table.has(*key)) else {
+            let Some(key) = key.filter(|key| self.lacks_copy(*key, now)) else {
                 continue;
             };
             let counts = counts.get_or_insert_with(|| self.rows_without_next_hops());
@@ -43,6 +45,16 @@ impl Mirror {
             }
         }
         admitted
+    }
+
+    /// Whether a pair has no row, can get one, and does not get one anyway.
+    fn lacks_copy(&self, key: Key, now: Now) -> bool {
+        let is_valid = |view: View| {
+            view.has_source_row && !is_expired(&view.source_binding, view.source_age, now)
+        };
+        !self.table.has(key)
+            && !self.is_for_all(key.ip)
+            && self.view(key.ip, now).is_ok_and(is_valid)
     }
 
     fn rows_without_next_hops(&self) -> HashMap<Slot, usize> {

@@ -6,7 +6,7 @@ mod world;
 use proptest::prelude::*;
 
 use self::world::{Step, World};
-use super::{Recipients, RowOperation};
+use super::{MirrorTo, RowOperation};
 
 fn step() -> impl Strategy<Value = Step> {
     let text = 0..5_usize;
@@ -23,12 +23,9 @@ fn step() -> impl Strategy<Value = Step> {
         2 => router.clone().prop_map(|router| Step::Router { router }),
         1 => router.prop_map(|router| Step::Designate { router }),
         1 => text.prop_map(|text| Step::NodeIp { text }),
-        1 => prop_oneof![
-            Just(Recipients::All),
-            Just(Recipients::AskersFirst),
-            Just(Recipients::Askers)
-        ]
-        .prop_map(|recipients| Step::SetRecipients { recipients }),
+        1 => (prop_oneof![Just(MirrorTo::Auto), Just(MirrorTo::All), Just(MirrorTo::Asked)], any::<bool>())
+            .prop_map(|(setting, has_packet_ins)| Step::SetMode { setting, has_packet_ins }),
+        4 => (0..4_usize, 0..5_usize).prop_map(|(router, text)| Step::Use { router, text }),
         4 => prop_oneof![0..300_u32, 0..200_000_u32].prop_map(|ms| Step::Pass { ms }),
         8 => (0..8_usize).prop_map(|messages| Step::Read { messages }),
         2 => Just(Step::Overtake),
@@ -134,6 +131,7 @@ proptest! {
         let mut world = run(&steps, names_faults);
         while world.read() {}
         world.pass(6_000);
+        world.report_uses();
         let held = world.mirror.held_back(world.now);
         let mut planned = Vec::new();
         world.mirror.limit_in_flight(usize::MAX);

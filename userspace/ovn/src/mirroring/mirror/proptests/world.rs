@@ -2,28 +2,28 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
 };
 
 use super::server::{Notification, Server};
 use crate::{
     base::time::{Millis, Now},
-    fixtures::everywhere,
     ids::Mac,
     mirroring::{
         mirror::{
-            BindingRow, GroupMembers, Member, Mirror, Recipients, RowOperation, Settings,
-            compare::with_clock,
+            BindingRow, GroupMembers, Member, Mirror, MirrorTo, Mode, RowOperation, RowWrite,
+            Settings, recompute,
         },
         writer::FailureKind,
     },
-    model::topology::AgeThreshold,
+    model::topology::{AgeThreshold, OnLink},
     ovsdb::Uuid,
 };
 
 pub(super) const AGE_MS: i64 = 300_000;
 const WALL: i64 = 1_700_000_000_000;
-/// Spelt in two ways, to be one address.
+/// The first is the next hop, and one address is spelt in two ways.
 const TEXTS: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
 
 /// What may happen.
@@ -50,8 +50,13 @@ pub(super) enum Step {
     Designate { router: usize },
     /// An address becomes a node's, or no node's.
     NodeIp { text: usize },
-    /// Other followers get rows.
-    SetRecipients { recipients: Recipients },
+    /// `--mirror` changes. A history begins with the default.
+    SetMode {
+        setting: MirrorTo,
+        has_packet_ins: bool,
+    },
+    /// A router begins or ends to use a neighbour.
+    Use { router: usize, text: usize },
     /// A follower sends a request for a neighbour.
     Request { router: usize, text: usize },
     /// Time passes.
@@ -76,7 +81,8 @@ pub(super) struct World {
     routers: [bool; 4],
     source: usize,
     node_ips: BTreeSet<usize>,
-    recipients: Recipients,
+    mode: Mode,
+    uses: BTreeSet<(Arc<str>, IpAddr)>,
     /// What the driver's cache holds: what the mirror was given.
     cache: BTreeMap<Uuid, BindingRow>,
 }
@@ -93,6 +99,14 @@ fn mac(number: u8) -> Option<Mac> {
     (number != 0).then_some(Mac([2, 0, 0, 0, 0, number]))
 }
 
+fn with_next_hops(texts: &[&str]) -> Arc<OnLink> {
+    let networks = ["0.0.0.0/0", "::/0"].map(|text| text.parse().unwrap());
+    Arc::new(OnLink::new(
+        networks,
+        texts.iter().map(|text| text.parse().unwrap()),
+    ))
+}
+
 impl World {
     pub(super) fn new(names_faults: bool) -> Self {
         Self::with_max_neighbours(None, names_faults)
@@ -101,7 +115,6 @@ impl World {
     /// How many neighbours are mirrored at most.
     pub(super) fn with_max_neighbours(neighbours: Option<usize>, names_faults: bool) -> Self {
         let settings = Settings {
-            spread_ms: 0,
             neighbours,
             ..Settings::default()
         };
@@ -119,7 +132,13 @@ impl World {
             routers: [true, true, true, false],
             source: 0,
             node_ips: BTreeSet::new(),
-            recipients: Recipients::All,
+            mode: Mode {
+                setting: MirrorTo::default(),
+                ovn_version: None,
+                has_packet_ins: true,
+                drops_requests: false,
+            },
+            uses: BTreeSet::new(),
             cache: BTreeMap::new(),
         };
         for router in 0..3 {
@@ -141,16 +160,26 @@ impl World {
         GroupMembers {
             source: self.routers[self.source].then(|| member(self.source)),
             followers: routers.map(member).collect(),
-            on_link: everywhere(),
+            on_link: with_next_hops(&TEXTS[..1]),
             node_ips: Arc::new(node_ips.map(|text| TEXTS[*text].parse().unwrap()).collect()),
-            recipients: self.recipients,
+            recipients: self.mode.setting.recipients(self.mode.has_packet_ins),
             ..GroupMembers::default()
         }
     }
 
     fn regroup(&mut self) {
         let members = self.members();
+        self.mirror.set_mode(self.mode.clone());
         self.mirror.set_group(members, self.now);
+    }
+
+    /// The shared lookup reports the pairs in use.
+    pub(super) fn report_uses(&mut self) {
+        let uses: Vec<_> = self.uses.iter().cloned().collect();
+        self.mirror.set_shared_lookup(
+            (self.mode.setting == MirrorTo::Auto).then_some(&uses),
+            self.now,
+        );
     }
 
     pub(super) fn pass(&mut self, ms: u64) {
@@ -212,8 +241,19 @@ impl World {
                 }
                 self.regroup();
             }
-            Step::SetRecipients { recipients } => {
-                self.recipients = recipients;
+            Step::Use { router, text } => {
+                let pair = (port(router).into(), TEXTS[text].parse().unwrap());
+                if !self.uses.remove(&pair) {
+                    self.uses.insert(pair);
+                }
+                self.report_uses();
+            }
+            Step::SetMode {
+                setting,
+                has_packet_ins,
+            } => {
+                self.mode.setting = setting;
+                self.mode.has_packet_ins = has_packet_ins;
                 self.regroup();
             }
             Step::Request { router, text } => {
@@ -335,19 +375,43 @@ impl World {
     /// Reads and sends until neither is left.
     pub(super) fn exchange(&mut self) {
         self.server.refuse = None;
+        self.report_uses();
         while self.read() || self.send() {}
     }
 
-    /// What a computation from scratch would write.
+    /// What a computation from scratch would write. A used pair gets its row as a next hop would.
     pub(super) fn recomputed(&self) -> Vec<RowOperation> {
-        let rows: Vec<&BindingRow> = self.server.rows.values().collect();
-        with_clock(
-            &rows,
-            &self.members(),
-            &self.settings,
-            self.mirror.clock(),
-            self.now,
-        )
+        let of = |members| {
+            recompute(
+                self.server.rows.values(),
+                &members,
+                &self.settings,
+                self.now,
+            )
+        };
+        let mut operations = of(self.members());
+        for operation in of(GroupMembers {
+            on_link: with_next_hops(&TEXTS),
+            ..self.members()
+        }) {
+            if self.mode.setting == MirrorTo::Auto
+                && matches!(operation.write, RowWrite::Insert { .. })
+                && self.uses.contains(&(operation.port.clone(), operation.ip))
+                && self.has_room(&operation.port)
+                && !operations.contains(&operation)
+            {
+                operations.push(operation);
+            }
+        }
+        operations
+    }
+
+    fn has_room(&self, port: &str) -> bool {
+        let rows = self.server.rows.values();
+        let rows = rows
+            .filter(|row| &*row.port == port && &*row.ip_text != TEXTS[0])
+            .count();
+        self.settings.neighbours.is_none_or(|cap| rows < cap)
     }
 
     /// The same for admitted neighbours.

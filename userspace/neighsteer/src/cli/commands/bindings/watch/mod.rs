@@ -67,9 +67,8 @@ impl Watch {
         }
     }
 
-    /// Stores a new or changed row. `live` is true if the row was written just now, and false if it comes from a
-    /// snapshot.
-    pub fn upsert(&mut self, row: BindingRow, live: bool, now: Now) {
+    /// Stores a new or changed row. `_live` has no effect.
+    pub fn upsert(&mut self, row: BindingRow, _live: bool, now: Now) {
         if self
             .address_of_row
             .get(&row.uuid)

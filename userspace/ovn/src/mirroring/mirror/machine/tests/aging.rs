@@ -130,26 +130,14 @@ fn followers_that_age_sooner_than_the_source_are_refreshed_as_long_as_it_lives()
 }
 
 #[test]
-fn refreshes_found_due_at_the_start_are_spread() {
-    let mut bench = Bench::new(members("src", &["a", "b"]));
-    for number in 1..=30 {
-        let ip = format!("192.0.2.{number}");
-        bench.learn("src", &ip, MAC_A);
-        for follower in ["a", "b"] {
-            bench.put(follower, &ip, Some(MAC_A), bench.now.wall_ms - 160_000);
-        }
-    }
+fn yesterdays_rows_are_neither_copied_nor_prolonged() {
+    let mut bench = Bench::new(members("src", &["a", "b", "c"]));
+    let yesterday = WALL - 86_400_000;
+    bench.put("src", "192.0.2.1", Some(MAC_A), yesterday);
+    bench.put("a", "192.0.2.1", Some(MAC_A), yesterday - 200_000);
+    bench.put("b", "192.0.2.1", Some(MAC_B), yesterday);
     bench.mirror.synced(bench.now);
-    let mut largest = 0;
-    let mut all = 0;
-    for _ in 0..31 {
-        let written: usize = bench.settle().iter().map(|(_, rows)| rows).sum();
-        largest = largest.max(written);
-        all += written;
-        bench.pass(1_000);
-    }
-    assert_eq!(all, 60);
-    assert!(largest <= 4, "{largest}");
+    assert_eq!(bench.settle(), []);
 }
 
 #[test]
@@ -158,8 +146,7 @@ fn a_clock_that_is_an_hour_ahead_never_writes_the_future() {
     bench.now.wall_ms += 3_600_000;
     bench.put("src", "192.0.2.1", Some(MAC_A), WALL);
     bench.pass(20);
-    bench.settle();
-    assert_eq!(bench.row("a", "192.0.2.1").unwrap().timestamp, WALL + 20);
+    assert_eq!(bench.settle(), []);
     assert_eq!(
         bench.mirror.status(bench.now).clock,
         ClockState::Ahead(3_600_000)

@@ -6,8 +6,12 @@ const IP: &str = "10.0.0.1";
 const MAC_C: Mac = Mac([2, 0, 0, 0, 0, 0xc]);
 
 impl Bench {
+    fn event(&mut self, event: MacEvent) {
+        self.mirror.mac_event(IP.parse().unwrap(), event, self.now);
+    }
+
     fn claim(&mut self, mac: Mac) {
-        (self.mirror).claim(IP.parse().unwrap(), mac, self.now.at, self.now);
+        self.event(MacEvent::Claim(mac));
     }
 
     fn macs(&self) -> [Option<Mac>; 3] {
@@ -36,14 +40,14 @@ fn a_claim_is_written_into_all_rows_without_waiting_for_the_source() {
 fn a_claim_makes_no_row_and_takes_no_memory_without_one() {
     let mut bench = Bench::synced(members("source", &["one", "two"]));
     bench.claim(MAC_B);
-    assert!(bench.mirror.claims.is_empty());
+    assert!(bench.mirror.macs.claimed().next().is_none());
     bench.learn("two", IP, MAC_A);
     bench.claim(MAC_B);
     bench.settle();
     assert_eq!(bench.macs(), [None, None, Some(MAC_B)]);
     bench.pass(60_000);
     assert_eq!(bench.settle(), []);
-    assert!(bench.mirror.claims.is_empty());
+    assert!(bench.mirror.macs.claimed().next().is_none());
 }
 
 #[test]
@@ -109,7 +113,7 @@ fn the_source_may_learn_from_an_ns_right_after_a_claim() {
     let mut bench = mirrored();
     bench.claim(MAC_B);
     bench.settle();
-    bench.mirror.let_source_learn(IP.parse().unwrap(), MAC_C);
+    bench.event(MacEvent::Solicitation(MAC_C));
     assert_eq!(bench.settle(), []);
     bench.learn("source", IP, MAC_C);
     bench.settle();
@@ -117,22 +121,27 @@ fn the_source_may_learn_from_an_ns_right_after_a_claim() {
 }
 
 /// Rows with `MAC_A`, and a frame with `MAC_B` that only the source would have seen.
-fn doubted(is_reply: bool) -> Bench {
+fn doubted(frame: Stray) -> Bench {
     let mut bench = Bench::auto(members("source", &["one", "two"]), None);
     let ip = IP.parse().unwrap();
     bench.learn("source", IP, MAC_A);
-    bench.mirror.expect_replies("two", ip, bench.now);
-    bench.settle();
-    bench.mirror.claim_or_probe(ip, MAC_B, is_reply, bench.now);
+    bench.learn("one", IP, MAC_A);
+    bench.learn("two", IP, MAC_A);
+    bench.mirror.set_shared_lookup(Some(&[]), bench.now);
+    bench.event(MacEvent::Stray(MAC_B, frame));
     assert_eq!(bench.mirror.take_probes(bench.now), [(ip, MAC_A)]);
     bench
 }
 
 #[test]
 fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_learns() {
-    for (is_reply, late_ms) in [(false, 0), (true, 0), (false, 20_000)] {
-        let mut bench = doubted(is_reply);
-        bench.claim(MAC_A);
+    for (frame, late_ms) in [
+        (Stray::UnicastNs, 0),
+        (Stray::Reply, 0),
+        (Stray::UnicastNs, 20_000),
+    ] {
+        let mut bench = doubted(frame);
+        bench.event(MacEvent::Reply(MAC_A));
         bench.pass(late_ms);
         bench.learn("source", IP, MAC_B);
         assert_eq!(bench.mirror.take_probes(bench.now).is_empty(), late_ms == 0);
@@ -146,7 +155,7 @@ fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_lea
 
 #[test]
 fn the_followers_move_after_three_unanswered_probes_and_the_source_does_not_wait() {
-    let mut bench = doubted(false);
+    let mut bench = doubted(Stray::UnicastNs);
     bench.learn("source", IP, MAC_B);
     for probes in [1, 1, 0] {
         assert_eq!(bench.settle(), []);
@@ -161,7 +170,7 @@ fn the_followers_move_after_three_unanswered_probes_and_the_source_does_not_wait
 #[test]
 fn an_announcement_waits_for_no_probe() {
     for has_old_mac_answered in [false, true] {
-        let mut bench = doubted(false);
+        let mut bench = doubted(Stray::UnicastNs);
         if has_old_mac_answered {
             bench.claim(MAC_A);
         }
@@ -173,9 +182,48 @@ fn an_announcement_waits_for_no_probe() {
 
 #[test]
 fn the_former_owners_reply_to_a_probe_does_not_undo_an_announcement() {
-    let mut bench = doubted(false);
+    let mut bench = doubted(Stray::UnicastNs);
     bench.claim(MAC_B);
-    (bench.mirror).claim_or_probe(IP.parse().unwrap(), MAC_A, true, bench.now);
+    bench.event(MacEvent::Reply(MAC_A));
     bench.settle();
     assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+}
+
+#[test]
+fn the_source_keeps_a_mac_that_it_learns_without_steering_too() {
+    for frame in [Stray::ForSource, Stray::NsForOtherHost] {
+        let mut bench = doubted(frame);
+        bench.learn("source", IP, MAC_B);
+        bench.event(MacEvent::Reply(MAC_A));
+        // OVN learns from the reply to the probe.
+        bench.learn("source", IP, MAC_A);
+        bench.settle();
+        bench.pass(100_000);
+        bench.settle();
+        assert_eq!(bench.macs(), [MAC_B, MAC_A, MAC_A].map(Some));
+        assert_eq!(bench.mirror.shared_mac(IP.parse().unwrap()), Some(MAC_A));
+
+        // The old MAC has left.
+        for ms in [50_000, 80, 80, 80] {
+            bench.pass(ms);
+            bench.mirror.take_probes(bench.now);
+        }
+        bench.settle();
+        assert_eq!(bench.macs(), [Some(MAC_B); 3]);
+        assert_eq!(bench.mirror.kept_macs().count(), 0);
+    }
+}
+
+#[test]
+fn on_a_busy_node_a_late_reply_of_the_old_mac_wins_against_a_second_responder() {
+    let mut bench = doubted(Stray::Reply);
+    for _ in 0..3 {
+        bench.pass(80);
+        bench.mirror.take_probes(bench.now);
+    }
+    bench.settle();
+    bench.event(MacEvent::Stray(MAC_A, Stray::Reply));
+    bench.event(MacEvent::Stray(MAC_B, Stray::Reply));
+    bench.settle();
+    assert_eq!(bench.macs(), [Some(MAC_A); 3]);
 }

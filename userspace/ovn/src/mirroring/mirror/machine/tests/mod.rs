@@ -8,6 +8,7 @@ mod members;
 mod neighbours;
 mod requests;
 mod transactions;
+mod used_copies;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -17,13 +18,12 @@ use crate::{
     ids::Mac,
     mirroring::{
         mirror::{
-            Batch, BindingFlows, BindingRow, GroupMembers, Member, MirrorTo, Recipients, RowWrite,
-            Skip, binding_write::EXPIRED, row_usage::cookie,
+            Batch, BindingRow, GroupMembers, MacEvent, Member, MirrorTo, Recipients, RowWrite,
+            Skip, Stray,
         },
         writer::{Failure, FailureKind},
     },
     model::topology::AgeThreshold,
-    openflow::FlowCounter,
     ovsdb::Uuid,
 };
 
@@ -70,8 +70,6 @@ struct Bench {
     now: Now,
     rows: Vec<BindingRow>,
     next: u128,
-    /// OVN's flow for each row, as of the last `second`.
-    flows: BTreeMap<Uuid, FlowCounter>,
 }
 
 impl Bench {
@@ -84,7 +82,6 @@ impl Bench {
             },
             rows: Vec::new(),
             next: 1,
-            flows: BTreeMap::new(),
         };
         bench.mirror.set_group(members, bench.now);
         bench
@@ -107,42 +104,6 @@ impl Bench {
             drops_requests: false,
         });
         bench
-    }
-
-    /// Lets a second pass, in which OVN adds flows and expires rows. Returns how many rows the mirror writes.
-    fn second(&mut self) -> usize {
-        self.pass(1_000);
-        for row in self.rows.clone() {
-            let new = FlowCounter {
-                cookie: cookie(row.uuid),
-                seconds: 0,
-                packets: 0,
-            };
-            self.flows.entry(row.uuid).or_insert(new).seconds += 1;
-            if self.now.wall_ms - row.timestamp >= 300_000 {
-                self.delete(&row.port, &row.ip_text);
-            }
-        }
-        if self
-            .mirror
-            .next_reading()
-            .is_some_and(|at| at <= self.now.at)
-        {
-            self.mirror.start_reading(self.now);
-            let flows = BindingFlows::new(&Vec::from_iter(self.flows.values().copied()));
-            self.mirror.apply_reading(&flows, self.now);
-        }
-        self.settle().iter().map(|(_, rows)| rows).sum()
-    }
-
-    fn seconds(&mut self, seconds: usize) -> usize {
-        (0..seconds).map(|_| self.second()).sum()
-    }
-
-    /// A router sends packets by its row.
-    fn send(&mut self, port: &str, ip: &str, packets: u64) {
-        let row = self.row(port, ip).unwrap().uuid;
-        self.flows.get_mut(&row).unwrap().packets += packets;
     }
 
     fn pass(&mut self, ms: u64) {
@@ -211,9 +172,6 @@ impl Bench {
                     assert!(self.row(port, ip).is_none(), "{port} {ip} twice");
                     self.put(&port.clone(), &ip.clone(), Some(*mac), *timestamp);
                 }
-                RowWrite::Update {
-                    timestamp: EXPIRED, ..
-                } => self.delete(&operation.port, &operation.ip.to_string()),
                 RowWrite::Update {
                     uuid,
                     mac,

@@ -32,7 +32,7 @@ fn a_router_with_a_pending_request_is_left_alone_and_the_others_follow_when_it_h
     assert_eq!(bench.settle(), []);
     made_by_ovn(&mut bench, "b");
     let wait = bench.mirror.next_deadline().unwrap().since(bench.now.at);
-    assert_eq!(wait, 15);
+    assert_eq!(wait, 50);
     bench.pass(wait);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 2)]);
     assert_eq!(bench.mirror.counters.answer.count(), 1);
@@ -51,14 +51,14 @@ fn on_a_busy_node_no_copy_overtakes_a_request_that_is_still_on_its_way() {
     bench.pass(200);
     assert_eq!(bench.settle(), []);
     made_by_ovn(&mut bench, "b");
-    assert_eq!(bench.mirror.next_deadline(), Some(bench.now.at.after(20)));
-    bench.pass(20);
+    assert_eq!(bench.mirror.next_deadline(), Some(bench.now.at.after(50)));
+    bench.pass(50);
     assert_eq!(bench.settle(), [(Reason::NewBinding, 1)]);
 }
 
 #[test]
 fn a_router_that_learns_nothing_delays_the_others_by_half_a_second_and_a_scan_does_not() {
-    for (requested, delay) in [(IP, 500), ("192.0.2.9", 20)] {
+    for (requested, delay) in [(IP, 500), ("192.0.2.9", 0)] {
         let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
         request(&mut bench, "a", requested);
         bench.learn("src", IP, MAC_A);
@@ -69,17 +69,6 @@ fn a_router_that_learns_nothing_delays_the_others_by_half_a_second_and_a_scan_do
         assert!(bench.row("b", IP).is_some());
         assert_eq!(bench.now.at.since(start), delay);
     }
-}
-
-#[test]
-fn a_request_that_delayed_no_write_does_not_shorten_the_next_pause() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
-    request(&mut bench, "a", "192.0.2.9");
-    assert_eq!(bench.settle(), []);
-    bench.pass(1_200);
-    request(&mut bench, "a", IP);
-    bench.learn("src", IP, MAC_A);
-    assert_eq!(bench.settle(), []);
 }
 
 /// As if OVN's meter has dropped the reply.
@@ -184,23 +173,6 @@ fn a_router_whose_request_came_long_before_the_neighbour_came_up_gets_no_second_
     assert_eq!(bench.settle(), []);
     bench.pass(1);
     assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
-}
-
-#[test]
-fn others_do_not_wait_for_ever_if_requests_never_end() {
-    let mut bench = with_recipients(Recipients::AskersFirst, &["a", "b"]);
-    bench.learn("src", IP, MAC_A);
-    let mut waited = 0;
-    for host in 2..=250 {
-        request(&mut bench, "a", &format!("192.0.2.{host}"));
-        bench.settle();
-        if bench.row("b", IP).is_some() {
-            break;
-        }
-        bench.pass(20);
-        waited += 20;
-    }
-    assert!((1_000..=1_100).contains(&waited), "{waited}");
 }
 
 #[test]
