@@ -381,6 +381,7 @@ mod tests {
         let status = read(&json!({
             "version": "0.2.0", "mode": "dpu-host", "groups": [{"bridge": "br-ex", "followers": ["a", "b"]}],
             "steering": [{"bridge": "br-ex", "standing_down": true}],
+            "shared_lookup": {"br-ex": {"state": "unavailable", "reason": "no table"}},
             "incidents": [{"cause": "no-carrier", "figures": {"count": 2}}],
             "mirror": {"br-ex": {"mode": {"setting": "auto", "in_use": "asked", "warning": "probes"}}, "br-1": {}},
         }));

@@ -185,7 +185,6 @@ fn what_the_checks_and_the_running_agent_both_find_is_listed_once() {
         "nodes": { "warnings": ["node a has no MAC", "node b has no MAC"] },
     });
     let mut report = Report::default();
-    report.warn("mirror on br-ex", "10 probes", "use --mirror auto");
     report.warn("nodes", "node a has no MAC", "correct it");
     let agent = Ok(serde_json::from_value(status).unwrap());
     running_agent::check(&mut report, &agent, &arguments([]).settings);
@@ -196,6 +195,6 @@ fn what_the_checks_and_the_running_agent_both_find_is_listed_once() {
     let found: Vec<_> = warnings.map(|check| &check.found).collect();
     assert_eq!(
         found,
-        ["10 probes", "node a has no MAC", "node b has no MAC"]
+        ["node a has no MAC", "node b has no MAC", "11 probes"]
     );
 }

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::Mirror;
+use super::{Mirror, evaluate::Judgement};
 use crate::{
     base::time::Now,
     mirroring::{
         mirror::{
             binding_write::RowWrite,
-            reasons::Reason,
+            reasons::{Reason, Skip},
             row_key::{Key, all},
         },
         writer::{BatchId, Failure},
@@ -78,17 +78,28 @@ impl Mirror {
         }
     }
 
+    /// Whether some copies of a neighbour wait until OVN has made the requested rows.
+    fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
+        let is_delayed = |view| {
+            let mut keys = self
+                .group
+                .followers
+                .keys()
+                .map(|slot| Key { ip, slot: *slot });
+            keys.any(|key| matches!(self.judge(key, &view), Judgement::Rest(Skip::HeldBack, _)))
+        };
+        self.is_for_all(ip)
+            && self.requests.delay(ip, now.at).is_some()
+            && self.view(ip, now).is_ok_and(is_delayed)
+    }
+
     /// Records how long a neighbour's new binding took to reach the followers, if any row was written. Does nothing
     /// while the neighbour is queued as urgent or its rows are being written.
     pub(super) fn finish(&mut self, ip: IpAddr, now: Now) {
         let waits = self.queue.get(ip);
         let waits = waits.is_some_and(|waiting| waiting.cause.is_urgent());
-        if let Some(until) = self.requests.delay(ip, now.at)
-            && self.unserved.contains_key(&ip)
-        {
-            // Copies may still follow.
-            self.wakes.no_later(ip, until);
-        } else if !waits
+        if !waits
+            && !self.has_delayed_copies(ip, now)
             && !self.writer.is_writing(all(ip))
             && let Some((seen, true)) = self.unserved.remove(&ip)
         {

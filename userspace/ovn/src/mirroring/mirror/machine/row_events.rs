@@ -200,6 +200,7 @@ impl Mirror {
         let Some(source_binding) = self.binding(ip) else {
             if self.macs.follower_mac(ip).is_none() {
                 self.wakes.cancel(ip);
+                self.unserved.remove(&ip);
             }
             // Without the source's row, no deleted row is inserted again, so the holds can go.
             self.holds.release(ip);
