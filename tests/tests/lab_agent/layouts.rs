@@ -221,7 +221,7 @@ fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
 
 #[test]
 fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
-    let rig = Rig::start(2, &[1]);
+    let rig = Rig::start(2, &[1, 2]);
     rig.lab.add_egress_gateway_bridge().unwrap();
     let mut agent = rig.steering_agent();
     wait_for_steering(&rig, EGRESS_BRIDGE, 2);
@@ -245,6 +245,8 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     ] {
         reaches(&rig, 1, gateway);
         eventually("a row on each second port, and on no other", || {
+            // This gateway is no next hop, so a follower gets its row by using it.
+            reaches(&rig, 2, gateway);
             let rows = rig.lab.mac_bindings(gateway).unwrap();
             let found = rows.iter().map(|row| &row.logical_port);
             found.eq(&ports).then_some(()).ok_or(format!("{rows:?}"))
