@@ -6,7 +6,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::reconcile::{Bridge, Purpose};
 use crate::{
-    agent::{errors::chain, model::Desired, state::StateFile},
+    agent::{
+        errors::chain,
+        model::Desired,
+        state::{BridgeState, StateFile},
+    },
     openflow::Switch,
 };
 
@@ -21,7 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn release_bridges(all: &Desired, switch: &Switch, state: &StateFile) {
     let deadline = Instant::now() + TIMEOUT;
     for (name, desired) in all {
-        if desired.alone || desired.plan.is_empty() {
+        // After a pause, flags are still on record if their removal has failed so far.
+        let is_clean = desired.plan.is_empty() && state.bridge(name) == BridgeState::default();
+        if desired.alone || is_clean {
             continue;
         }
         let bridge = Bridge {
