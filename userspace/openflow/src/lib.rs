@@ -17,6 +17,8 @@ mod parse;
 #[doc(hidden)]
 pub mod pipeline;
 mod pipeline_flow;
+#[cfg(not(without_released))]
+mod released;
 mod rewrite;
 mod rewrite_flow;
 mod session;
@@ -42,6 +44,9 @@ pub use matching::{Match, Protocol};
 pub use neighsteer_common::ids::{Mac, OfPort};
 pub use packet_in_rate::PACKET_IN_RATE;
 pub use parse::{ParseFlowError, parse_dump};
+#[cfg(not(without_released))]
+#[doc(hidden)]
+pub use released::FlowCounter;
 pub use rewrite::RewriteTable;
 pub use rewrite_flow::{Rewrite, RewriteFlow};
 pub use switch::Switch;

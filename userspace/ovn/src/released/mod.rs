@@ -31,6 +31,25 @@ pub(crate) mod mirror {
         base::time::{Millis, Now},
         mirroring::writer::{BatchId, Errors, Failure, FailureKind},
     };
+
+    /// A reading of OVN's flow counters. The mirror no longer takes any.
+    #[doc(hidden)]
+    #[derive(Debug, Default)]
+    pub struct BindingFlows(());
+}
+
+pub(crate) mod node_checks {
+    use crate::{
+        diagnosis::node_checks::{common_matches, follower_matches},
+        model::topology::BridgeGroup,
+        openflow::Match,
+    };
+
+    /// The matches of all flows that one round of the checks reads.
+    #[must_use]
+    pub fn flow_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
+        [follower_matches(group, round), common_matches(group)].concat()
+    }
 }
 
 pub(crate) mod statics {

@@ -31,3 +31,5 @@ pub use self::{
     traces::Traces,
     verdict::verdict,
 };
+#[cfg(not(without_released))]
+pub use crate::released::node_checks::*;
