@@ -213,7 +213,9 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
     rig.lab.stop_daemon(Daemon::Controller).unwrap();
     let words = "ovn-controller is not running";
     is_named_everywhere(&rig, "daemon-down", words);
-    prints(&rig, &["bindings"], 0, words);
+    // `bindings` gets the mirror's mode from the agent.
+    let state = rig.lab.state_directory().display().to_string();
+    prints(&rig, &["bindings", "--state-dir", &state], 0, words);
     rig.ping(Network(1), known);
     let (known, unknown) = (known.to_string(), "unknown  binding");
     prints(&rig, &["why", "tenant-1", &known], 2, words);

@@ -3,7 +3,7 @@
 use neighsteer_tests::lab::BRIDGE_MAC;
 
 use crate::{
-    rig::{STEER, gateway_reply},
+    rig::{STEER, eventually, gateway_reply},
     seen::{bare_rig, wait_complete, watching_agent},
 };
 
@@ -45,5 +45,8 @@ fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is
     rig.wait_for_status("the routers' address", |status| {
         status["groups"][0]["mac_trouble"].is_null().then_some(())
     });
-    assert!(!says(&doctor, 0));
+    // `doctor` repeats the agent's incident, which ends a moment after its cause.
+    eventually("a doctor without the other address", || {
+        (!says(&doctor, 0)).then_some(()).ok_or(OTHER)
+    });
 }
