@@ -79,7 +79,7 @@ impl Mirror {
     }
 
     /// Whether some copies of a neighbour wait until OVN has made the requested rows.
-    fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
+    pub(super) fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
         let is_delayed = |view| {
             let mut keys = self
                 .group

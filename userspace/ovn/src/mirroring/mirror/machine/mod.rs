@@ -155,7 +155,12 @@ impl Mirror {
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let source = self.group.members.source.as_ref();
-        let unserved = self.unserved.values();
+        // A delayed copy may have become needless before its timer.
+        let is_idle = self.is_idle();
+        let unserved = self
+            .unserved
+            .iter()
+            .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
         Status {
             synced: self.synced,
             source: source.map(|source| source.port.to_string()),
@@ -177,7 +182,7 @@ impl Mirror {
                 suspect: self.suspects.len(),
             },
             in_flight: self.writer.under_way().count(),
-            lag_ms: unserved.map(|(seen, _)| now.at.since(*seen)).max(),
+            lag_ms: unserved.map(|(_, (seen, _))| now.at.since(*seen)).max(),
             clock: self.clock,
             counters: self.counters.clone(),
         }
