@@ -20,6 +20,8 @@ use crate::{node, plan::Plan};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 /// For a new agent's first checks of the node.
 const WARM_UP: Duration = Duration::from_secs(12);
+/// For a new lab to come to rest. After about two minutes, ovs-vswitchd has one long stall, also without an agent.
+const SETTLING: Duration = Duration::from_secs(150);
 
 /// A lab, and its name in figures.
 pub(crate) struct Case {
@@ -58,7 +60,7 @@ pub(crate) fn measure(
         agents.collect::<anyhow::Result<Vec<_>>>()
     };
     let observers = start(node::spawn_observer)?;
-    thread::sleep(node::ANNOUNCEMENTS);
+    thread::sleep(SETTLING);
     figures.extend(window(
         cases,
         variant::OBSERVER,
