@@ -38,7 +38,7 @@ struct Address {
     is_inherited: bool,
     /// The last other MAC that has claimed the address, until a probe starts.
     claimant: Option<Mac>,
-    /// Claims up to this time are ignored: a probe or a change of the Node object came later.
+    /// The time of the last recorded claim, or of the Node object's change. Earlier claims are ignored.
     settled: Option<Millis>,
     /// The earliest time at which a probe for a new claim may start.
     next_probe: Millis,
@@ -217,7 +217,7 @@ impl Failovers {
     /// Records that a frame, received at time `at`, has claimed `ip` for `mac`. Schedules a probe if the address is
     /// watched and its rows have another MAC.
     ///
-    /// Ignores a multicast or zero `mac`, and a frame from before the last probe or change of the Node object's MAC.
+    /// Ignores a multicast or zero `mac`, and a frame from before the last recorded claim or change of the Node object's MAC.
     pub fn claim(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac, at: Millis) {
         let key = (Arc::clone(bridge), ip);
         let Some(address) = self.addresses.get_mut(&key) else {
@@ -226,6 +226,7 @@ impl Failovers {
         let is_new = mac != address.wire.unwrap_or(address.node) && Some(at) > address.settled;
         if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
+            address.settled = Some(at);
             address.queue(key, mac, address.next_probe, &mut self.waiting);
         }
     }
@@ -247,7 +248,6 @@ impl Failovers {
         let claimant = address.claimant.take();
         macs.extend(claimant.filter(|mac| !macs.contains(mac)));
         address.due = None;
-        address.settled = Some(now);
         address.next_probe = now.after(HOLD_OFF_MS);
         self.probing += 1;
         let (bridge, ip) = key;
@@ -287,8 +287,7 @@ impl Failovers {
             // run's rows.
             return address.wire.take_if(|_| is_inherited).is_some();
         };
-        // The winner's reply may have counted as a claim. A probe for it would make `claim` ignore
-        // an earlier frame of another MAC that is reported late.
+        // The winner's reply may have counted as a claim, which needs no further probe.
         if address.claimant.take_if(|mac| *mac == winner).is_some()
             && let Some(due) = address.due.take()
         {
@@ -366,6 +365,20 @@ mod tests {
         failovers.claim(&bridge, ip, MAC_B, Millis(130));
         failovers.settle(&probe, Some(MAC_B));
         assert_eq!(failovers.next_deadline(), None);
+    }
+
+    #[test]
+    fn a_claim_that_is_reported_after_the_probe_of_another_mac_gets_its_own_probe() {
+        let mut failovers = started();
+        claim(&mut failovers, FORGED, 1, &[]);
+        assert!(!run(&mut failovers, 801, &[MAC_B]).is_empty());
+        // The monitor reads a unicast reply only some time after its arrival.
+        failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(700));
+        run(&mut failovers, 2_801, &[MAC_B]);
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 2_801),
+            Wanted::Binding(MAC_B)
+        );
     }
 
     #[test]
