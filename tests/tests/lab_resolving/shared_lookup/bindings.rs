@@ -6,7 +6,7 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{arp_announcement, hex, unsolicited_advertisement, who_has},
+    frames::{BROADCAST, arp_announcement, hex, unsolicited_advertisement, who_has},
     lab::{BRIDGE, EXTERNAL_INTERFACE, NODE_IPV4, Network, wait_until},
 };
 
@@ -28,6 +28,13 @@ fn a_follower_uses_the_sources_present_dynamic_bindings_and_no_others() {
             sent(&rig, absent_hosts(2)),
             [Sent::Request; 2],
             "unknown hosts"
+        );
+
+        learn(&rig, Network::DEFAULT, &absent_hosts(7), BROADCAST);
+        assert_eq!(
+            sent(&rig, absent_hosts(7)),
+            [Sent::Request; 2],
+            "a broadcast MAC"
         );
 
         static_bindings_stay_with_their_router(&rig);

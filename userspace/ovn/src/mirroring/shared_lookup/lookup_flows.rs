@@ -6,6 +6,7 @@
 //! | 200 | a follower's external port | go to 201 with the source's keys, then to 202 |
 //! | 201 | an exception | set its MAC, if it has one |
 //! | 201 | any other address | go to OVN's bindings |
+//! | 202 | `eth.dst` is the broadcast address | clear it |
 //! | 202 | `eth.dst` is set now | learn the follower and the next hop in 203 |
 
 use super::ovn_flows::{OUTPORT, PortKeys};
@@ -30,6 +31,8 @@ pub const HARD_TIMEOUT: u16 = 40;
 /// Seconds from a pair's last packet until the switch deletes its learnt flow.
 const USED_TIMEOUT: u16 = 2;
 
+const BROADCAST: u64 = 0xffff_ffff_ffff;
+
 pub(super) const FOLLOWER_TABLE: u8 = 200;
 pub(super) const SOURCE_TABLE: u8 = 201;
 pub(super) const LEARN_TABLE: u8 = 202;
@@ -52,7 +55,7 @@ pub(super) fn missed() -> Fields {
 }
 
 /// The flows that all routers share.
-pub(super) fn common(binding_table: u8) -> [PipelineFlow; 5] {
+pub(super) fn common(binding_table: u8) -> [PipelineFlow; 6] {
     // A `limit` would let one tenant use up the learnt flows of all. Only a packet to a known
     // neighbour makes one, and it costs less than the row that the router has without steering.
     let learn = |eth_type, registers| {
@@ -79,6 +82,13 @@ pub(super) fn common(binding_table: u8) -> [PipelineFlow; 5] {
             vec![Resubmit(binding_table)],
         ),
         flow(LEARN_TABLE, 2, missed(), Vec::new()),
+        // A forged binding must not make a follower flood its packets. The follower resolves instead.
+        flow(
+            LEARN_TABLE,
+            2,
+            [(Field::EthDst, BROADCAST)].into(),
+            vec![Set(Field::EthDst, 0)],
+        ),
         learn(0x0800, 1),
         learn(0x86dd, 8),
     ]
