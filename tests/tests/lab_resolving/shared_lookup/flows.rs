@@ -29,6 +29,11 @@ fn assert_resolves_on_demand(rig: &Rig, number: u8) {
 #[test]
 fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
     let rig = start(Lab::builder(), 2, 1);
+    // Such rows must not fail the lookup's check.
+    let unspecified = ["0.0.0.0", "::"].map(|ip| ip.parse().unwrap());
+    for network in rig.lab.networks() {
+        learn(&rig, network, &unspecified, MACS[0]);
+    }
     let mut observer = rig.agent(&[]);
     rig.wait_for_status("a pass", |status| (status["settled"] == true).then_some(()));
     rig.run(&["agent", "--dry-run", "--steer"]);

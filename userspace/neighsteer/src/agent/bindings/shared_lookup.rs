@@ -240,7 +240,7 @@ impl Task {
     }
 
     async fn check(&self, bridge: &str, lookup: &Lookup) -> Result<(), Error> {
-        if let Some(check) = lookup.check() {
+        if let Some(check) = lookup.check(fastrand::u32(..)) {
             let control = UnixCtl::of_vswitchd(self.switch.rundir())?;
             let arguments = [bridge, &check.flow, &check.actions];
             check.judge(&control.call("ofproto/trace-packet-out", &arguments).await?)?;

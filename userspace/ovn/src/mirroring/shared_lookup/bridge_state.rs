@@ -250,8 +250,9 @@ impl Lookup {
     }
 
     /// A check of the installed flows, with one follower and one of its source's neighbours.
+    /// `random` stands for an address without a row. Any host could create a row for a fixed address.
     #[must_use]
-    pub fn check(&self) -> Option<Check> {
+    pub fn check(&self, random: u32) -> Option<Check> {
         let Routers { source, followers } = self.routers.values().next()?;
         let PortKeys { datapath, port } = followers.keys().next()?;
         let known = self
@@ -262,7 +263,7 @@ impl Lookup {
         let lookup = known
             .map(|ip| lookup_fields(*source, *ip, self.ipv6_register))
             .find(|lookup| self.installed.iter().all(|flow| flow.fields != *lookup));
-        // The first lookup is for the address 0, which has no row, and must reach our flows. The
+        // The first lookup is for the random address, and must reach our flows. The
         // second skips the follower's own rows, and must reach the source's flow.
         let mut actions = format!("resubmit(,{})", self.binding_table);
         for (field, value) in lookup.iter().flatten() {
@@ -271,7 +272,9 @@ impl Lookup {
             }
         }
         Some(Check {
-            flow: format!("in_port=LOCAL,metadata={datapath},reg15={port}"),
+            flow: format!(
+                "in_port=LOCAL,metadata={datapath},reg15={port},reg0={random},reg4={random}"
+            ),
             actions: format!("{actions},resubmit(,{FOLLOWER_TABLE})"),
             binding_table: self.binding_table,
             has_neighbour: lookup.is_some(),
