@@ -6,14 +6,20 @@ use std::{
 };
 
 use neighsteer_tests::{
-    frames::{BROADCAST, arp_announcement, hex, unsolicited_advertisement, who_has},
-    lab::{BRIDGE, EXTERNAL_INTERFACE, NODE_IPV4, Network, wait_until},
+    frames::{
+        BROADCAST, arp_announcement, hex, unicast_solicitation, unsolicited_advertisement, who_has,
+    },
+    lab::{
+        BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network,
+        wait_until,
+    },
 };
 
 use super::{
-    MACS, Sent, absent_hosts, agent, learn, on_two_releases, row_count, sent, sent_on, start,
+    MACS, Sent, absent_hosts, agent, known_hosts, learn, lookup_flows, on_two_releases, row_count,
+    sent, sent_on, start,
 };
-use crate::rig::{Rig, eventually};
+use crate::rig::{Rig, TIMEOUT, eventually};
 
 #[test]
 fn a_follower_uses_the_sources_present_dynamic_bindings_and_no_others() {
@@ -42,6 +48,30 @@ fn a_follower_uses_the_sources_present_dynamic_bindings_and_no_others() {
         a_request_for_another_host_makes_no_row(&rig);
         a_mac_changes_before_the_follower_has_a_row(&rig);
     });
+}
+
+#[test]
+fn after_a_clean_stop_no_follower_gets_a_kept_mac() {
+    let rig = start(Lab::builder(), 2, 1);
+    let mut agent = agent(&rig, &[]);
+    let host = known_hosts(&rig, 1..=1)[1];
+    let IpAddr::V6(sender) = host else {
+        panic!("{host} is no IPv6 address")
+    };
+    let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
+    rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
+    let keeps = || {
+        lookup_flows(&rig)
+            .iter()
+            .any(|flow| flow.contains(&GATEWAY_MAC.to_string()))
+    };
+    eventually("a flow with the old MAC", || {
+        keeps().then_some(()).ok_or("none")
+    });
+
+    assert!(agent.terminate(TIMEOUT).unwrap().success());
+    assert!(!keeps(), "{:#?}", lookup_flows(&rig));
+    rig.ping(Network(1), host);
 }
 
 fn static_bindings_stay_with_their_router(rig: &Rig) {

@@ -10,7 +10,7 @@ use neighsteer_ovn::shared_lookup::{
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, sleep},
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 
 use crate::{
@@ -30,6 +30,7 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(100);
 const PLAN_BURST: u32 = 20;
 /// The lookup counts as starting for this many failures in a row, which take a few seconds.
 const START_ATTEMPTS: u32 = 8;
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The integration bridge and the groups; `None` until the agent knows which bridges it steers.
 type Wanted = Option<(Arc<str>, Groups)>;
@@ -42,6 +43,8 @@ pub(crate) struct Report {
     pub(crate) others: Status,
     /// The followers' external ports, each with a neighbour that needs a row.
     pub(crate) used: Vec<(Arc<str>, IpAddr)>,
+    /// Whether a flow gives followers another MAC than the source's.
+    has_kept_macs: bool,
 }
 
 /// The handle of the lookup's task. Dropping it leaves the flows to expire, so that a restart of
@@ -92,6 +95,24 @@ impl SharedLookup {
             }
             has_changed
         });
+    }
+
+    /// Lets followers resolve the neighbours with a kept MAC. Without an agent, nothing would
+    /// correct that MAC after a failover.
+    pub(crate) async fn drop_kept_macs(&mut self) {
+        self.wanted.send_if_modified(|wanted| {
+            let groups = wanted
+                .iter_mut()
+                .flat_map(|(_, groups)| groups.values_mut());
+            let macs = groups.flat_map(|group| group.exceptions.values_mut());
+            macs.filter_map(Option::take).count() > 0
+        });
+        let written = self.report.wait_for(|report| !report.has_kept_macs);
+        if timeout(STOP_TIMEOUT, written).await.is_err() {
+            tracing::warn!(
+                "ovs-vswitchd has not answered in time; the shared lookup keeps old MACs until it expires"
+            );
+        }
     }
 
     /// Waits for a new report. Cancel-safe.
@@ -216,7 +237,7 @@ impl Task {
                     self.check(bridge, &lookup).await?;
                     renew_at = Instant::now() + RENEW_INTERVAL;
                 }
-                self.report(&mut lookup);
+                self.report(&mut lookup, &groups);
                 is_outdated = false;
                 if let Some(wait) = rate.delay(Instant::now()) {
                     sleep(wait).await;
@@ -233,7 +254,7 @@ impl Task {
                 },
                 _ = ticks.tick() => {
                     self.failures = 0;
-                    self.report(&mut lookup);
+                    self.report(&mut lookup, &groups);
                 }
             }
         }
@@ -248,16 +269,20 @@ impl Task {
         Ok(())
     }
 
-    fn report(&self, lookup: &mut Lookup) {
+    fn report(&self, lookup: &mut Lookup, groups: &Groups) {
+        let mut exceptions = groups.values().flat_map(|group| group.exceptions.values());
         let new = Report {
             active: lookup.bridges().cloned().collect(),
             others: Status::default(),
             used: lookup.used_pairs(self.clock.now().at),
+            has_kept_macs: exceptions.any(Option::is_some),
         };
         self.report.send_if_modified(|report| {
             // Unchanged pairs are sent again, because their follower may have room for a row by now.
-            let is_news =
-                report.active != new.active || !report.used.is_empty() || !new.used.is_empty();
+            let is_news = report.active != new.active
+                || report.has_kept_macs != new.has_kept_macs
+                || !report.used.is_empty()
+                || !new.used.is_empty();
             *report = new;
             is_news
         });

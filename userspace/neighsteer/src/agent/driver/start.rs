@@ -188,7 +188,11 @@ pub(crate) async fn run_with(
     if !has_successor() {
         // The steering thread has ended, and the driver still holds the node's lock.
         let desired = Arc::clone(&driver.desired.borrow());
-        release_bridges(&desired, &driver.config.switch(), &driver.state).await;
+        let switch = driver.config.switch();
+        tokio::join!(
+            release_bridges(&desired, &switch, &driver.state),
+            driver.lookup.drop_kept_macs()
+        );
     }
     Ok(())
 }
