@@ -13,15 +13,15 @@ use neighsteer_tests::{
         unsolicited_advertisement, who_has,
     },
     lab::{
-        AgentProcess, BRIDGE_MAC, Builder, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV4,
-        NODE_IPV6, Network, Release,
+        AgentProcess, BRIDGE, BRIDGE_MAC, Builder, Daemon, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC,
+        Lab, NODE_IPV4, NODE_IPV6, Network, Release,
     },
 };
 use nix::sys::signal::Signal;
 
 use crate::{
     leaving::on_each_bridge,
-    rig::{Rig, TIMEOUT, eventually, gateway_reply, now_ms},
+    rig::{Rig, STEER, TIMEOUT, eventually, gateway_reply, now_ms},
     seen::{number, watching_agent},
 };
 
@@ -124,6 +124,35 @@ fn a_reload_leaves_the_flags_for_the_next_agent() {
     rig.wait_for_bridge("a start that changes no flag", |bridge| {
         bridge["converged"] == true && bridge["flags_changed"] == 0
     });
+}
+
+#[test]
+fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() {
+    let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
+    let lab = &rig.lab;
+    watching_agent(&rig).kill().unwrap();
+    assert_ne!(lab.no_flood_ports().unwrap(), [""; 0]);
+
+    lab.signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
+        .unwrap();
+    let mut agent = rig.agent(&STEER);
+    eventually("a starting agent", || {
+        let said = rig.status_command().output().unwrap().stderr;
+        let said = String::from_utf8(said).unwrap();
+        said.contains("waits for a database")
+            .then_some(())
+            .ok_or(said)
+    });
+    agent.signal(Signal::SIGTERM).unwrap();
+    agent.wait_for_log("finishing the start", TIMEOUT).unwrap();
+    lab.signal_daemon(Daemon::Southbound, Signal::SIGCONT)
+        .unwrap();
+    assert!(agent.wait(TIMEOUT).unwrap().success());
+
+    assert_eq!(lab.no_flood_ports().unwrap(), [""; 0], "{}", agent.log());
+    let mut staying = lab.flows(BRIDGE).unwrap();
+    staying.retain(|flow| flow.starts_with("cookie=0x6e656967") && !flow.contains("_timeout="));
+    assert_eq!(staying, [""; 0]);
 }
 
 /// Restarts the agent after a stop and after a crash, and asserts that a pod loses no ping meanwhile.

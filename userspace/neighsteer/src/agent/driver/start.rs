@@ -1,9 +1,9 @@
 //! Starts the agent: takes its locks, reads the first snapshots, and builds the parts that the loop drives.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep};
 
 use super::{
     Driver, Sources, commands, host, nodes,
@@ -42,6 +42,9 @@ use crate::{
     sources,
 };
 
+/// How long a start may go on after SIGTERM. The chart gives a pod 10 s, and the stop needs up to 5 s.
+const START_TIMEOUT_AT_STOP: Duration = Duration::from_secs(3);
+
 /// Runs the agent until `shutdown` completes. Rows and pins stay, and lasting flows expire. Flags
 /// and fallback flows stay only if `has_successor` then holds. `why` answers `/why`.
 ///
@@ -51,7 +54,7 @@ pub(crate) async fn run_with(
     config: AgentConfig,
     why: PassiveWhy,
     shutdown: impl Future<Output = ()>,
-    has_successor: impl FnOnce() -> bool,
+    has_successor: impl Fn() -> bool,
 ) -> anyhow::Result<()> {
     let node = &config.connection.host;
     node.mode.check(config.gates)?;
@@ -62,6 +65,7 @@ pub(crate) async fn run_with(
     tokio::pin!(shutdown);
     let ovs_run_directory = &config.connection.ovs_run_directory;
     let mut control = tokio::select! {
+        biased;
         control = Control::start(&config.state_directory, Some(ovs_run_directory)) => control?,
         () = &mut shutdown => return Ok(()),
     };
@@ -103,10 +107,24 @@ pub(crate) async fn run_with(
         attachments.attach_first().await;
         anyhow::Ok((databases, model, routing, attachments, links, inherited))
     };
+    let mut is_stopping = false;
+    let give_up = async {
+        shutdown.as_mut().await;
+        is_stopping = true;
+        // Only an agent that knows the bridges can remove a former agent's flags and fallback flows.
+        let mut bridges = state.state().bridges.into_values();
+        if !has_successor() && bridges.any(|bridge| !bridge.no_flood_set.is_empty()) {
+            tracing::info!("finishing the start, to remove the former agent's flags");
+            sleep(START_TIMEOUT_AT_STOP).await;
+            tracing::warn!(
+                "no-flood flags and fallback flows stay; `neighsteer cleanup` removes them"
+            );
+        }
+    };
     // Probes and signals are answered meanwhile.
     let (databases, model, routing, attachments, links, inherited) = tokio::select! {
         started = start => started?,
-        () = &mut shutdown => return Ok(()),
+        () = give_up => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
     };
 
@@ -184,6 +202,11 @@ pub(crate) async fn run_with(
     }
     driver.cover_datapaths();
     driver.groups_changed();
+    let shutdown = async {
+        if !is_stopping {
+            shutdown.await;
+        }
+    };
     driver.drive(shutdown, steering_failed).await?;
     if !has_successor() {
         // The steering thread has ended, and the driver still holds the node's lock.
