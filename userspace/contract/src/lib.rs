@@ -18,6 +18,7 @@ pub mod dry_run;
 pub mod incidents;
 mod lists;
 pub mod manifest;
+pub mod need;
 pub mod neighbors;
 pub mod pause;
 pub mod status;
