@@ -96,6 +96,8 @@ impl Translation {
             if column == 0 && (trimmed.is_empty() || trimmed.starts_with("Flow: ")) {
                 continue;
             }
+            // Beyond the resubmit limit a bridge has no lookup, and so no column that would end its section.
+            open.pop_if(|last| last.content.is_none() && heading(trimmed).is_some());
             while let Some(Open { content, .. }) = open.last()
                 && content.is_some_and(|content| column < content)
             {
