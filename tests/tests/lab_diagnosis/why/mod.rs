@@ -5,6 +5,7 @@ mod forwarding;
 mod next_hops;
 mod routes;
 mod shared_lookup;
+mod side_effects;
 mod wire;
 
 use std::{

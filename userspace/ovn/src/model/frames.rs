@@ -91,6 +91,23 @@ impl Neighbour {
         Some(frame)
     }
 
+    /// The frame with `mac` as its only receiver. An NS then goes to its target's address, as in neighbour
+    /// unreachability detection.
+    ///
+    /// # Errors
+    /// As [`to_frame`](Self::to_frame).
+    #[doc(hidden)]
+    pub fn to_unicast_frame(self, mac: Mac) -> Result<Vec<u8>, FrameError> {
+        let mut frame = match (self.message, self.ip, self.to) {
+            (Message::NeighborSolicitation, IpAddr::V6(from), IpAddr::V6(to)) => {
+                self.icmpv6(from, to, self.target(135, 0, to, 1))
+            }
+            _ => self.to_frame()?,
+        };
+        frame.splice(..mac.0.len(), mac.0);
+        Ok(frame)
+    }
+
     /// The Ethernet frame, without padding and frame check sequence.
     ///
     /// # Errors
@@ -142,6 +159,10 @@ impl Neighbour {
                 (to, self.target(136, flags, from, 2))
             }
         };
+        self.icmpv6(from, destination, body)
+    }
+
+    fn icmpv6(self, from: Ipv6Addr, destination: Ipv6Addr, body: Vec<u8>) -> Vec<u8> {
         let mac = match destination.octets() {
             [0xff, .., a, b, c, d] => Mac([0x33, 0x33, a, b, c, d]),
             _ => self.node_mac,

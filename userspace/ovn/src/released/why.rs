@@ -84,6 +84,7 @@ impl Evidence<'_> {
             before: copy.before,
             shared: None,
             after: copy.after,
+            changed_rows: Vec::new(),
             redirected: copy.redirected,
             port: copy.port,
             egress: copy.egress,

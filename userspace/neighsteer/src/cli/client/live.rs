@@ -1,6 +1,6 @@
 //! Reads the node's databases once, for commands that need no monitor.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use anyhow::Context as _;
 use neighsteer_ovn::constants::SYSTEM_ID_KEY;
@@ -218,6 +218,22 @@ pub(crate) async fn binding_rows<'a>(
         .iter()
         .filter_map(|change| BindingRow::parse(change.uuid, change.new.as_ref()?).ok());
     Ok(rows.filter(|row| !ipv4_only || row.ip.is_ipv4()).collect())
+}
+
+/// Reads the readable `MAC_Binding` rows of all routers for one address.
+pub(crate) async fn binding_rows_for(
+    connection: &Connection,
+    model: &Model,
+    address: IpAddr,
+) -> anyhow::Result<Vec<BindingRow>> {
+    let condition = MonitorCondition::AnyOf(vec![Clause::equal("ip", &*address.to_string())]);
+    let table = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS).filter(condition);
+    let request = MonitorRequest::new().table(table);
+    let changes = fetch(connection, model, Database::Southbound, request).await?;
+    let rows = changes
+        .iter()
+        .filter_map(|change| BindingRow::parse(change.uuid, change.new.as_ref()?).ok());
+    Ok(rows.collect())
 }
 
 /// Reads the `options` of `NB_Global`, and northd's copy of them in `SB_Global`, in that order.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    Agent, Check, Egress, Evidence, OnWire, Outcome, Part, StaticBinding, Steering, joined,
+    Agent, Check, Egress, Evidence, OnWire, Outcome, Part, RowChange, StaticBinding, Steering,
+    changes_note, joined,
 };
 use crate::{
     diagnosis::audit::{FollowerNoFlood, TrafficKind},
@@ -305,19 +306,12 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
         let rows = routers
             .into_iter()
             .zip(self.before.into_iter().zip(self.after));
-        let changes = rows.filter_map(|(router, (before, after))| {
-            let mac = after.filter(|_| before != after && after == self.mac())?;
-            Some(match before {
-                None => format!("created the binding of {router}"),
-                Some(old) => format!("changed the binding of {router} from {old} to {mac}"),
-            })
+        let changes = rows.filter_map(|(router, (old, after))| {
+            let new = after.filter(|_| old != after && after == self.mac())?;
+            let router = Arc::clone(router);
+            Some(RowChange { router, old, new })
         });
-        let mut changes: Vec<_> = changes.chain(self.changed_entry()).collect();
-        changes.dedup();
-        let found = format!(
-            "the reply to this command's probe has {}",
-            changes.join(", and ")
-        );
-        (!changes.is_empty()).then(|| Part::Probe.note(found))
+        let changes = Vec::from_iter(changes.chain(self.changed_rows.iter().cloned()));
+        changes_note(&changes, self.changed_entry())
     }
 }

@@ -8,6 +8,7 @@ mod forwarding;
 mod neighbor;
 mod next_hops;
 mod open_incidents;
+mod probe_effects;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -22,4 +23,5 @@ pub use self::{
 pub use self::{
     next_hops::explain_dead_next_hop,
     open_incidents::{CheckedPath, Hop},
+    probe_effects::{RouterMacs, RowChange, changes_note, restored_note, unicast_only},
 };

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Check, Part, joined};
+use super::{Check, Part, RowChange, joined};
 use crate::{
     diagnosis::audit::FollowerNoFlood,
     ids::Mac,
@@ -39,6 +39,8 @@ pub struct Evidence<'a> {
     pub shared: Option<Mac>,
     /// The MACs of the router's and the source's `MAC_Binding` rows, after the probe.
     pub after: [Option<Mac>; 2],
+    /// The rows of all routers of the bridge that the probe has created or changed.
+    pub changed_rows: Vec<RowChange>,
     /// The new MAC for each old one, if a redirect takes the router's packets.
     pub redirected: BTreeMap<Mac, Mac>,
     /// The port of the bridge's forwarding entry for the neighbour's MAC.

@@ -142,7 +142,7 @@ impl CheckedPath<'_> {
             }
             _ => Some(Part::Incident.wrong(
                 format!("{cause} is open: {what}; {}", issue.effect),
-                &issue.advice,
+                advice(incident, hop.map_or(self.address, |hop| hop.address)),
             )),
         }
     }
@@ -154,6 +154,23 @@ impl CheckedPath<'_> {
             .source
             .filter(|source| self.gateway.role(*source) != Role::Masquerade);
         snat.or_else(|| self.group.own_address(self.address))
+    }
+}
+
+/// An incident's advice, for a reader who has just run `why`. The incident's own advice for these causes is to run it.
+fn advice(incident: &Incident, address: IpAddr) -> String {
+    match incident.cause() {
+        Cause::SilentHost => format!(
+            "check that {address} is up and has a working link; a host with a new MAC should announce it"
+        ),
+        Cause::AddressDisputed => format!(
+            "look up these MACs in the switch, and remove {address} from all hosts but one; if it moves on purpose, read the \
+             logs of keepalived, MetalLB or whatever moves it"
+        ),
+        Cause::AnswerLost => format!(
+            "check that {address} replies to the requester, and follow its reply with `neighsteer trace`"
+        ),
+        _ => incident.issue.advice.clone(),
     }
 }
 

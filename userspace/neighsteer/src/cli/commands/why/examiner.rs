@@ -1,7 +1,6 @@
 //! Gathers the evidence about one neighbour: rows, a probe, and traces. Only the probe can change anything.
 
 use std::{
-    io,
     net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -11,20 +10,15 @@ use tokio::time::sleep;
 
 use super::{
     frames::{Frames, are_alike},
-    probe,
     question::Question,
     record::REMOTE,
     running,
     trace::{Trace, Tracer, port_name, steering},
 };
 use crate::{
-    agent::{api::socket::Command, messages::Probe, model::Model},
-    audit::{Fields, FollowerNoFlood, PortNames},
-    cli::client::{
-        live,
-        source::{NotTraced, Source},
-    },
-    datapath::read::now_ns,
+    agent::{api::socket::Command, model::Model},
+    audit::{FollowerNoFlood, PortNames},
+    cli::client::source::{NotTraced, Source},
     diagnosis::{
         incidents::BindingTable,
         why::{
@@ -32,10 +26,10 @@ use crate::{
             verdict,
         },
     },
-    gateway::{Form, Gateway, Role},
+    gateway::{Gateway, Role},
     ids::Mac,
     mirror::GroupMembers,
-    openflow::{Port, unixctl::FdbEntry},
+    openflow::unixctl::FdbEntry,
     statics::Owner,
     topology::{BridgeGroup, GatewayRouter},
 };
@@ -45,7 +39,7 @@ use crate::{
 const LEASE_GAP: Duration = Duration::from_millis(700);
 /// How long `why` waits, after the reply to its probe, for the `MAC_Binding` row to be written.
 const LEARNING_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the checks of `why` for one gateway router, on the live node or on a bundle.
 pub(super) struct Examiner<'a> {
@@ -77,7 +71,8 @@ impl<'a> Examiner<'a> {
         let static_binding = self.static_binding(neighbor).await?;
         let overriding = static_binding.filter(|row| row.overrides || before[0].is_none());
         let bound = overriding.map(|row| row.mac).or(before[0]).or(shared);
-        let (wire, reply) = self.wire(neighbor, bound).await?;
+        let probed = self.wire(neighbor, bound).await?;
+        let (wire, reply) = (probed.wire.clone(), probed.reply.clone());
         let mac = wire
             .mac(gateway)
             .or(static_binding.map(|row| row.mac))
@@ -101,6 +96,7 @@ impl<'a> Examiner<'a> {
             before,
             shared,
             after: before,
+            changed_rows: Vec::new(),
             redirected,
             port: frames.port.map(name),
             egress: Egress::default(),
@@ -172,7 +168,8 @@ impl<'a> Examiner<'a> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        let checks = evidence.checks();
+        evidence.changed_rows = self.changed_rows(&probed).await?;
+        let checks = probed.amend(evidence.checks());
         Ok((evidence.wire, checks))
     }
 
@@ -260,118 +257,6 @@ impl<'a> Examiner<'a> {
         checks
     }
 
-    /// Sends ARP requests or NS for the neighbour, except with `--passive` or a bundle. Returns the result, and the
-    /// reply's bytes if it came in by the uplink. `bound` is the MAC in the router's binding.
-    pub(super) async fn wire(
-        &self,
-        neighbor: IpAddr,
-        bound: Option<Mac>,
-    ) -> anyhow::Result<(OnWire, Option<Vec<u8>>)> {
-        let (group, bridge) = (self.group, &self.group.bridge);
-        let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
-        let is_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
-        let is_passive = self.args.passive || self.source.bundle().is_some();
-        if is_down && (is_passive || !has_other_ports) {
-            return Ok((OnWire::LinkDown, None));
-        }
-        let Source::Live { connection, .. } = self.source else {
-            let reason = "this is a bundle".to_owned();
-            return self
-                .not_probed((neighbor, bound), reason, "run this command on the node")
-                .await;
-        };
-        if self.args.passive {
-            let reason = "--passive is given".to_owned();
-            let advice = if self.args.is_by_http {
-                "a probe needs the right to create pods/exec in the agent's namespace: have a user with that right run `kubectl neighsteer why` without --passive"
-            } else {
-                "run this command without --passive"
-            };
-            return self.not_probed((neighbor, bound), reason, advice).await;
-        }
-        // An access port drops tagged frames, and adds the tag itself.
-        let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
-        let tag = group.gateway_vlan.filter(|_| access_vlan.is_none());
-        let Some(request) = probe::request(group, neighbor, tag) else {
-            let reason = format!("the node has no address of this family on {bridge}");
-            return self
-                .not_probed((neighbor, bound), reason, "check the node's addresses")
-                .await;
-        };
-        let probe = Probe {
-            bridge: Arc::clone(bridge),
-            address: neighbor,
-            began_ns: now_ns(),
-        };
-        let claims = match probe::send(
-            (group, self.gateway),
-            (neighbor, bound),
-            &request,
-            access_vlan,
-        ) {
-            Ok(claims) => claims,
-            Err(error) => {
-                let (reason, advice) = match error.kind() {
-                    io::ErrorKind::PermissionDenied => (
-                        "this process lacks the capability NET_RAW".to_owned(),
-                        "run this command as root on the node, or give the container NET_RAW",
-                    ),
-                    _ => (
-                        format!("sending by {bridge} failed: {error}"),
-                        "run this command in the node's network namespace, with the bridge's interface up",
-                    ),
-                };
-                return self.not_probed((neighbor, bound), reason, advice).await;
-            }
-        };
-        if claims.is_empty() && is_down {
-            return Ok((OnWire::LinkDown, None));
-        }
-        if claims.is_empty() {
-            let probe = self
-                .tracer()
-                .await?
-                .trace(&(Port::Local, Fields::of(&request)))
-                .await?;
-            if !probe.external_ports(group).contains(group.uplink_name()) {
-                let reason =
-                    format!("the flows of {bridge} do not take the host's request to the uplink");
-                return self
-                    .not_probed(
-                        (neighbor, bound),
-                        reason,
-                        "find the flow with `neighsteer trace`",
-                    )
-                    .await;
-            }
-        }
-        running::report_probe(self.source, probe).await;
-        let mut replies = claims
-            .iter()
-            .filter(|claim| claim.received.form == Form::Reply);
-        let reply = replies.find(|claim| self.gateway.is_resolved_by(&claim.received));
-        let reply = reply.and_then(|claim| claim.frame.clone());
-        Ok((
-            OnWire::Probed(claims.iter().map(|claim| claim.received).collect()),
-            reply,
-        ))
-    }
-
-    async fn not_probed(
-        &self,
-        (neighbor, bound): (IpAddr, Option<Mac>),
-        reason: String,
-        advice: &'static str,
-    ) -> anyhow::Result<(OnWire, Option<Vec<u8>>)> {
-        let mac = running::last_seen(self.source, self.group, neighbor, bound).await;
-        let wire = OnWire::NotProbed {
-            reason,
-            advice,
-            mac,
-        };
-        Ok((wire, None))
-    }
-
     /// The MACs that the router and the source have for the neighbour in `MAC_Binding`, in this order.
     async fn bindings(&self, neighbor: IpAddr) -> anyhow::Result<[Option<Mac>; 2]> {
         let mut members = GroupMembers::of(self.group, Arc::default());
@@ -409,7 +294,7 @@ impl<'a> Examiner<'a> {
         }))
     }
 
-    async fn tracer(&self) -> anyhow::Result<Tracer<'a>> {
+    pub(super) async fn tracer(&self) -> anyhow::Result<Tracer<'a>> {
         let mut control = self.source.control().await?;
         Ok(Tracer {
             group: self.group,

@@ -9,6 +9,7 @@ pub(super) mod record;
 mod running;
 mod sender;
 mod trace;
+mod wire;
 
 use std::{
     io,
@@ -32,7 +33,8 @@ use crate::{
         output::{Finding, print::Output},
     },
     diagnosis::why::{
-        Check, CheckedPath, Hop, OnWire, Outcome, Part, check_route, explain_dead_next_hop, verdict,
+        Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_route,
+        explain_dead_next_hop, verdict,
     },
     gateway::{Gateway, network_name},
 };
@@ -42,7 +44,8 @@ use crate::{
 #[command(after_help = "\
 This command probes the neighbour as arping and ndisc6 do: up to three requests from the node's address, which
 needs the capability NET_RAW. If the reply has another MAC than the router, up to seven more show whether routers
-share load. OVN may learn from the replies; the output then says so. --passive sends nothing, and --from implies it.
+share load. If the MAC that the routers have still answers, it gets the last request, so they keep it. The output
+names each row that the probe has changed. --passive sends nothing, and --from implies it.
 
 Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the
 wire is unknown, which alone does not change the exit code.
@@ -170,9 +173,11 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
     let mut hops = Vec::new();
     for &neighbor in &route.neighbors {
         let wire = if route.is_by_host {
-            let (wire, _) = examiner.wire(neighbor, None).await?;
-            steps.push(wire.check(group, gateway, neighbor));
-            wire
+            let probed = examiner.wire(neighbor, None).await?;
+            let mut checks = vec![probed.wire.check(group, gateway, neighbor)];
+            checks.extend(changes_note(&examiner.changed_rows(&probed).await?, None));
+            steps.extend(probed.amend(checks));
+            probed.wire
         } else {
             let (wire, mut checks) = examiner.examine(neighbor, route.source).await?;
             node_checks::explain(&examiner, neighbor, &mut checks).await?;

@@ -21,6 +21,10 @@ use crate::{
 
 /// How long each attempt waits for replies, in ms. A reply never cuts the wait short: a second host may reply.
 const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
+/// How long each request to one MAC waits for its reply, in ms.
+const UNICAST_TIMEOUTS_MS: [u64; 2] = [200, 800];
+/// How late a reply may come. Linux delays the replies of a proxy by up to 0.8 s.
+const LATEST_REPLY: Duration = Duration::from_secs(1);
 /// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the MAC of the router's
 /// binding among up to eight hosts that share load.
 const MORE_REQUESTS: usize = 7;
@@ -41,10 +45,9 @@ pub(super) struct Claim {
     pub(super) frame: Option<Vec<u8>>,
 }
 
-/// Builds an ARP request or NS from the node's address, tagged with `vlan`. `None` if the node has no address of the
-/// neighbour's family.
-pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
-    let request = Neighbour {
+/// The node's ARP request or NS, tagged with `vlan`. `None` if the node has no address of the neighbour's family.
+fn message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Neighbour> {
+    Some(Neighbour {
         message: match neighbor {
             IpAddr::V4(_) => Message::ArpRequest,
             IpAddr::V6(_) => Message::NeighborSolicitation,
@@ -54,48 +57,211 @@ pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) 
         node_mac: group.bridge_mac,
         to: neighbor,
         vlan,
-    };
-    request.to_frame().ok()
+    })
 }
 
-/// Sends `request` up to ten times by the bridge's own port, and returns the frames that claim `neighbor`. Blocks for
-/// up to 5 s. `access_vlan` is that port's VLAN if it is an access port.
+/// The frame of that request, to all hosts.
+pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
+    message(group, neighbor, vlan)?.to_frame().ok()
+}
+
+/// Sends requests for one neighbour by the bridge's own port.
 ///
 /// Replies are read on the external ports, before any flow can drop them. The bridge's own port adds those of localnet
 /// pods, and of an uplink that the kernel does not see.
-///
-/// Of routers that share load, with one reply for each request, only one is returned: that with the `bound` MAC if it
-/// replies.
-pub(super) fn send(
-    (group, gateway): (&BridgeGroup, &Gateway),
-    (neighbor, bound): (IpAddr, Option<Mac>),
-    request: &[u8],
+pub(super) struct Prober<'a> {
+    group: &'a BridgeGroup,
+    gateway: &'a Gateway,
+    message: Neighbour,
+    /// The VLAN of the bridge's own port, if that is an access port.
     access_vlan: Option<u16>,
-) -> io::Result<Vec<Claim>> {
-    let (listener, sender) = (NeighborSocket::open()?, PacketSocket::open(&group.bridge)?);
-    let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
-    let own = index(&group.bridge);
-    let uplink: Vec<_> = (group.uplink_interfaces().filter_map(|name| index(name))).collect();
-    let others = group.other_ports.iter().filter_map(|name| index(name));
-    let ports: Vec<_> = others.chain(own).chain(uplink.iter().copied()).collect();
-    let mut claims: Vec<Claim> = Vec::new();
-    let mut listen = |timeout: u64, tally: &mut ProbeReplies| {
-        let deadline = Instant::now() + Duration::from_millis(timeout);
-        while let Some((port, is_leaving, frame)) = listener.next_either_way(deadline)? {
+}
+
+/// The frames that claim the neighbour's address after requests to all hosts.
+pub(super) struct Replies {
+    /// Of routers that share load, with one reply for each request, only one is here: the `bound` one if it replies.
+    pub(super) claims: Vec<Claim>,
+    /// All MACs that routers may have learnt.
+    pub(super) macs: Vec<Mac>,
+}
+
+impl<'a> Prober<'a> {
+    /// `None` if the node has no address of the neighbour's family.
+    pub(super) fn new(
+        (group, gateway): (&'a BridgeGroup, &'a Gateway),
+        neighbor: IpAddr,
+        access_vlan: Option<u16>,
+    ) -> Option<Self> {
+        // An access port drops tagged frames, and adds the tag itself.
+        let tag = group.gateway_vlan.filter(|_| access_vlan.is_none());
+        Some(Self {
+            group,
+            gateway,
+            message: message(group, neighbor, tag)?,
+            access_vlan,
+        })
+    }
+
+    pub(super) fn request(&self) -> io::Result<Vec<u8>> {
+        self.message.to_frame().map_err(io::Error::other)
+    }
+
+    /// Sends up to two requests to one MAC, and returns the reply that names this MAC. Blocks for up to a second.
+    pub(super) fn unicast(&self, mac: Mac) -> io::Result<Option<Claim>> {
+        let mut session = Session::open(self, None)?;
+        for timeout in UNICAST_TIMEOUTS_MS {
+            session.send_to(mac)?;
+            session.listen(timeout)?;
+            if session.tally.repliers().contains(&mac) {
+                break;
+            }
+        }
+        let is_reply = |reply: &Received| {
+            reply.mac == mac && reply.form == Form::Reply && self.gateway.is_resolved_by(reply)
+        };
+        let mut claims = session.claims.into_iter();
+        Ok(claims.find(|claim| is_reply(&claim.received)))
+    }
+
+    /// Sends up to ten requests to all hosts, and blocks for up to 6 s. `bound` is the MAC of the router in question, and
+    /// `usual` that of most routers.
+    pub(super) fn broadcast(&self, bound: Option<Mac>, usual: Option<Mac>) -> io::Result<Replies> {
+        let mut session = Session::open(self, usual)?;
+        let mut surplus_before = 0;
+        for timeout in TIMEOUTS_MS {
+            surplus_before = session.tally.surplus();
+            session.send_to_all(timeout)?;
+            if session.tally.is_resolved {
+                break;
+            }
+        }
+        session.await_late_replies()?;
+        let is_unsolicited = session.is_unsolicited()?;
+        for sent in 0..MORE_REQUESTS {
+            let (tally, repliers) = (&session.tally, session.tally.repliers());
+            let is_moved = repliers.len() == 1 && sent >= MORE_IF_SAME;
+            let is_known = bound.is_none_or(|mac| repliers.contains(&mac));
+            let is_suspect = repliers.len() > 1 && tally.surplus() > surplus_before.min(0);
+            if (is_known || is_moved) && !is_suspect || tally.is_duplicate() || repliers.is_empty()
+            {
+                break;
+            }
+            surplus_before = tally.surplus();
+            session.send_to_all(MORE_TIMEOUT_MS)?;
+        }
+        session.await_late_replies()?;
+
+        let (mut claims, tally) = (session.claims, session.tally);
+        let learnt = claims.iter().map(|claim| claim.received);
+        let learnt = learnt.filter(|received| self.gateway.learns_from(received).is_ok());
+        let macs = learnt.map(|received| received.mac).collect();
+        if is_unsolicited {
+            claims.retain(|claim| !matches!(claim.received.form, Form::Request(_)));
+            for claim in claims
+                .iter_mut()
+                .filter(|claim| self.gateway.is_resolved_by(&claim.received))
+            {
+                claim.received.form = if self.message.to.is_ipv4() {
+                    Form::GratuitousRequest
+                } else {
+                    Form::UnsolicitedAdvertisement
+                };
+            }
+        }
+        if !tally.is_duplicate() {
+            let mut repliers = tally.repliers();
+            let kept = bound.filter(|mac| repliers.contains(mac));
+            let kept = kept.or_else(|| repliers.first().copied());
+            repliers.retain(|mac| Some(*mac) != kept);
+            claims.retain(|claim| !repliers.contains(&claim.received.mac));
+        }
+        Ok(Replies { claims, macs })
+    }
+}
+
+/// The sockets of a probe, and what they have received.
+struct Session<'a> {
+    prober: &'a Prober<'a>,
+    listener: NeighborSocket,
+    sender: PacketSocket,
+    /// The interface indices of the bridge's own port, of the uplink, and of all ports that replies count on.
+    own: Option<usize>,
+    uplink: Vec<usize>,
+    ports: Vec<usize>,
+    /// The MAC that most routers have.
+    usual: Option<Mac>,
+    /// How many more requests may go to `usual` alone: one for each request to all hosts.
+    corrections: usize,
+    last_request: Instant,
+    claims: Vec<Claim>,
+    tally: ProbeReplies,
+}
+
+impl<'a> Session<'a> {
+    fn open(prober: &'a Prober<'a>, usual: Option<Mac>) -> io::Result<Self> {
+        let group = prober.group;
+        let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
+        let own = index(&group.bridge);
+        let uplink: Vec<_> = (group.uplink_interfaces().filter_map(|name| index(name))).collect();
+        let others = group.other_ports.iter().filter_map(|name| index(name));
+        Ok(Self {
+            prober,
+            listener: NeighborSocket::open()?,
+            sender: PacketSocket::open(&group.bridge)?,
+            ports: others.chain(own).chain(uplink.iter().copied()).collect(),
+            own,
+            uplink,
+            usual,
+            corrections: 0,
+            last_request: Instant::now(),
+            claims: Vec::new(),
+            tally: ProbeReplies::default(),
+        })
+    }
+
+    fn send_to(&self, mac: Mac) -> io::Result<()> {
+        let frame = self.prober.message.to_unicast_frame(mac);
+        self.sender.send(&frame.map_err(io::Error::other)?)
+    }
+
+    fn send_to_all(&mut self, timeout_ms: u64) -> io::Result<()> {
+        self.sender.send(&self.prober.request()?)?;
+        self.corrections += 1;
+        self.last_request = Instant::now();
+        self.listen(timeout_ms)
+    }
+
+    /// A reply that came after the probe's end would change the routers' rows unseen.
+    fn await_late_replies(&mut self) -> io::Result<()> {
+        if self.usual.is_none() {
+            return Ok(());
+        }
+        self.listen_until(self.last_request + LATEST_REPLY)
+    }
+
+    fn listen(&mut self, timeout_ms: u64) -> io::Result<()> {
+        self.listen_until(Instant::now() + Duration::from_millis(timeout_ms))
+    }
+
+    fn listen_until(&mut self, deadline: Instant) -> io::Result<()> {
+        let Prober { group, gateway, .. } = self.prober;
+        let neighbor = self.prober.message.to;
+        while let Some((port, is_leaving, frame)) = self.listener.next_either_way(deadline)? {
+            let (is_uplink, is_own) = (self.uplink.contains(&port), Some(port) == self.own);
             if is_leaving {
-                let is_own = uplink.contains(&port) && is_request(&frame, group, neighbor);
-                tally.requests += usize::from(is_own);
+                let is_of_node = is_uplink && is_request(&frame, group, neighbor);
+                self.tally.requests += usize::from(is_of_node);
                 continue;
             }
-            let received = Received::parse(&frame).filter(|_| ports.contains(&port));
+            let received = Received::parse(&frame).filter(|_| self.ports.contains(&port));
             let Some(mut received) = received.filter(|received| received.address == neighbor)
             else {
                 continue;
             };
-            if let Some(vlan) = access_vlan.filter(|_| Some(port) == own) {
+            if let Some(vlan) = self.prober.access_vlan.filter(|_| is_own) {
                 received.vlan = vlan;
             }
-            let (wire_vlan, is_uplink) = (received.vlan, uplink.contains(&port));
+            let wire_vlan = received.vlan;
             if is_uplink {
                 let Some(vlan) = group.vlan_from_wire(wire_vlan) else {
                     continue;
@@ -103,72 +269,52 @@ pub(super) fn send(
                 received.vlan = vlan;
             }
             if gateway.is_resolved_by(&received) {
-                tally.note(&received, port);
+                self.tally.note(&received, port);
+                // The bridge's own port only has copies of the uplink's frames.
+                if !is_own || self.uplink.is_empty() {
+                    self.correct(received.mac)?;
+                }
             }
-            if claims.len() < MAX_FRAMES && claims.iter().all(|claim| claim.received != received) {
+            let is_new = self.claims.iter().all(|claim| claim.received != received);
+            if is_new && self.claims.len() < MAX_FRAMES {
                 let frame = (is_uplink && received.vlan == wire_vlan).then_some(frame);
-                claims.push(Claim { received, frame });
+                self.claims.push(Claim { received, frame });
             }
         }
-        io::Result::Ok(())
-    };
-    let (mut tally, mut surplus_before) = (ProbeReplies::default(), 0);
-    for timeout in TIMEOUTS_MS {
-        surplus_before = tally.surplus();
-        sender.send(request)?;
-        listen(timeout, &mut tally)?;
-        if tally.is_resolved {
-            break;
+        Ok(())
+    }
+
+    /// Routers keep the MAC of the last reply. So if a second host replies after the usual one, that one gets another
+    /// request at once.
+    fn correct(&mut self, replier: Mac) -> io::Result<()> {
+        let displaced =
+            (self.usual).filter(|usual| *usual != replier && self.tally.repliers().contains(usual));
+        match displaced {
+            Some(usual) if self.corrections > 0 && self.tally.surplus() > 0 => {
+                self.corrections -= 1;
+                self.send_to(usual)
+            }
+            _ => Ok(()),
         }
     }
-    // A multicast frame or a request of the host counts as a reply only if it follows requests, and stops with them.
-    let mut is_unsolicited = false;
-    if tally.is_resolved && tally.repliers().is_empty() {
+
+    /// Whether the frames so far are no replies. A multicast frame or a request of the host counts as a reply only if it
+    /// follows requests, and stops with them.
+    fn is_unsolicited(&mut self) -> io::Result<bool> {
+        if !self.tally.is_resolved || !self.tally.repliers().is_empty() {
+            return Ok(false);
+        }
         let mut followed = 0;
         for _ in 0..CONFIRMATIONS {
-            let frames = tally.frames;
-            sender.send(request)?;
-            listen(CONFIRMATION_MS, &mut tally)?;
-            followed += u64::from(tally.frames > frames);
+            let frames = self.tally.frames;
+            self.send_to_all(CONFIRMATION_MS)?;
+            followed += u64::from(self.tally.frames > frames);
         }
-        let (frames, requests) = (tally.frames, tally.requests);
-        listen(CONFIRMATIONS * CONFIRMATION_MS, &mut tally)?;
-        let goes_on = tally.frames > frames && tally.requests == requests;
-        is_unsolicited = tally.repliers().is_empty() && (goes_on || followed * 2 < CONFIRMATIONS);
+        let (frames, requests) = (self.tally.frames, self.tally.requests);
+        self.listen(CONFIRMATIONS * CONFIRMATION_MS)?;
+        let goes_on = self.tally.frames > frames && self.tally.requests == requests;
+        Ok(self.tally.repliers().is_empty() && (goes_on || followed * 2 < CONFIRMATIONS))
     }
-    for sent in 0..MORE_REQUESTS {
-        let repliers = tally.repliers();
-        let is_moved = repliers.len() == 1 && sent >= MORE_IF_SAME;
-        let is_known = bound.is_none_or(|mac| repliers.contains(&mac));
-        let is_suspect = repliers.len() > 1 && tally.surplus() > surplus_before.min(0);
-        if (is_known || is_moved) && !is_suspect || tally.is_duplicate() || repliers.is_empty() {
-            break;
-        }
-        surplus_before = tally.surplus();
-        sender.send(request)?;
-        listen(MORE_TIMEOUT_MS, &mut tally)?;
-    }
-    if is_unsolicited {
-        claims.retain(|claim| !matches!(claim.received.form, Form::Request(_)));
-        for claim in claims
-            .iter_mut()
-            .filter(|claim| gateway.is_resolved_by(&claim.received))
-        {
-            claim.received.form = if neighbor.is_ipv4() {
-                Form::GratuitousRequest
-            } else {
-                Form::UnsolicitedAdvertisement
-            };
-        }
-    }
-    if !tally.is_duplicate() {
-        let mut repliers = tally.repliers();
-        let kept = bound.filter(|mac| repliers.contains(mac));
-        let kept = kept.or_else(|| repliers.first().copied());
-        repliers.retain(|mac| Some(*mac) != kept);
-        claims.retain(|claim| !repliers.contains(&claim.received.mac));
-    }
-    Ok(claims)
 }
 
 /// Whether a frame is an ARP request or NS of the node for this address.

@@ -35,6 +35,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         static_binding: None,
         before: [None, Some(A)],
         shared: None,
+        changed_rows: Vec::new(),
         after: [None, Some(A)],
         redirected: [].into(),
         port: Some(Arc::clone(uplink)),

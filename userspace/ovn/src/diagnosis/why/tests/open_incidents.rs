@@ -9,6 +9,10 @@ const IPV6: &str = "fd00:172:18::9";
 
 /// Whether an incident fails the path to an address: without a probe or row, with a reply, and with a reply and a row.
 fn fails(incident: Value, address: &str) -> [bool; 3] {
+    checks(incident, address).map(|checks| verdict(&checks) == Outcome::Wrong)
+}
+
+fn checks(incident: Value, address: &str) -> [Vec<Check>; 3] {
     let node = Recorded::EGRESS_IP;
     let (topology, northbound) = (node.topology(), node.northbound().unwrap());
     let (group, address) = (&topology.groups[0], address.parse().unwrap());
@@ -30,8 +34,18 @@ fn fails(incident: Value, address: &str) -> [bool; 3] {
             route,
             hops,
         };
-        verdict(&path.incidents(&open)) == Outcome::Wrong
+        path.incidents(&open)
     })
+}
+
+#[test]
+fn why_does_not_pass_on_the_advice_to_run_why() {
+    for cause in ["silent-host", "address-disputed", "answer-lost"] {
+        let incident = json!({"cause": cause, "subject": IPV4, "advice": "run `neighsteer why`"});
+        let [unanswered, ..] = checks(incident, IPV4);
+        let advice = unanswered[0].advice.as_ref().unwrap();
+        assert!(advice.contains(IPV4) && !advice.contains("why"), "{advice}");
+    }
 }
 
 #[test]

@@ -1,0 +1,84 @@
+//! What the probe does to the routers' rows, and what requests to the routers' MAC show.
+
+use std::{net::IpAddr, time::Duration};
+
+use neighsteer_tests::{
+    control_plane::wait_for_refill,
+    lab::{FlowSet, Lab, Network},
+    responder::with_responders,
+};
+
+use super::{OTHER, node, ping, run_why, succeed, why};
+use crate::rig::{Rig, eventually};
+
+/// The routers' rows for an address whose MAC is not `mac`.
+fn others(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
+    let rows = rig.lab.mac_bindings(address).unwrap().into_iter();
+    let rows = rows.filter(|row| row.mac != mac);
+    rows.map(|row| row.logical_port).collect()
+}
+
+fn a_late_firewall_takes_no_traffic(rig: &Rig) {
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let mac = server.mac().to_string();
+    for (address, delay_ms) in server.addresses().into_iter().zip([600, 20]) {
+        let pings = || (0..2).for_each(|id| rig.ping(Network(id), address));
+        (0..2).for_each(|id| ping(rig, id, &address.to_string(), true));
+        wait_for_refill();
+        let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(delay_ms));
+        with_responders(&rig.lab, &firewall, delay, || {
+            let output = run_why(rig, &format!("tenant-1 {address}"));
+            let text = String::from_utf8(output.stdout).unwrap();
+            assert_eq!(others(rig, address, &mac), [""; 0], "{text}");
+            pings();
+            assert!(text.contains("2 hosts answer"), "{text}");
+            assert!(text.contains(&format!("went to {mac} alone")), "{text}");
+            assert!(!text.contains("changed the binding"), "{text}");
+        })
+        .unwrap();
+    }
+}
+
+/// With 21 routers, OVN's meter drops most copies of the reply that follows the firewall's.
+#[test]
+fn routers_keep_a_mac_that_answers_although_a_firewall_answers_later() {
+    let rig = Rig::build(Lab::builder(), 20, &[0, 1]);
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    a_late_firewall_takes_no_traffic(&rig);
+}
+
+#[test]
+fn steered_routers_keep_a_mac_that_answers_although_a_firewall_answers_later() {
+    let rig = node();
+    let _agent = rig.steering_agent();
+    a_late_firewall_takes_no_traffic(&rig);
+}
+
+#[test]
+fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only() {
+    let rig = node();
+    let mut host = rig.lab.add_peer_node(1).unwrap();
+    let [ipv4, ipv6] = host.addresses();
+    for address in [ipv4, ipv6] {
+        ping(&rig, 1, &address.to_string(), true);
+        rig.wait_for_bindings(address, &[0, 1, 2]);
+    }
+
+    let without_multicast = "-6 route flush table local type multicast";
+    succeed(host.namespace().command("ip"), without_multicast);
+    let texts = ["answers unicast only", "MLD snooping"];
+    why(&rig, &format!("tenant-1 {ipv6}"), 1, &texts);
+    ping(&rig, 1, &ipv6.to_string(), true);
+
+    host.set_mac(OTHER).unwrap();
+    let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {ipv4}")).stdout).unwrap();
+    let changes = text.lines().find(|line| line.contains("probe has changed"));
+    for network in rig.lab.networks() {
+        let is_named = changes.is_some_and(|line| line.contains(&network.gateway_router()));
+        assert!(is_named, "{text}");
+    }
+    eventually("the new MAC on all routers", || {
+        let stale = others(&rig, ipv4, &OTHER.to_string());
+        stale.is_empty().then_some(()).ok_or(stale.join(" "))
+    });
+}

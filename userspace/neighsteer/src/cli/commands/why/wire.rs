@@ -1,0 +1,239 @@
+//! Probes a neighbour, and leaves the routers with the MAC that they had, if that MAC answers.
+
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+use super::{
+    examiner::{Examiner, POLL_INTERVAL},
+    probe::{self, Claim, Prober},
+    running,
+};
+use crate::{
+    agent::messages::Probe,
+    audit::Fields,
+    cli::client::{live, source::Source},
+    datapath::read::now_ns,
+    diagnosis::{
+        incidents::BindingTable,
+        why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
+    },
+    gateway::Form,
+    ids::Mac,
+    openflow::Port,
+};
+
+/// How many of the routers' different MACs are probed.
+const MAX_MACS: usize = 3;
+/// The pause between two requests that restore rows. OVN's meter may drop some routers' copies of a reply, and refills in
+/// a second.
+const RESTORE_PAUSE: Duration = Duration::from_secs(1);
+/// How often the rows are read while they are restored, or while they still change.
+const MAX_READS: usize = 6;
+
+/// The result of a probe, or the reason why there was none.
+pub(super) struct Probed {
+    pub(super) wire: OnWire,
+    /// The reply's bytes, if it came in by the uplink.
+    pub(super) reply: Option<Vec<u8>>,
+    neighbor: IpAddr,
+    /// The rows before the probe.
+    before: RouterMacs,
+    /// The MACs that routers may have learnt from the probe.
+    macs: Vec<Mac>,
+    kept: Option<Kept>,
+}
+
+/// The routers' former MAC, which has answered a request to it alone.
+#[derive(Clone, Copy)]
+struct Kept {
+    mac: Mac,
+    /// Whether another MAC has answered the requests to all hosts. If not, none has.
+    has_rival: bool,
+}
+
+impl Probed {
+    fn without_probe(neighbor: IpAddr, wire: OnWire) -> Self {
+        Self {
+            wire,
+            reply: None,
+            neighbor,
+            before: RouterMacs::default(),
+            macs: Vec::new(),
+            kept: None,
+        }
+    }
+
+    /// Adds to a neighbour's checks what the requests to the routers' MAC have shown.
+    pub(super) fn amend(&self, mut checks: Vec<Check>) -> Vec<Check> {
+        match self.kept {
+            Some(kept) if kept.has_rival => checks.push(restored_note(self.neighbor, kept.mac)),
+            Some(kept) => {
+                checks.retain(|check| check.part == Part::Probe);
+                checks.insert(0, unicast_only(self.neighbor, kept.mac));
+            }
+            None => {}
+        }
+        checks
+    }
+}
+
+impl Examiner<'_> {
+    /// Sends ARP requests or NS for the neighbour, except with `--passive` or a bundle. `bound` is the MAC in the router's
+    /// binding.
+    pub(super) async fn wire(
+        &self,
+        neighbor: IpAddr,
+        bound: Option<Mac>,
+    ) -> anyhow::Result<Probed> {
+        let (group, bridge) = (self.group, &self.group.bridge);
+        let not_probed = async |reason: String, advice| {
+            let mac = running::last_seen(self.source, group, neighbor, bound).await;
+            let wire = OnWire::NotProbed {
+                reason,
+                advice,
+                mac,
+            };
+            Ok(Probed::without_probe(neighbor, wire))
+        };
+        let has_other_ports = !(group.secondary.is_empty() && group.other_ports.is_empty());
+        let is_down = probe::is_uplink_down(group, &self.source.without_carrier()?);
+        let is_passive = self.args.passive || self.source.bundle().is_some();
+        if is_down && (is_passive || !has_other_ports) {
+            return Ok(Probed::without_probe(neighbor, OnWire::LinkDown));
+        }
+        let Source::Live { connection, .. } = self.source else {
+            let reason = "this is a bundle".to_owned();
+            return not_probed(reason, "run this command on the node").await;
+        };
+        if self.args.passive {
+            let advice = if self.args.is_by_http {
+                "a probe needs the right to create pods/exec in the agent's namespace: have a user with that right run `kubectl neighsteer why` without --passive"
+            } else {
+                "run this command without --passive"
+            };
+            return not_probed("--passive is given".to_owned(), advice).await;
+        }
+        let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
+        let Some(prober) = Prober::new((group, self.gateway), neighbor, access_vlan) else {
+            let reason = format!("the node has no address of this family on {bridge}");
+            return not_probed(reason, "check the node's addresses").await;
+        };
+        let before = self.router_macs(neighbor).await?;
+        let probe = Probe {
+            bridge: Arc::clone(bridge),
+            address: neighbor,
+            began_ns: now_ns(),
+        };
+        let probed = match self.probe(&prober, neighbor, bound, before) {
+            Ok(probed) => probed,
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                let reason = "this process lacks the capability NET_RAW".to_owned();
+                let advice = "run this command as root on the node, or give the container NET_RAW";
+                return not_probed(reason, advice).await;
+            }
+            Err(error) => {
+                let advice = "run this command in the node's network namespace, with the bridge's interface up";
+                return not_probed(format!("sending by {bridge} failed: {error}"), advice).await;
+            }
+        };
+        if probed.wire == OnWire::Probed(Vec::new()) {
+            if is_down {
+                return Ok(Probed::without_probe(neighbor, OnWire::LinkDown));
+            }
+            let request = (Port::Local, Fields::of(&prober.request()?));
+            let trace = self.tracer().await?.trace(&request).await?;
+            if !trace.external_ports(group).contains(group.uplink_name()) {
+                let reason =
+                    format!("the flows of {bridge} do not take the host's request to the uplink");
+                return not_probed(reason, "find the flow with `neighsteer trace`").await;
+            }
+        }
+        running::report_probe(self.source, probe).await;
+        self.restore_rows(&prober, &probed).await?;
+        Ok(probed)
+    }
+
+    /// Sends requests to all hosts. Unless only the routers' usual MAC replies, then to the routers' MACs, until one does.
+    fn probe(
+        &self,
+        prober: &Prober<'_>,
+        neighbor: IpAddr,
+        bound: Option<Mac>,
+        before: RouterMacs,
+    ) -> io::Result<Probed> {
+        let in_use = before.by_use(bound);
+        let replies = prober.broadcast(bound, in_use.first().copied())?;
+        let (mut claims, mut macs, mut kept) = (replies.claims, replies.macs, None);
+        for mac in in_use.into_iter().take(MAX_MACS) {
+            let has_rival = macs.iter().any(|other| *other != mac);
+            if !has_rival && !claims.is_empty() {
+                break;
+            }
+            if let Some(reply) = prober.unicast(mac)? {
+                if !macs.contains(&mac) {
+                    macs.push(mac);
+                    claims.push(reply);
+                }
+                claims.sort_by_key(|claim| claim.received.mac != mac);
+                kept = Some(Kept { mac, has_rival });
+                break;
+            }
+        }
+        let is_reply = |claim: &&Claim| {
+            claim.received.form == Form::Reply && self.gateway.is_resolved_by(&claim.received)
+        };
+        Ok(Probed {
+            wire: OnWire::Probed(claims.iter().map(|claim| claim.received).collect()),
+            reply: (claims.iter().find(is_reply)).and_then(|claim| claim.frame.clone()),
+            neighbor,
+            before,
+            macs,
+            kept,
+        })
+    }
+
+    /// Repeats the request to the routers' former MAC while a row has the MAC of another reply.
+    async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<()> {
+        let Some(Kept { mac, .. }) = probed.kept.filter(|kept| kept.has_rival) else {
+            return Ok(());
+        };
+        for _ in 0..MAX_READS {
+            sleep(RESTORE_PAUSE).await;
+            let rows = self.router_macs(probed.neighbor).await?;
+            let changes = rows.changes_since(&probed.before, &probed.macs);
+            if changes.iter().all(|change| change.new == mac) {
+                break;
+            }
+            prober.unicast(mac)?;
+        }
+        Ok(())
+    }
+
+    /// The rows of all routers that the probe has created or changed, once two reads agree.
+    pub(super) async fn changed_rows(&self, probed: &Probed) -> anyhow::Result<Vec<RowChange>> {
+        if probed.macs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut rows = probed.before.clone();
+        for _ in 0..MAX_READS {
+            let next = self.router_macs(probed.neighbor).await?;
+            if std::mem::replace(&mut rows, next) == rows {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(rows.changes_since(&probed.before, &probed.macs))
+    }
+
+    async fn router_macs(&self, neighbor: IpAddr) -> anyhow::Result<RouterMacs> {
+        let Source::Live { connection, .. } = self.source else {
+            return Ok(RouterMacs::default());
+        };
+        let rows = live::binding_rows_for(connection, self.model, neighbor).await?;
+        let table = BindingTable::of_rows(rows);
+        let macs = (self.group.routers())
+            .filter_map(|router| Some((Arc::clone(&router.name), table.mac(router, neighbor)?)));
+        Ok(RouterMacs(macs.collect()))
+    }
+}
