@@ -101,7 +101,7 @@ fn silent_hosts(mode: Mode) {
 
     let old = peer.mac();
     peer.set_mac(OTHER).unwrap();
-    let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "nothing comes from"));
+    let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "answers no packets"));
     let pinged = [firewall.ipv4().into(), blocked, ipv4, ipv6];
     for incident in provoke(&rig, expected, || ping_each(&rig, &pinged)) {
         let figures = &incident["figures"];
@@ -169,7 +169,7 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
         });
     };
     let expected = |words| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), words));
-    provoke(&rig, expected("nothing comes from"), send);
+    provoke(&rig, expected("answers no packets"), send);
     assert_eq!(open(&rig), expected("").map(|(key, _)| key));
     // Without NET_RAW, `why` sends no probe, and must not claim that ARP is answered.
     let mut unprivileged = rig.lab.node_netns().command("setpriv");
@@ -204,7 +204,7 @@ fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
     answered_pings(&rig, &[address]);
     ignore_pings(stopped.namespace());
     let key = format!("silent-host {address}");
-    provoke(&rig, [(key.clone(), "nothing comes from")], || {
+    provoke(&rig, [(key.clone(), "answers no packets")], || {
         ping_each(&rig, &[address])
     });
     let why = rig.run(&["why", "tenant-1", &address.to_string()]);

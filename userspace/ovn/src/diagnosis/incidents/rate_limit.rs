@@ -226,16 +226,16 @@ fn advice_for_learning(mode: AgentMode, busiest: Option<&NeighborTable>) -> Stri
     } else {
         ""
     };
-    let copies = match mode {
+    let remedy = match mode {
         AgentMode::Observing => {
-            "; a frame counts once for each gateway router, and only once if the bridge is steered"
+            "steer this node (--steer): a frame then counts once, and not once for each gateway router; "
         }
         AgentMode::Paused => {
-            "; a frame counts once for each gateway router, and only once after `neighsteer resume`"
+            "run `neighsteer resume`: a frame then counts once, and not once for each gateway router; "
         }
         AgentMode::Steering { .. } | AgentMode::StandingDown => "",
     };
-    format!("{own}`neighsteer top` shows who sends most{copies}")
+    format!("{remedy}{own}`neighsteer top` shows who sends most")
 }
 
 fn has_word(meter: &str, word: &str) -> bool {

@@ -202,7 +202,7 @@ impl Inspection<'_> {
         routers.retain(|(_, row_mac)| *row_mac == mac);
         let known = match routers.len() {
             0 => String::new(),
-            count => format!(", its MAC on {}", counted(count, "gateway router")),
+            count => format!(", used by {}", counted(count, "gateway router")),
         };
         let effect = if self.is_next_hop(address) {
             format!("whole networks are cut off from everything that is routed through {address}")
@@ -231,7 +231,7 @@ impl Inspection<'_> {
         let (what, effect, advice) = if self.is_resolved_meanwhile(address, attempts) {
             (
                 format!(
-                    "{protocol} for {name} is answered, packets are not; nothing comes from {mac}{known}: {sent}"
+                    "{protocol} for {name} is answered, packets are not (MAC {mac}{known}): {sent}"
                 ),
                 format!("connections to {destinations} that worked before get no answer"),
                 format!(
@@ -241,7 +241,7 @@ impl Inspection<'_> {
         } else if let Some(replier) = self.displaced_replier(address, mac) {
             (
                 format!(
-                    "nothing comes from {name} at {mac}{known}: {sent}. That MAC has only sent requests, and the last reply came from {replier}"
+                    "{name} answers no packets (MAC {mac}{known}): {sent}. That MAC has only sent requests, and the last reply came from {replier}"
                 ),
                 format!("if {mac} is not the address's new MAC, {effect}"),
                 format!(
@@ -250,7 +250,7 @@ impl Inspection<'_> {
             )
         } else {
             (
-                format!("nothing comes from {name} at {mac}{known}: {sent}"),
+                format!("{name} answers no packets (MAC {mac}{known}): {sent}"),
                 format!("if the host is down or has another MAC, {effect}"),
                 format!(
                     "`neighsteer why NETWORK {destination}` sends a probe, which shows whether {protocol} is answered, and with which MAC; a host with a new MAC should send {announce}; {other_reason}"

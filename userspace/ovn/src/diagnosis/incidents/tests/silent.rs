@@ -104,7 +104,7 @@ fn a_host_that_has_answered_and_is_silent_now_is_named_with_its_routers() {
         assert_eq!(
             segment.open()[0].2,
             format!(
-                "nothing comes from {host} at 52:00:00:00:00:0a, its MAC on 2 gateway routers: \
+                "{host} answers no packets (MAC 52:00:00:00:00:0a, used by 2 gateway routers): \
                  this node has sent 5 TCP SYNs or echo requests to {host} in 4 s"
             )
         );
@@ -222,7 +222,7 @@ fn single_attempts_for_many_remote_addresses_add_up_against_their_next_hop() {
             panic!("{gateway}")
         };
         assert!(
-            what.starts_with(&format!("nothing comes from the next hop {gateway} ")),
+            what.starts_with(&format!("the next hop {gateway} answers no packets")),
             "{what}"
         );
         let sent =
