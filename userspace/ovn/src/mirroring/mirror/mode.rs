@@ -114,12 +114,16 @@ impl Mode {
                 Recipients::Askers => MirrorTo::Asked,
                 _ => MirrorTo::All,
             },
-            why: match self.setting {
-                MirrorTo::All | MirrorTo::Asked => "--mirror says so".to_owned(),
-                MirrorTo::Auto => {
-                    "--mirror auto copies next hops and the neighbours in use".to_owned()
+            why: match (recipients, self.setting) {
+                (Recipients::Askers, MirrorTo::Auto) => {
+                    "followers get copies of next hops and the neighbours in use"
                 }
-            },
+                (Recipients::Askers, _) => {
+                    "followers get copies of next hops, and resolve other neighbours"
+                }
+                _ => "followers get copies of all neighbours",
+            }
+            .to_owned(),
             packet_ins: self.has_packet_ins,
             ..ModeStatus::default()
         }
