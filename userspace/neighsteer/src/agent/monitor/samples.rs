@@ -4,6 +4,7 @@ use super::{Neighbours, bridge::Bridge};
 use crate::{
     agent::api::metrics::{self, Samples},
     diagnosis::incidents::Cause,
+    gateway::Role,
 };
 
 impl Neighbours {
@@ -40,11 +41,22 @@ impl Neighbours {
         for (
             bridge,
             Bridge {
-                neighbors, counted, ..
+                neighbors,
+                counted,
+                gateway,
+                ..
             },
         ) in &self.bridges
         {
-            let neighbours = neighbors.neighbours().count();
+            let is_own = |address| {
+                matches!(
+                    gateway.role(address),
+                    Role::Node | Role::Host | Role::Masquerade
+                )
+            };
+            let seen = neighbors.neighbours().map(|(at, _)| at);
+            let neighbours =
+                (seen.filter(|at| at.vlan != gateway.vlan() || !is_own(at.address))).count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
             samples.add(
                 metrics::FRAME_RATE,
