@@ -409,43 +409,43 @@ data:
           "targets": [
             {
               "refId": "A",
-              "expr": "sum by (instance) (neighsteer_incidents)",
+              "expr": "sum by (node, instance) (neighsteer_incidents)",
               "instant": true,
               "format": "table"
             },
             {
               "refId": "B",
-              "expr": "sum by (instance) (neighsteer_steering)",
+              "expr": "sum by (node, instance) (neighsteer_steering)",
               "instant": true,
               "format": "table"
             },
             {
               "refId": "C",
-              "expr": "sum by (instance) (1 - neighsteer_converged)",
+              "expr": "sum by (node, instance) (1 - neighsteer_converged)",
               "instant": true,
               "format": "table"
             },
             {
               "refId": "D",
-              "expr": "sum by (instance) (1 - neighsteer_database_connected)",
+              "expr": "sum by (node, instance) (1 - neighsteer_database_connected)",
               "instant": true,
               "format": "table"
             },
             {
               "refId": "E",
-              "expr": "sum by (instance) (neighsteer_gateway_routers)",
+              "expr": "sum by (node, instance) (neighsteer_gateway_routers)",
               "instant": true,
               "format": "table"
             },
             {
               "refId": "F",
-              "expr": "sum by (instance) (neighsteer_neighbours)",
+              "expr": "sum by (node, instance) (neighsteer_neighbours)",
               "instant": true,
               "format": "table"
             },
             {
               "refId": "G",
-              "expr": "sum by (instance) (neighsteer_frames_per_second)",
+              "expr": "sum by (node, instance) (neighsteer_frames_per_second)",
               "instant": true,
               "format": "table"
             }
@@ -512,8 +512,8 @@ data:
           "targets": [
             {
               "refId": "A",
-              "expr": "sum by (instance, cause) (neighsteer_incidents{instance=~\"$instance\"}) > 0",
-              "legendFormat": "{{instance}} {{cause}}"
+              "expr": "sum by (node, instance, cause) (neighsteer_incidents{instance=~\"$instance\"}) > 0",
+              "legendFormat": "{{node}} {{instance}} {{cause}}"
             }
           ]
         },
@@ -573,7 +573,7 @@ data:
             {
               "refId": "A",
               "expr": "neighsteer_neighbours{instance=~\"$instance\"}",
-              "legendFormat": "{{instance}} {{bridge}}"
+              "legendFormat": "{{node}} {{instance}} {{bridge}}"
             }
           ]
         },
@@ -602,13 +602,13 @@ data:
           "targets": [
             {
               "refId": "A",
-              "expr": "sum by (instance) (rate(neighsteer_questions_total{instance=~\"$instance\"}[5m]))",
-              "legendFormat": "{{instance}}"
+              "expr": "sum by (node, instance) (rate(neighsteer_questions_total{instance=~\"$instance\"}[5m]))",
+              "legendFormat": "{{node}} {{instance}}"
             },
             {
               "refId": "B",
-              "expr": "sum by (instance) (neighsteer_questions_unanswered{instance=~\"$instance\"})",
-              "legendFormat": "{{instance}} unanswered"
+              "expr": "sum by (node, instance) (neighsteer_questions_unanswered{instance=~\"$instance\"})",
+              "legendFormat": "{{node}} {{instance}} unanswered"
             }
           ]
         },
@@ -637,8 +637,8 @@ data:
           "targets": [
             {
               "refId": "A",
-              "expr": "sum by (instance) (rate(neighsteer_rows_written_total{instance=~\"$instance\"}[5m]))",
-              "legendFormat": "{{instance}}"
+              "expr": "sum by (node, instance) (rate(neighsteer_rows_written_total{instance=~\"$instance\"}[5m]))",
+              "legendFormat": "{{node}} {{instance}}"
             }
           ]
         },
@@ -668,7 +668,7 @@ data:
             {
               "refId": "A",
               "expr": "neighsteer_mirror_lag_seconds{instance=~\"$instance\"}",
-              "legendFormat": "{{instance}} {{bridge}}"
+              "legendFormat": "{{node}} {{instance}} {{bridge}}"
             }
           ]
         },
@@ -698,17 +698,17 @@ data:
             {
               "refId": "A",
               "expr": "neighsteer_converged{instance=~\"$instance\"} == 0",
-              "legendFormat": "{{instance}} {{bridge}} has not converged"
+              "legendFormat": "{{node}} {{instance}} {{bridge}} has not converged"
             },
             {
               "refId": "B",
               "expr": "neighsteer_database_connected{instance=~\"$instance\"} == 0",
-              "legendFormat": "{{instance}} {{database}} is disconnected"
+              "legendFormat": "{{node}} {{instance}} {{database}} is disconnected"
             },
             {
               "refId": "C",
               "expr": "neighsteer_datapath_attached{instance=~\"$instance\"} == 0",
-              "legendFormat": "{{instance}} {{interface}} has no program"
+              "legendFormat": "{{node}} {{instance}} {{interface}} has no program"
             }
           ]
         },
@@ -738,12 +738,12 @@ data:
             {
               "refId": "A",
               "expr": "rate(process_cpu_seconds_total{instance=~\"$instance\"}[5m])",
-              "legendFormat": "{{instance}} CPU"
+              "legendFormat": "{{node}} {{instance}} CPU"
             },
             {
               "refId": "B",
               "expr": "process_resident_memory_bytes{instance=~\"$instance\"} / 1e9",
-              "legendFormat": "{{instance}} GB"
+              "legendFormat": "{{node}} {{instance}} GB"
             }
           ]
         },
@@ -773,12 +773,12 @@ data:
             {
               "refId": "A",
               "expr": "increase(neighsteer_redirects_started_total{instance=~\"$instance\"}[5m])",
-              "legendFormat": "{{instance}} {{bridge}} started"
+              "legendFormat": "{{node}} {{instance}} {{bridge}} started"
             },
             {
               "refId": "B",
               "expr": "increase(neighsteer_redirects_skipped_total{instance=~\"$instance\"}[5m])",
-              "legendFormat": "{{instance}} {{bridge}} skipped"
+              "legendFormat": "{{node}} {{instance}} {{bridge}} skipped"
             }
           ]
         },
@@ -808,7 +808,7 @@ data:
             {
               "refId": "A",
               "expr": "neighsteer_resubmits_left{instance=~\"$instance\"}",
-              "legendFormat": "{{instance}} {{bridge}}"
+              "legendFormat": "{{node}} {{instance}} {{bridge}}"
             }
           ]
         }
@@ -846,7 +846,7 @@ spec:
           the node says which, and what to do.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
-        summary: '{{ $labels.instance }}: {{ $labels.cause }}'
+        summary: '{{ or $labels.node $labels.instance }}: {{ $labels.cause }}'
       expr: neighsteer_incidents{cause=~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"}
         > 0
       for: 1m
@@ -858,7 +858,8 @@ spec:
           hop. `neighsteer incidents` on the node names it.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
-        summary: '{{ $labels.instance }}: {{ $labels.cause }} of a next hop'
+        summary: '{{ or $labels.node $labels.instance }}: {{ $labels.cause }} of a next
+          hop'
       expr: neighsteer_next_hop_incidents{cause!="silent-host"} > 0
       for: 1m
       labels:
@@ -869,7 +870,7 @@ spec:
           to do.'
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
-        summary: '{{ $labels.instance }}: {{ $labels.cause }}'
+        summary: '{{ or $labels.node $labels.instance }}: {{ $labels.cause }}'
       expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"}
         > 0
       for: 15m
@@ -880,8 +881,8 @@ spec:
         description: At the limit, networks lose ARP and NDP. `neighsteer status` on
           the node says what uses the resubmits.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernearresubmitlimit
-        summary: '{{ $labels.instance }}: a frame on {{ $labels.bridge }} has {{ $value
-          }} of 4096 resubmits left'
+        summary: '{{ or $labels.node $labels.instance }}: a frame on {{ $labels.bridge
+          }} has {{ $value }} of 4096 resubmits left'
       expr: neighsteer_resubmits_left < 820
       for: 5m
       labels:
@@ -890,8 +891,8 @@ spec:
       annotations:
         description: '`neighsteer status` on the node says why.'
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotconverged
-        summary: '{{ $labels.instance }}: bridge {{ $labels.bridge }} is not as the
-          agent wants it'
+        summary: '{{ or $labels.node $labels.instance }}: bridge {{ $labels.bridge }}
+          is not as the agent wants it'
       expr: neighsteer_converged == 0
       for: 5m
       labels:
@@ -901,7 +902,8 @@ spec:
         description: New neighbours do not reach all networks of the node until the
           agent is connected again.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected
-        summary: '{{ $labels.instance }}: database {{ $labels.database }} is disconnected'
+        summary: '{{ or $labels.node $labels.instance }}: database {{ $labels.database
+          }} is disconnected'
       expr: neighsteer_database_connected == 0
       for: 5m
       labels:
@@ -911,7 +913,8 @@ spec:
         description: Steering goes on. Frames are not counted, and incidents on the
           wire are not found.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotattached
-        summary: '{{ $labels.instance }}: no eBPF program on {{ $labels.interface }}'
+        summary: '{{ or $labels.node $labels.instance }}: no eBPF program on {{ $labels.interface
+          }}'
       expr: neighsteer_datapath_attached == 0
       for: 15m
       labels:
@@ -920,8 +923,8 @@ spec:
       annotations:
         description: The southbound database or ovn-controller is slow.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteermirrorlags
-        summary: '{{ $labels.instance }}: new neighbours of {{ $labels.bridge }} wait
-          {{ $value | humanizeDuration }}'
+        summary: '{{ or $labels.node $labels.instance }}: new neighbours of {{ $labels.bridge
+          }} wait {{ $value | humanizeDuration }}'
       expr: neighsteer_mirror_lag_seconds > 10
       for: 5m
       labels:
@@ -930,8 +933,8 @@ spec:
       annotations:
         description: Find that program; the agent restores the flows each time.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended
-        summary: '{{ $labels.instance }}: another program removes flows from {{ $labels.bridge
-          }}'
+        summary: '{{ or $labels.node $labels.instance }}: another program removes flows
+          from {{ $labels.bridge }}'
       expr: neighsteer_contended == 1
       for: 5m
       labels:
@@ -941,7 +944,7 @@ spec:
         description: Without an agent, the fan-out of ARP and NDP is back within 20
           s.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent
-        summary: '{{ $labels.instance }}: the agent does not answer'
+        summary: '{{ or $labels.node $labels.instance }}: the agent does not answer'
       expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
       for: 5m
       labels:
@@ -959,6 +962,10 @@ spec:
     - interval: 30s
       port: http-metrics
       path: /metrics
+      relabelings:
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_node_name]
+          targetLabel: node
   jobLabel: k8s-app
   namespaceSelector:
     matchNames: [ovn-kubernetes]

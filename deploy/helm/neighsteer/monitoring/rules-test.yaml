@@ -5,15 +5,15 @@ evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
-      - series: 'neighsteer_incidents{instance="a", cause="no-carrier"}'
+      - series: 'neighsteer_incidents{instance="a", node="worker-1", cause="no-carrier"}'
         values: 0 1x30
     alert_rule_test:
       - eval_time: 3m
         alertname: NeighsteerNodeAtRisk
         exp_alerts:
-          - exp_labels: { severity: critical, instance: a, cause: no-carrier }
+          - exp_labels: { severity: critical, instance: a, node: worker-1, cause: no-carrier }
             exp_annotations:
-              summary: "a: no-carrier"
+              summary: "worker-1: no-carrier"
               description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
               runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#no-carrier"
       - eval_time: 20m

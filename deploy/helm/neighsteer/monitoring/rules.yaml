@@ -8,7 +8,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.cause }}"
+          summary: "{{ or $labels.node $labels.instance }}: {{ $labels.cause }}"
           description: Networks of this node lose neighbours. `neighsteer incidents` on the node says which, and what to do.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerNextHopFails
@@ -17,7 +17,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.cause }} of a next hop"
+          summary: "{{ or $labels.node $labels.instance }}: {{ $labels.cause }} of a next hop"
           description: Whole networks of this node lose what is routed through this next hop. `neighsteer incidents` on the node names it.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
@@ -26,7 +26,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.cause }}"
+          summary: "{{ or $labels.node $labels.instance }}: {{ $labels.cause }}"
           description: "`neighsteer incidents` on the node says what is wrong, and what to do."
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerNearResubmitLimit
@@ -36,7 +36,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: a frame on {{ $labels.bridge }} has {{ $value }} of 4096 resubmits left"
+          summary: "{{ or $labels.node $labels.instance }}: a frame on {{ $labels.bridge }} has {{ $value }} of 4096 resubmits left"
           description: At the limit, networks lose ARP and NDP. `neighsteer status` on the node says what uses the resubmits.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernearresubmitlimit"
       - alert: NeighsteerNotConverged
@@ -45,7 +45,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: bridge {{ $labels.bridge }} is not as the agent wants it"
+          summary: "{{ or $labels.node $labels.instance }}: bridge {{ $labels.bridge }} is not as the agent wants it"
           description: "`neighsteer status` on the node says why."
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotconverged"
       - alert: NeighsteerDisconnected
@@ -54,7 +54,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: database {{ $labels.database }} is disconnected"
+          summary: "{{ or $labels.node $labels.instance }}: database {{ $labels.database }} is disconnected"
           description: New neighbours do not reach all networks of the node until the agent is connected again.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteerdisconnected"
       - alert: NeighsteerNotAttached
@@ -63,7 +63,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: no eBPF program on {{ $labels.interface }}"
+          summary: "{{ or $labels.node $labels.instance }}: no eBPF program on {{ $labels.interface }}"
           description: Steering goes on. Frames are not counted, and incidents on the wire are not found.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteernotattached"
       - alert: NeighsteerMirrorLags
@@ -72,7 +72,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: new neighbours of {{ $labels.bridge }} wait {{ $value | humanizeDuration }}"
+          summary: "{{ or $labels.node $labels.instance }}: new neighbours of {{ $labels.bridge }} wait {{ $value | humanizeDuration }}"
           description: The southbound database or ovn-controller is slow.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteermirrorlags"
       - alert: NeighsteerContended
@@ -81,7 +81,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: another program removes flows from {{ $labels.bridge }}"
+          summary: "{{ or $labels.node $labels.instance }}: another program removes flows from {{ $labels.bridge }}"
           description: Find that program; the agent restores the flows each time.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteercontended"
       - alert: NeighsteerSilent
@@ -91,6 +91,6 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the agent does not answer"
+          summary: "{{ or $labels.node $labels.instance }}: the agent does not answer"
           description: Without an agent, the fan-out of ARP and NDP is back within 20 s.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent"

@@ -21,6 +21,10 @@ spec:
     - interval: 30s
       port: http-metrics
       path: /metrics
+      relabelings:
+        - action: replace
+          sourceLabels: [__meta_kubernetes_pod_node_name]
+          targetLabel: node
   jobLabel: k8s-app
   namespaceSelector:
     matchNames: [{{ $namespace }}]
