@@ -213,12 +213,12 @@ fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way(
     plugin.run("check").expect(
         1,
         &[
-            "node-000 br-ex 11 639 below 59 0 0 26 0",
-            "node-001 br-ex 11 3480 near 10 0 0",
-            "node-002 br-ex 11 >4096 over 0 0 0",
-            "node-003 br-ex 11 59 steered - 0 0",
-            "node-004 br-ex 11 0 unknown - 0 1",
-            "node-005 - - - - - 3 0 - -",
+            "node-000 br-ex 11 - 639 below 59 0 0 26 0",
+            "node-001 br-ex 11 - 3480 near 10 0 0",
+            "node-002 br-ex 11 - >4096 over 0 0 0",
+            "node-003 br-ex 11 - 59 steered - 0 0",
+            "node-004 br-ex 11 - 0 unknown - 0 1",
+            "node-005 - - - - - - 3 0 - -",
             "1 of 6 nodes over the limit of 4,096 resubmits, 1 near it",
             "node-005: doctor: ovn-northd: it is down; to do: start it",
             "node-005: dry run: no database",
@@ -227,5 +227,25 @@ fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way(
     );
     plugin
         .run("check --node node-000,node-003")
-        .expect(0, &["0 of 2 nodes over"]);
+        .expect(0, &["0 of 2 nodes over", "2 not judged"]);
+}
+
+#[test]
+fn check_has_the_verdict_of_audit_and_the_room_below_all_limits() {
+    let plugin = Plugin::new(cluster(2, |number, words| {
+        let (answer, room) = [("no", 14), ("yes", 0)][usize::from(number == 1)];
+        let need = json!({"answer": answer, "room": room});
+        let verdict = json!({"limit": "below", "resubmits": 639, "room": 59, "description": "", "need": need});
+        let audit = json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
+        match words[0] {
+            "audit" => prints(&json!([audit]), 1),
+            _ => older(words),
+        }
+    }));
+    let lines = [
+        "node-000 br-ex 11 no 639 below 14",
+        "node-001 br-ex 11 yes 639 below 0",
+        "1 of 2 nodes in need of steering, 0 soon\n",
+    ];
+    plugin.run("check").expect(0, &lines);
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{First, List, Text};
+use crate::{First, List, Text, need::Need};
 
 /// The most resubmits that Open vSwitch makes for one frame (`MAX_RESUBMITS`). It drops a frame that needs more.
 pub const RESUBMIT_LIMIT: u16 = 4_096;
@@ -41,8 +41,10 @@ pub enum Limit {
     Unknown,
 }
 
-/// Whether a bridge exceeds the resubmit limit, or when it will.
+/// Whether a bridge needs steering. `limit`, `resubmits` and `room` are only about the resubmits of frames that routers
+/// must get.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Verdict<T = Text> {
     pub limit: Limit,
     /// The resubmits of the most expensive frame, at most the limit; `None` if no frame was traced.
@@ -51,6 +53,8 @@ pub struct Verdict<T = Text> {
     pub room: Option<usize>,
     /// The verdict as a sentence.
     pub description: T,
+    /// The verdict by all limits; `None` from an agent of release 0.3.0 or before.
+    pub need: Option<Need<T>>,
 }
 
 /// The field that all findings have. The other fields depend on the kind.

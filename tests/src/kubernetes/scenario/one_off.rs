@@ -23,7 +23,7 @@ pub(super) fn audit(scene: &Scene) -> Result<()> {
     let ran = user.attempt(&format!(
         "{variables}\nNODE={node} IMAGE={IMAGE}\n{command}"
     ))?;
-    ran.printing(&["verdict: br-ex has room for about"])?;
+    ran.printing(&["verdict: br-ex does not need steering"])?;
     let pods = user.run(&format!("{KUBECTL} get pods --output name"))?;
     ensure!(pods.is_empty(), "the command has left {pods}");
     ensure_as_before(scene, |_| true)

@@ -21,7 +21,7 @@ const NEAR: usize = 80;
 /// The usual resubmits of one router's copy of a reply or an announcement.
 const USUAL_COPY: usize = 65;
 /// The usual resubmits of one router's copy of a request for the node's address, with the router's answer.
-const USUAL_ANSWER: usize = 110;
+const USUAL_ANSWER: usize = 121;
 
 /// All that the rule needs to know about a bridge.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +33,7 @@ pub struct Load {
     pub meter: Meter,
     /// The most expensive frame that routers must get; `None` if none was traced.
     pub frames: Option<Cost>,
-    /// The most expensive request for an address of the node, which every router answers.
+    /// The most expensive request for an address of the node, which every router may answer.
     pub node_request: Option<Cost>,
     /// Whether the costs are estimates, and not from traces.
     pub is_estimate: bool,
@@ -297,14 +297,11 @@ impl Load {
 
     fn request_reason(&self) -> Option<String> {
         let cost = self.node_request?;
-        let takes = format!(
-            "a request for the node's address, which every router answers, {}",
-            self.takes(cost)
-        );
+        let takes = format!("a request for the node's address {}", self.takes(cost));
         match cost.limit() {
             Limit::Over => Some(format!(
-                "{takes}: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first answers still leave, so pods \
-                 lose no packet by that"
+                "{takes}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
+                 answers still leave, so pods lose no packet by that"
             )),
             _ => (!self.is_steered()).then_some(takes),
         }

@@ -1,4 +1,4 @@
-//! `check`: the room below the resubmit limit, and what stands in the way of steering.
+//! `check`: which nodes need steering, and what stands in the way of steering.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use neighsteer_contract::{
     audit::{Audit, Limit, RESUBMIT_LIMIT},
     doctor::{Check, Verdict},
     dry_run::DryRun,
+    need::{Answer, Need},
     status::Status,
 };
 use serde::Serialize;
@@ -50,6 +51,8 @@ struct Bridge {
     limit: Limit,
     /// How many more networks fit below the limit; `None` if the bridge is steered, or if that is unknown.
     room: Option<u64>,
+    /// The verdict by all limits; `None` from an agent of release 0.3.0 or before, which does not know OVN's meter.
+    need: Option<Need>,
 }
 
 impl Bridge {
@@ -60,8 +63,21 @@ impl Bridge {
             bridge.resubmits = bridge.resubmits.max(resubmits);
             bridge.limit = verdict.limit;
             bridge.room = verdict.room.and_then(|room| room.try_into().ok());
+            bridge.need.clone_from(&verdict.need);
         }
         bridge
+    }
+
+    fn answer(&self) -> Option<Answer> {
+        self.need.as_ref().map(|need| need.answer)
+    }
+
+    /// How many more networks fit below all limits that the agent knows.
+    fn room(&self) -> Option<u64> {
+        match &self.need {
+            Some(need) => need.room.and_then(|room| room.try_into().ok()),
+            None => self.room,
+        }
     }
 
     /// For agents up to 0.2.0, whose audit has no verdict.
@@ -88,6 +104,7 @@ impl Bridge {
             resubmits,
             limit,
             room,
+            need: None,
         }
     }
 }
@@ -175,14 +192,31 @@ impl NodeCheck {
             node.to_string(),
             cell(bridge.map(|bridge| &bridge.bridge)),
             cell(bridge.and_then(|bridge| bridge.networks)),
+            cell(bridge.and_then(Bridge::answer)),
             cell(resubmits),
             cell(limit),
-            cell(bridge.and_then(|bridge| bridge.room)),
+            cell(bridge.and_then(Bridge::room)),
             self.errors.len().to_string(),
             self.warnings.len().to_string(),
             cell(writes.map(|writes| writes.flows)),
             cell(writes.map(|writes| writes.rows)),
         ]
+    }
+}
+
+impl CheckReport {
+    /// How many of `all` nodes need steering.
+    fn need_line(&self, all: &str) -> String {
+        let number = |answer| {
+            let has = |check: &&NodeCheck| check.bridges.iter().any(|it| it.answer() == answer);
+            self.nodes.values().filter(has).count()
+        };
+        let (yes, soon) = (number(Some(Answer::Yes)), number(Some(Answer::Soon)));
+        let older = match number(None) {
+            0 => String::new(),
+            older => format!("; {older} not judged, with an agent that does not know OVN's meter"),
+        };
+        format!("{yes} of {all} in need of steering, {soon} soon{older}")
     }
 }
 
@@ -192,6 +226,7 @@ impl Report for CheckReport {
             "NODE",
             "BRIDGE",
             "NETWORKS",
+            "STEER",
             "RESUBMITS",
             "LIMIT",
             "ROOM",
@@ -214,8 +249,9 @@ impl Report for CheckReport {
         };
         let (over, near) = (number(Limit::Over), number(Limit::Near));
         let all = count(coverage.answered, "node");
+        lines.push(format!("\n{}", self.need_line(&all)));
         lines.push(format!(
-            "\n{over} of {all} over the limit of 4,096 resubmits, {near} near it"
+            "{over} of {all} over the limit of 4,096 resubmits, {near} near it"
         ));
         let errors = (self.nodes.iter())
             .flat_map(|(node, check)| check.errors.iter().map(move |error| (node, error)));

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use neighsteer_contract::need::Need;
 use neighsteer_contract::status::Problem;
 use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup};
 use serde::{Deserialize, Serialize};
@@ -103,6 +104,12 @@ pub(crate) struct AgentStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) resubmits: ByBridge<Resubmits>,
+    /// Whether the bridge needs steering.
+    #[serde(
+        deserialize_with = "or_default",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) need: ByBridge<Need<String>>,
     /// Whether our flows outlast the syncs of the bridge's manager.
     #[serde(
         deserialize_with = "or_default",

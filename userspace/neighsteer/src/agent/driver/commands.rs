@@ -114,6 +114,7 @@ impl Driver {
             settled: status.settled && active.iter().all(|bridge| lookups.contains_key(bridge)),
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
+            need: Some(self.neighbours.node_checks.needs.verdicts()),
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
             shared_lookup: Some(lookups),
             ..status

@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use neighsteer_contract::need::Load;
 use neighsteer_ovn::node_checks::{
-    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, port_faults,
+    Cost, Fault, Resubmits, Subject, Traces, common_matches, follower_matches, load, port_faults,
 };
 use tokio::task::JoinSet;
 
-use super::resubmits::{Missed, trace_probes};
+use super::resubmits::{Missed, trace_node_requests, trace_probes};
 use crate::{
     agent::errors::chain,
     audit::FollowerNoFlood,
@@ -33,6 +34,7 @@ pub(super) struct FlowResults {
     pub(super) traces: BTreeMap<Arc<str>, Traces>,
     pub(super) faults: Vec<Fault>,
     pub(super) resubmits: BTreeMap<Arc<str>, Resubmits>,
+    pub(super) loads: BTreeMap<Arc<str>, Load>,
     pub(super) missed: Missed,
     pub(super) costs: Costs,
 }
@@ -63,6 +65,7 @@ pub(super) async fn check_flows(
         }
         if let Some(resubmits) = traces.resubmits(&subject) {
             results.resubmits.insert(Arc::clone(bridge), resubmits);
+            (results.loads).insert(Arc::clone(bridge), load(&subject, &traces));
         }
         let missed = traces.beyond_limit(&subject.group);
         results.missed.insert(Arc::clone(bridge), missed);
@@ -104,6 +107,9 @@ async fn check_bridge(
     if resubmits > 0 || traces.has_losses(group) {
         let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;
         *cost += trace_probes(subject, &flows, traces, resubmits, &mut control).await?;
+        if is_retrace {
+            *cost += trace_node_requests(subject, traces, &mut control).await?;
+        }
     }
     if is_retrace {
         traces.are_outdated = false;

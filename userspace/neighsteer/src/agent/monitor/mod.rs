@@ -7,6 +7,7 @@ mod flow_check;
 pub(crate) mod frame_log;
 mod incident_log;
 pub(crate) mod kernel;
+pub(crate) mod needs;
 pub(crate) mod node_checks;
 mod poller;
 pub(crate) mod resubmits;

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use super::{
     daemons::DaemonClient,
     flow_check::{Allowance, FlowResults, check_flows},
+    needs::Needs,
     resubmits::Missed,
 };
 use crate::{
@@ -58,6 +59,7 @@ pub(crate) struct NodeChecks {
     ports: KnownPorts,
     pub(super) history: FaultHistory,
     pub(crate) resubmits: BTreeMap<Arc<str>, Resubmits>,
+    pub(crate) needs: Needs,
 }
 
 impl NodeChecks {
@@ -88,6 +90,7 @@ impl NodeChecks {
             ports: KnownPorts::default(),
             history: FaultHistory::default(),
             resubmits: BTreeMap::new(),
+            needs: Needs::new(connection),
         }
     }
 
@@ -121,6 +124,7 @@ impl NodeChecks {
     ) -> Option<Missed> {
         let now = self.clock.now().at;
         let missed = self.finish_check(budget);
+        self.needs.poll(&topology.groups, now);
         if self.flows.is_empty() {
             self.follow_topology(topology, rows, now);
             if now >= self.flows_due {
@@ -142,6 +146,7 @@ impl NodeChecks {
             .update(&Check::Flows, results.faults, began, ended);
         self.flows_due = ended.after(PAUSE_MS);
         (self.traces, self.resubmits) = (results.traces, results.resubmits);
+        self.needs.loads = results.loads;
         Some(results.missed)
     }
 

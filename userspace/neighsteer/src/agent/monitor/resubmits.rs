@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use neighsteer_ovn::node_checks::{Cost, Subject, Traces};
+use neighsteer_ovn::node_checks::{Cost, Subject, Traces, node_request_cost, node_requests};
 
 use crate::{
     audit::{
@@ -157,6 +157,26 @@ pub(crate) async fn trace_probes(
             }
         }
     }
+    Ok(cost)
+}
+
+/// Traces the requests for the node's address. They are expensive and decide no incident, so they take no turns with the
+/// probes.
+pub(crate) async fn trace_node_requests(
+    subject: &Subject,
+    traces: &mut Traces,
+    control: &mut impl Tracing,
+) -> anyhow::Result<Cost> {
+    let (group, datapath) = (&subject.group, DatapathPorts::default());
+    let (mut cost, mut requests) = (Cost::default(), Vec::new());
+    for fields in node_requests(group) {
+        let uplink = group.uplink.ofport.into();
+        let translated = translate(group, &subject.names, uplink, &fields, &datapath, control);
+        let (translation, deliveries) = translated.await?;
+        cost += Cost::of_trace(translation.lookups);
+        requests.push(node_request_cost(&translation, &deliveries));
+    }
+    traces.node_request = requests.into_iter().max_by_key(|request| request.resubmits);
     Ok(cost)
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::{Context as _, anyhow, bail};
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -69,6 +69,16 @@ impl Bundle {
             }
         })?;
         Ok(northbound)
+    }
+
+    pub(crate) fn meters(&self) -> anyhow::Result<Meters> {
+        let mut meters = Meters::default();
+        self.rows(parts::METERS, |change| {
+            if let Some(row) = &change.new {
+                meters.insert(&change.table, change.uuid, row);
+            }
+        })?;
+        Ok(meters)
     }
 
     /// The `MAC_Binding` rows of these ports in `part`, without unreadable rows and, on a DPU, IPv6 rows. Fails if the

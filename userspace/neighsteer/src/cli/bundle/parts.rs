@@ -38,6 +38,7 @@ pub(crate) const STATE: &str = "state.json";
 pub(crate) const SETTINGS: &str = "settings.json";
 pub(crate) const HOST: &str = "host.json";
 pub(crate) const ROUTING: &str = "rows/routing.jsonl";
+pub(crate) const METERS: &str = "rows/meters.jsonl";
 pub(crate) const STATIC_BINDINGS: &str = "rows/static-mac-bindings.jsonl";
 pub(crate) const BINDINGS: &str = "rows/mac-bindings.jsonl";
 /// The `MAC_Binding` rows some seconds later, recorded only if a follower's row differed: its update may have been in flight.

@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_ovn::node_checks::Meters;
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use serde::de::DeserializeOwned;
 
@@ -18,7 +19,7 @@ use crate::{
         clock::Clock,
         model::Model,
         monitor::{
-            kernel,
+            kernel, needs,
             resubmits::{Tracing, observe},
         },
     },
@@ -172,6 +173,14 @@ impl Source {
         match self {
             Self::Live { connection, .. } => live::northbound(connection, model).await,
             Self::Recorded { bundle, .. } => bundle.northbound(),
+        }
+    }
+
+    /// OVN's meters; empty if they cannot be read, as from the bundle of an earlier release.
+    pub(crate) async fn meters(&self) -> Meters {
+        match self {
+            Self::Live { connection, .. } => needs::read(connection).await,
+            Self::Recorded { bundle, .. } => bundle.meters().unwrap_or_default(),
         }
     }
 

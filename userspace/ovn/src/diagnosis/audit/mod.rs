@@ -48,7 +48,7 @@ use crate::{
 };
 
 /// The sender MAC of the traced frames: a locally administered address that no host has.
-const PROBE_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
+pub(super) const PROBE_MAC: Mac = Mac([0x02, 0x6e, 0x65, 0x69, 0x67, 0x68]);
 
 /// The audit result for one bridge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -9,7 +9,9 @@ mod daemons;
 mod fault;
 mod follower_replies;
 mod history;
+mod meters;
 mod mirroring;
+mod node_requests;
 mod ports;
 mod probes;
 mod resubmits;
@@ -24,12 +26,14 @@ pub use self::{
     fault::Fault,
     follower_replies::FollowerReply,
     history::{Check, FaultHistory},
+    meters::Meters,
     mirroring::not_mirrored,
+    node_requests::{node_request_cost, node_requests},
     ports::{KnownPorts, common_matches, follower_matches, port_faults},
     probes::{Probe, Subject},
     resubmits::Resubmits,
     traces::Traces,
-    verdict::verdict,
+    verdict::{load, verdict},
 };
 #[cfg(not(without_released))]
 pub use crate::released::node_checks::*;

@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::need::Meter;
+
 use crate::{
     diagnosis::audit::{Fields, PortNames, TrafficKind, neighbour_of, probes},
     ids::OfPort,
@@ -31,6 +33,8 @@ pub struct Subject {
     pub names: PortNames,
     /// The ports that do not `receive` or do not `forward`, if the caller has read them.
     pub blocked: BTreeMap<OfPort, &'static str>,
+    /// The meter for announcements, if the caller has read it.
+    pub meter: Meter,
     /// The name and VLAN of each secondary localnet network, by its patch port.
     pub(super) localnets: BTreeMap<Arc<str>, (String, Option<u16>)>,
 }
@@ -52,6 +56,7 @@ impl Subject {
             group: group.clone(),
             names: PortNames::of(rows, &group.bridge),
             blocked: BTreeMap::new(),
+            meter: Meter::NotRead,
             localnets: localnets(group, rows),
         }
     }

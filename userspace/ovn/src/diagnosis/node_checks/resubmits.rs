@@ -2,13 +2,11 @@
 
 use std::fmt;
 
+use neighsteer_contract::need;
 use serde::{Deserialize, Serialize};
 
 use super::fault::listed;
 use crate::diagnosis::audit::RESUBMIT_LIMIT;
-
-/// The percentage of the limit from which a bridge is near it, as in the alert and in `kubectl neighsteer check`.
-const NEAR: usize = 80;
 
 /// The resubmits of the most expensive ARP or NDP frame from a bridge's uplink.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +37,7 @@ impl Resubmits {
 }
 
 pub(super) const fn is_near(used: usize) -> bool {
-    used.saturating_mul(100) >= RESUBMIT_LIMIT * NEAR
+    need::is_near(used, RESUBMIT_LIMIT)
 }
 
 pub(super) fn on_vlan(vlan: Option<u16>) -> String {
@@ -62,15 +60,9 @@ impl fmt::Display for Resubmits {
         if !self.localnets.is_empty() {
             write!(f, ", mostly in the localnet {}", listed(&self.localnets))?;
         }
-        match (self.left, self.networks_left) {
-            (0, _) => Ok(()),
-            (left, None) => write!(f, "; {left} are left"),
-            (left, Some(0)) => write!(f, "; {left} are left, too few for another network"),
-            (left, Some(1)) => write!(f, "; {left} are left, enough for one more network"),
-            (left, Some(more)) => write!(
-                f,
-                "; {left} are left, enough for about {more} more networks"
-            ),
+        match self.left {
+            0 => Ok(()),
+            left => write!(f, "; {left} are left"),
         }
     }
 }

@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use neighsteer_contract::need;
+
 use super::{
     Fault, Probe, Resubmits, Subject,
     fault::{ADVERTISEMENTS, ARP_REPLIES, listed, networks_of},
@@ -83,6 +85,8 @@ pub struct Traces {
     bridge: Option<u64>,
     /// Whether something has changed since all probes were last traced.
     pub are_outdated: bool,
+    /// The most expensive request for the node's address, once these are traced.
+    pub node_request: Option<need::Cost>,
 }
 
 impl Traces {
@@ -188,7 +192,7 @@ impl Traces {
 
     /// The replies to trace behind followers' patch ports in this check; none unless the bridge is steered.
     pub fn follower_replies(&mut self, subject: &Subject) -> Vec<FollowerReply> {
-        if self.of_uplink().any(|(_, traced)| traced.is_steered) {
+        if self.is_steered() {
             self.followers.start(subject)
         } else {
             self.followers = FollowerReplies::default();
@@ -296,6 +300,11 @@ impl Traces {
             },
             advice: is_near(used).then(|| traced.advice()),
         })
+    }
+
+    /// Whether a steering flow takes a frame from the uplink.
+    pub(super) fn is_steered(&self) -> bool {
+        self.of_uplink().any(|(_, traced)| traced.is_steered)
     }
 
     /// How many followers fit on a bridge that has none, if each costs as much as the source.

@@ -1,9 +1,35 @@
-//! The verdict of `audit`: over the resubmit limit, near it, or room for so many networks.
+//! A bridge's traces as the input of the verdict, which says whether the bridge needs steering.
 
-use neighsteer_contract::audit::{Limit, Verdict};
+use neighsteer_contract::{
+    audit::{Limit, Verdict},
+    need::{Answer, Cost, Load},
+};
 
-use super::{Subject, Traces, resubmits::is_near};
+use super::{Subject, Traces};
 use crate::diagnosis::audit::{BridgeAudit, Finding, Lookups, RESUBMIT_LIMIT};
+
+/// The load of a bridge, by its traces.
+#[must_use]
+pub fn load(subject: &Subject, traces: &Traces) -> Load {
+    let (worst, is_steered) = (traces.resubmits(subject), traces.is_steered());
+    let by_source =
+        (traces.room_by_source()).filter(|_| !is_steered && subject.group.followers.is_empty());
+    let frames = worst.as_ref().map(|worst| Cost {
+        resubmits: worst.used,
+        room: worst.networks_left.or(by_source),
+    });
+    let localnet = worst.filter(|worst| !worst.localnets.is_empty());
+    Load {
+        routers: subject.group.routers().count(),
+        is_steered: Some(is_steered),
+        meter: subject.meter,
+        frames,
+        // The localnet ports get the request too, and then take most of its resubmits.
+        node_request: traces.node_request.filter(|_| localnet.is_none()),
+        is_estimate: false,
+        localnet_advice: localnet.and_then(|worst| worst.advice),
+    }
+}
 
 /// Judges a bridge by all of its traces. `bypasses` are the traced requests for service addresses.
 #[must_use]
@@ -12,9 +38,8 @@ pub fn verdict(
     traced: Option<(&Subject, &Traces)>,
     bypasses: &[Lookups],
 ) -> Verdict<String> {
-    let worst = traced
-        .and_then(|(subject, traces)| traces.resubmits(subject))
-        .unwrap_or_default();
+    let mut load = traced.map_or_else(Load::default, |(subject, traces)| load(subject, traces));
+    let worst = load.frames.unwrap_or_default();
     let used = audit.lookups.iter().chain(bypasses).map(|cost| {
         if cost.over_limit {
             RESUBMIT_LIMIT
@@ -22,78 +47,38 @@ pub fn verdict(
             cost.lookups.min(RESUBMIT_LIMIT - 1)
         }
     });
-    let used = used.fold(worst.used, usize::max);
-    let by_source = traced
-        .filter(|(subject, _)| !audit.steered && subject.group.followers.is_empty())
-        .and_then(|(_, traces)| traces.room_by_source());
     let by_bypasses = bypasses.iter().filter_map(|cost| {
         (RESUBMIT_LIMIT.saturating_sub(cost.lookups) * cost.routers).checked_div(cost.lookups)
     });
-    let room = by_bypasses
-        .chain(worst.networks_left)
-        .chain(by_source)
-        .min();
-    let has_fan_out = audit
-        .findings
-        .iter()
-        .any(|finding| matches!(finding, Finding::FanOut(_)));
+    let cost = Cost {
+        resubmits: used.fold(worst.resubmits, usize::max),
+        room: by_bypasses.chain(worst.room).min(),
+    };
+    load.frames = (cost.resubmits > 0).then_some(cost);
+    load.is_steered = Some(audit.steered);
+    load.localnet_advice
+        .take_if(|_| cost.resubmits > worst.resubmits);
 
-    let cost = format!("a frame takes up to {used} of {RESUBMIT_LIMIT} resubmits");
-    let advice = match &worst.advice {
-        Some(advice) if worst.used == used && !worst.localnets.is_empty() => advice.as_str(),
-        _ if audit.steered => "the bridge is steered, so see the findings and notes",
-        _ => "steering cures that",
+    let limit = match (cost.limit(), cost.room) {
+        (Limit::Below, None) if audit.steered && cost.resubmits > 0 => Limit::Steered,
+        (Limit::Below, None) => Limit::Unknown,
+        (limit, _) => limit,
     };
-    let (limit, text) = match room.map(room_for) {
-        _ if used == RESUBMIT_LIMIT => (
-            Limit::Over,
-            format!(
-                "is over the limit: a frame needs more than {RESUBMIT_LIMIT} resubmits; {advice}"
-            ),
-        ),
-        room if is_near(used) => {
-            let room = room
-                .map(|room| format!(", with {room}"))
-                .unwrap_or_default();
-            (
-                Limit::Near,
-                format!("is near the limit{room}: {cost}; {advice}"),
-            )
-        }
-        Some(room) if by_source.is_some() => (
-            Limit::Below,
-            format!("has {room}, if each costs as much as its only router: {cost}"),
-        ),
-        Some(room) => (Limit::Below, format!("has {room}: {cost}")),
-        None if used == 0 => (
-            Limit::Unknown,
-            "cannot be judged: no frame was traced".to_owned(),
-        ),
-        None if !audit.steered => (
-            Limit::Unknown,
-            "cannot be judged: the traced frames do not reach its gateway routers".to_owned(),
-        ),
-        None if has_fan_out => (
-            Limit::Steered,
-            "is steered, except for the fan-out in the findings, which was not traced".to_owned(),
-        ),
-        None => (
-            Limit::Steered,
-            format!("is steered: {cost}, for any number of networks"),
-        ),
-    };
+    let mut need = load.need();
+    let has_fan_out = (audit.findings.iter()).any(|finding| matches!(finding, Finding::FanOut(_)));
+    if need.answer == Answer::Steered && limit == Limit::Steered && has_fan_out {
+        need.summary += ", except for the fan-out in the findings, which was not traced";
+        need.reasons.clear();
+    }
     Verdict {
         limit,
-        resubmits: (used > 0).then_some(used),
-        room: if limit == Limit::Over { Some(0) } else { room },
-        description: format!("{} {text}", audit.bridge),
-    }
-}
-
-fn room_for(networks: usize) -> String {
-    match networks {
-        0 => "no room for another network".to_owned(),
-        1 => "room for one more network".to_owned(),
-        _ => format!("room for about {networks} more networks"),
+        resubmits: load.frames.map(|cost| cost.resubmits),
+        room: if limit == Limit::Over {
+            Some(0)
+        } else {
+            cost.room
+        },
+        description: format!("{} {need}", audit.bridge),
+        need: Some(need),
     }
 }

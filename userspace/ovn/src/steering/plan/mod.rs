@@ -44,7 +44,8 @@ pub use other_programs::{awaits_manager, foreign_gate, is_steered_by_others, man
 pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
 pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
-pub(crate) use service_scope::BYPASS_PRIORITY;
+#[doc(hidden)]
+pub use service_scope::BYPASS_PRIORITY;
 pub use service_scope::ServiceScope;
 #[doc(hidden)]
 pub use service_scope::is_service_priority;

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The priority of ovnkube-node's ARP bypass flows.
-pub(crate) const BYPASS_PRIORITY: u16 = 110;
+pub const BYPASS_PRIORITY: u16 = 110;
 
 /// The priority of our flows for requests for a service address. ovnkube-node has no flow in table
 /// 0 between 110 and 115.

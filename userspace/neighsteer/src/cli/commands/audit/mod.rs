@@ -9,10 +9,11 @@ use neighsteer_contract::audit::{Audit, Verdict};
 use neighsteer_ovn::node_checks::{Fault, verdict};
 use tokio::time::sleep;
 
+use super::plural::count;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, answers::bridge_audit, socket::Command},
-        monitor::resubmits::{Cached, measure, measure_frames},
+        monitor::resubmits::{Cached, measure, measure_frames, trace_node_requests},
     },
     audit::{self, BridgeAudit, FollowerNoFlood, RESUBMIT_LIMIT},
     cli::{
@@ -25,7 +26,8 @@ use crate::{
     },
     diagnosis::incidents::Cause,
     mirror::GroupMembers,
-    plan::{Gates, Install, is_steered_by_others, plan},
+    openflow::Flow,
+    plan::{BYPASS_PRIORITY, Gates, Install, MANAGER_COOKIE, is_steered_by_others, plan},
     topology::{BridgeGroup, Topology},
 };
 
@@ -37,13 +39,13 @@ const MAX_REPEATS: usize = 3;
 
 const OF_FIRST_RELEASE: &str = "the agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out is no fault of the node, and an upgrade ends it";
 const ONLY_OBSERVED: &str =
-    "the agent only observes, and no frame exceeds the limit: the fan-out is no fault yet";
+    "the agent only observes, so the fan-out is expected, and the exit code is 0";
 
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Needs no agent. Ends with a verdict for each bridge: over the resubmit limit, near it, or room for so many networks.
-Exit code 1 if there is a finding. While the agent only observes, the fan-out is listed, and counts only if a frame exceeds the limit.
+Needs no agent. Begins with a verdict for each bridge: whether it needs steering, by OVN's meter and the resubmit limit.
+Exit code 1 if there is a finding. While the agent only observes, the fan-out is listed, and counts only if a reply or an announcement exceeds the limit.
 
 Examples:
   neighsteer audit
@@ -112,6 +114,32 @@ impl Report {
             .collect()
     }
 
+    /// The findings as text. The usual flows of a bridge that is not steered share one line.
+    fn lines(&self) -> Vec<String> {
+        let (mut lines, mut usual) = (Vec::new(), Vec::new());
+        let findings = self.findings();
+        let not_steered = AnyFinding::Released(&audit::Finding::NotSteered);
+        for finding in findings.iter().filter(|finding| **finding != not_steered) {
+            match finding {
+                AnyFinding::Released(audit::Finding::FanOut(fan_out))
+                    if !self.audit.steered && is_usual(&fan_out.flow) =>
+                {
+                    usual.push(fan_out.routers);
+                }
+                _ => lines.push(finding.to_string()),
+            }
+        }
+        let first = match usual.iter().max() {
+            Some(routers) => Some(format!(
+                "not steered: the usual fan-out of OVN-Kubernetes copies ARP and NDP to up to {routers} gateway routers; \
+                 `--output json` lists its {}",
+                count(usual.len(), "flow")
+            )),
+            None => (findings.contains(&not_steered)).then(|| not_steered.to_string()),
+        };
+        first.into_iter().chain(lines).collect()
+    }
+
     fn json(&self) -> Audit<String, AnyFinding<'_>> {
         bridge_audit(
             &self.audit,
@@ -174,16 +202,17 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             })
         };
     output.report(&Vec::from_iter(audits.iter().map(Report::json)), |output| {
+        print_verdicts(&audits, output)?;
         print(&audits, output)?;
-        writeln!(output)?;
         if is_of_first_release {
+            writeln!(output)?;
             writeln!(output, "{OF_FIRST_RELEASE}")?;
         }
         if is_expected {
+            writeln!(output)?;
             writeln!(output, "{ONLY_OBSERVED}")?;
         }
-        let verdicts = audits.iter().map(|report| &report.verdict.description);
-        output.lines("verdict: ", verdicts)
+        Ok(())
     })?;
     Ok(Finding::if_any(
         has_faults(&audits) && !is_expected && !is_of_first_release,
@@ -232,7 +261,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         chosen => chosen?,
     };
     let mut control = source.control().await?;
-    let gates = Gates::new(true, true)?;
+    let (gates, meters) = (Gates::new(true, true)?, source.meters().await);
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
         let observed = control.observe(group, &model).await?;
@@ -279,9 +308,15 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             }
         }
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
-        let subject = subject_of(source, group, model.rows()).await;
-        let (traces, mut node_faults) =
+        let mut subject = subject_of(source, group, model.rows()).await;
+        subject.meter = meters.of(group);
+        let (mut traces, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
+        match trace_node_requests(&subject, &mut traces, &mut control).await {
+            // The bundle of an earlier release lacks these traces.
+            Err(error) if !error.is::<NotTraced>() => return Err(error),
+            _ => {}
+        }
         // The rules for a steered bridge say more exactly why it loses frames.
         if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
             node_faults.retain(|fault| !fault.is(Cause::FramesDropped));
@@ -326,6 +361,21 @@ pub(crate) fn chosen<'a>(
     Ok(groups)
 }
 
+/// Whether OVN-Kubernetes has written a flow. Its flows for services, and its last one, have other cookies.
+fn is_usual(flow: &Flow) -> bool {
+    flow.cookie == MANAGER_COOKIE || [0, BYPASS_PRIORITY].contains(&flow.priority)
+}
+
+fn print_verdicts(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
+    for Report { audit, verdict, .. } in audits {
+        if let Some(need) = &verdict.need {
+            writeln!(output, "verdict: {} {}", audit.bridge, need.summary)?;
+            output.lines("  ", need.reasons.iter())?;
+        }
+    }
+    writeln!(output)
+}
+
 fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
     for (position, report) in audits.iter().enumerate() {
         let audit = &report.audit;
@@ -333,7 +383,7 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             writeln!(output)?;
         }
         let bridge = &audit.bridge;
-        let findings = report.findings();
+        let findings = report.lines();
         match findings.len() {
             0 => writeln!(output, "bridge {bridge}: no findings")?,
             1 => writeln!(output, "bridge {bridge}: 1 finding")?,

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use neighsteer_ovn::node_checks::Meters;
 use tokio::time::sleep;
 
 use super::add_part::{Content, add, reason};
@@ -62,13 +63,21 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
         tracing::warn!(%error, "cannot read the representors");
     }
     let northbound = failure(bundle, Database::Northbound);
-    let routing = async {
+    let of_northbound = async |request| {
         northbound.clone()?;
-        let request = Northbound::request();
         let changes = live::fetch(connection, &model, Database::Northbound, request).await;
         encode(changes.map_err(reason)?)
     };
-    add(bundle, parts::ROUTING, routing.await);
+    add(
+        bundle,
+        parts::ROUTING,
+        of_northbound(Northbound::request()).await,
+    );
+    add(
+        bundle,
+        parts::METERS,
+        of_northbound(Meters::request()).await,
+    );
     let statics = async {
         northbound.clone()?;
         let left_out = &mut bundle.manifest.static_bindings_left_out;

@@ -16,7 +16,7 @@ use crate::{
     agent::{
         Connection,
         model::Model,
-        monitor::resubmits::{Tracing, trace_probes},
+        monitor::resubmits::{Tracing, trace_node_requests, trace_probes},
     },
     cli::{
         bundle::{
@@ -128,14 +128,9 @@ impl Recorder {
     ) -> anyhow::Result<()> {
         for group in &model.topology().groups {
             let subject = Subject::new(group, model.rows());
-            trace_probes(
-                &subject,
-                &[],
-                &mut node_checks::Traces::default(),
-                usize::MAX,
-                self,
-            )
-            .await?;
+            let mut traces = node_checks::Traces::default();
+            trace_probes(&subject, &[], &mut traces, usize::MAX, self).await?;
+            trace_node_requests(&subject, &mut traces, self).await?;
         }
         let record = async |bridge: &str, flow: &str| {
             // The time limit starts at the first trace: parsing the rows before it costs ovs-vswitchd nothing.

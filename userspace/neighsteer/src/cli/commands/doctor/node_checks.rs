@@ -1,10 +1,14 @@
-//! `doctor`'s lines for the checks of the node itself: ovn-controller, the paths on a bridge, and its resubmits.
+//! `doctor`'s lines for the checks of the node itself: ovn-controller, the paths on a bridge, its resubmits and its verdict.
 
-use neighsteer_ovn::node_checks::{Daemon, DaemonState, Subject};
+use neighsteer_contract::need::{Answer, Load};
+use neighsteer_ovn::node_checks::{Daemon, DaemonState, Subject, load};
 
 use super::report::Report;
 use crate::{
-    agent::Connection,
+    agent::{
+        Connection,
+        monitor::{needs, resubmits::trace_node_requests},
+    },
     audit::FollowerNoFlood,
     cli::client::{
         live,
@@ -46,7 +50,13 @@ pub(super) async fn check_bridge(
         return;
     };
     let check = format!("flows on {bridge}");
-    let (traces, faults) = match bridge_faults(subject, flows, flags.as_ref(), &mut control).await {
+    let checked = async {
+        let (mut traces, faults) =
+            bridge_faults(subject, flows, flags.as_ref(), &mut control).await?;
+        trace_node_requests(subject, &mut traces, &mut control).await?;
+        anyhow::Ok((traces, faults))
+    };
+    let (traces, faults) = match checked.await {
         Ok(checked) => checked,
         Err(error) => {
             return report.warn(check, format!("{error:#}"), "read the log of ovs-vswitchd");
@@ -66,5 +76,15 @@ pub(super) async fn check_bridge(
             Some(advice) => report.warn(check, &resubmits, advice),
             None => report.ok(check, resubmits),
         }
+    }
+    let load = Load {
+        meter: needs::read(connection).await.of(&subject.group),
+        ..load(subject, &traces)
+    };
+    let (check, need) = (format!("verdict on {bridge}"), load.need());
+    if need.answer == Answer::Yes && !will_steer {
+        report.warn(check, need, "start the agent with --steer");
+    } else {
+        report.ok(check, need);
     }
 }

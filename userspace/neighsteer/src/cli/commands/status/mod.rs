@@ -26,7 +26,9 @@ use crate::{
         output::{Finding, print::Output},
     },
     diagnosis::incidents::Cause,
-    mirror, redirect,
+    mirror,
+    plan::COOKIE,
+    redirect,
     scans::RATE,
     topology::UplinkPath,
 };
@@ -53,6 +55,7 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     status.set("problems", serde_json::to_value(&problems)?);
     output.report(&status, |output| {
         print(&status, output)?;
+        output.lines("", resubmits::verdicts(&status))?;
         output.lines("", resubmits::lines(&status))?;
         let (incidents, others): (Vec<_>, Vec<_>) =
             problems.iter().partition(|problem| problem.is_incident);
@@ -182,13 +185,13 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     let mut lines = vec![match (steering.flows, steering.no_flood_ports) {
         (0, 0) => "the agent has no flows on this bridge".to_owned(),
         (flows, ports) => format!(
-            "{}, {}",
-            count(flows, "flow"),
+            "{} with the cookie {COOKIE} (fallback flows have others), {}",
+            count(flows, "steering flow"),
             count(ports, "no-flood port")
         ),
     }];
     let verdict = match lasting {
-        Some(Lasting::Yes) => Some("the flows last: none was removed in the past minute"),
+        Some(Lasting::Yes) => Some("no other program has removed these flows in the past minute"),
         Some(Lasting::No) => Some(
             "the flows do not last: some were removed in the past minute, and steering has a short gap each time",
         ),
@@ -319,8 +322,8 @@ mod tests {
             "\
 agent 1.0.0 on a (pid 7) is steering and mirroring
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
-steering br-ex: 2 flows, 1 no-flood port
-steering br-ex: the flows last: none was removed in the past minute
+steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (fallback flows have others), 1 no-flood port
+steering br-ex: no other program has removed these flows in the past minute
 mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
 "
         );

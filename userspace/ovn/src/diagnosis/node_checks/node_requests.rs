@@ -1,0 +1,122 @@
+//! The resubmits of a request for the node's address. Every router that gets one answers it, so no ordinary frame costs
+//! more.
+
+use neighsteer_contract::need::Cost;
+
+use crate::{
+    diagnosis::audit::{Delivery, Fields, PROBE_MAC, RESUBMIT_LIMIT, Translation, neighbour_of},
+    model::{
+        frames::{Message, Neighbour},
+        topology::BridgeGroup,
+    },
+};
+
+/// For each address family, a neighbour's request to all hosts, and the unicast one with which it refreshes its entry.
+#[must_use]
+pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
+    let messages = [
+        (Message::ArpRequest, true),
+        (Message::NeighborSolicitation, false),
+    ];
+    let requests = messages.into_iter().filter_map(|(message, is_ipv4)| {
+        let node = (group.node_addresses.iter()).find(|address| address.is_ipv4() == is_ipv4)?;
+        Some(Neighbour {
+            message,
+            ..Neighbour::answer(group, neighbour_of(*node), PROBE_MAC)
+        })
+    });
+    let frames = requests.flat_map(|request| {
+        [
+            request.to_frame(),
+            request.to_unicast_frame(group.bridge_mac),
+        ]
+    });
+    frames.flatten().map(|frame| Fields::of(&frame)).collect()
+}
+
+/// One copy of a request behind a patch port.
+struct Copy {
+    lookups: usize,
+    is_for_router: bool,
+    is_cut_off: bool,
+}
+
+/// What a real request costs, from the trace of one of [`node_requests`].
+///
+/// The bridge learns a real sender's MAC, but not a traced one's, so it floods each traced answer. These floods do not
+/// count. A copy that they have pushed over the limit counts like a whole one.
+#[must_use]
+pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> Cost {
+    let (mut outside, mut copies, mut deliveries) = (0, Vec::new(), deliveries.iter());
+    for visit in &translation.visits {
+        let lookups = visit.steps.len();
+        match (visit.depth, copies.last_mut()) {
+            (0, _) => outside += lookups,
+            (1, _) => {
+                let delivery = (lookups > 1).then(|| deliveries.next()).flatten();
+                copies.push(Copy {
+                    lookups,
+                    is_for_router: delivery.is_some_and(|delivery| delivery.router.is_some()),
+                    is_cut_off: visit.cut_off,
+                });
+            }
+            (2, Some(copy)) => copy.lookups += lookups,
+            _ => {}
+        }
+    }
+    let of_routers = copies.iter().filter(|copy| copy.is_for_router);
+    let whole = of_routers
+        .map(|copy| copy.lookups)
+        .max()
+        .unwrap_or_default();
+    let lookups = |copy: &Copy| if copy.is_cut_off { whole } else { copy.lookups };
+    let resubmits = outside + copies.iter().map(lookups).sum::<usize>();
+    let routers = (copies.iter()).filter(|copy| copy.is_for_router || copy.is_cut_off);
+    // The source alone may get two copies.
+    let grows = routers.count() > 2;
+    Cost {
+        resubmits,
+        room: (RESUBMIT_LIMIT.saturating_sub(resubmits).checked_div(whole)).filter(|_| grows),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn floods_of_traced_answers_do_not_count_and_copies_beyond_the_limit_do() {
+        let trace = r#"bridge("br-ex")
+ 0. priority 10
+    NORMAL
+    bridge("br-int")
+         0. priority 100
+            resubmit(,8)
+         8. priority 50
+            output:1
+            bridge("br-ex")
+                 0. priority 10
+                    NORMAL
+                    bridge("br-int")
+                         0. priority 100
+                            resubmit(,8)
+                            >>>> over 4096 resubmit actions <<<<
+                    bridge("br-int")
+                            >>>> over 4096 resubmit actions <<<<
+    bridge("br-int")
+            >>>> over 4096 resubmit actions <<<<
+    bridge("br-int")
+            >>>> over 4096 resubmit actions <<<<
+"#;
+        let first = Delivery {
+            router: Some("GR_a".into()),
+            is_source: true,
+            port: "patch".into(),
+            lookups: 4,
+            learns: true,
+            cut_off: true,
+        };
+        let cost = node_request_cost(&Translation::parse(trace), &[first]);
+        assert_eq!((cost.resubmits, cost.room), (1 + 3 * 3, Some(1_362)));
+    }
+}
