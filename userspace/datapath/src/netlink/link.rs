@@ -6,7 +6,7 @@ use neighsteer_common::ids::Mac;
 use nix::{net::if_::if_nametoindex, sys::socket::SockProtocol};
 
 use super::{
-    message::{Request, attribute, malformed, read_text, read_u32},
+    message::{Request, attribute, malformed, read_text, read_u16, read_u32},
     socket::query,
 };
 use crate::hook::Mode;
@@ -19,6 +19,16 @@ const HEADER: usize = 16;
 const ADDRESS: u16 = 1;
 /// `IFLA_IFNAME`.
 const NAME: u16 = 3;
+/// `IFLA_LINK`.
+const PARENT: u16 = 5;
+/// `IFLA_LINKINFO`, and in it `IFLA_INFO_KIND` and `IFLA_INFO_DATA`.
+const INFO: u16 = 18;
+const INFO_KIND: u16 = 1;
+const INFO_DATA: u16 = 2;
+/// `IFLA_VLAN_ID`.
+const VLAN_ID: u16 = 1;
+/// `IFLA_LINK_NETNSID`: the parent is in another network namespace.
+const PARENT_NAMESPACE: u16 = 37;
 /// `IFLA_CARRIER_DOWN_COUNT`.
 const CARRIER_DOWN_COUNT: u16 = 48;
 /// `IFF_RUNNING`.
@@ -59,6 +69,30 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
         mac: mac.map(Mac),
     };
     Some((index, link))
+}
+
+/// The parent's index and the VLAN ID of each VLAN interface in this network namespace.
+///
+/// # Errors
+/// If the kernel gives no list.
+pub fn vlans() -> io::Result<Vec<(u32, u16)>> {
+    let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
+    let request = request.nested(INFO, &[(INFO_KIND, b"vlan\0")]);
+    let bodies = query(SockProtocol::NetlinkRoute, &request)?;
+    Ok(bodies.iter().filter_map(|body| read_vlan(body)).collect())
+}
+
+fn read_vlan(body: &[u8]) -> Option<(u32, u16)> {
+    let attributes = body.get(HEADER..)?;
+    let info = attribute(attributes, INFO)?;
+    // Without the module 8021q, the kernel ignores the request's filter.
+    if read_text(attribute(info, INFO_KIND)?) != "vlan"
+        || attribute(attributes, PARENT_NAMESPACE).is_some()
+    {
+        return None;
+    }
+    let id = read_u16(attribute(attribute(info, INFO_DATA)?, VLAN_ID)?)?;
+    Some((read_u32(attribute(attributes, PARENT)?)?, id))
 }
 
 /// Whether an interface is up and has a carrier, and how often it has lost the carrier.

@@ -17,9 +17,11 @@ mod watch;
 pub(crate) use ethtool::rx_vlan_offload;
 #[doc(hidden)]
 pub use filter::is_in_clsact;
-#[doc(hidden)]
-pub use link::carrier;
 pub(crate) use link::xdp;
 pub use link::{Link, LinkTable};
+#[doc(hidden)]
+pub use link::{carrier, vlans};
+#[doc(hidden)]
+pub use neighbour::all_neighbours;
 pub use neighbour::neighbours;
 pub use watch::{LinkWatch, LinkWatchEnded};

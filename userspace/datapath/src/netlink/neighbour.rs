@@ -23,6 +23,8 @@ const INTERFACE: u16 = 8;
 /// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: the states of an entry that the kernel is using. A stale
 /// entry is not among them.
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
+/// `NUD_STALE`.
+const STALE: u16 = 0x04;
 
 /// The MAC addresses in the kernel's neighbour table for an interface, by IP address. Only entries in the states
 /// REACHABLE, DELAY, PROBE and PERMANENT are included, so STALE entries are not.
@@ -30,6 +32,18 @@ const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 /// # Errors
 /// If there is no such interface, or the kernel gives no list.
 pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
+    in_states(interface, IN_USE)
+}
+
+/// Like [`neighbours`], with the STALE entries. The kernel makes such an entry for each host that it answers.
+///
+/// # Errors
+/// If there is no such interface, or the kernel gives no list.
+pub fn all_neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
+    in_states(interface, IN_USE | STALE)
+}
+
+fn in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> {
     let interface_index = if_nametoindex(interface)?;
     let request = Request::new(GET_NEIGHBOUR)
         .dump()
@@ -38,7 +52,7 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let neighbours = bodies.iter().filter_map(|body| {
         let is_here = read_u32(body.get(4..)?)? == interface_index;
-        let is_in_use = read_u16(body.get(8..)?)? & IN_USE != 0;
+        let is_wanted = read_u16(body.get(8..)?)? & states != 0;
         let attributes = body.get(HEADER..)?;
         let address = attribute(attributes, DESTINATION)?;
         let address = match *address {
@@ -46,7 +60,7 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
             _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
         };
         let mac = attribute(attributes, LINK_ADDRESS)?.try_into().ok()?;
-        (is_here && is_in_use).then_some((address, Mac(mac)))
+        (is_here && is_wanted).then_some((address, Mac(mac)))
     });
     Ok(neighbours.collect())
 }

@@ -16,7 +16,7 @@ use crate::{
     datapath::Direction,
     diagnosis::incidents::{
         AgentMode, Attempts, BindingGrowth, Bindings, BlindSpot, Carrier, Destinations, Forwarding,
-        NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
+        HostTraffic, NeighborTable, OwnAddresses, RequestTable, UplinkCounts,
     },
     gateway::{Gateway, NextHops},
     ids::Mac,
@@ -54,6 +54,7 @@ pub(super) struct Bridge {
     pub(super) blind_spot: Option<BlindSpot>,
     pub(super) carrier: Carrier,
     pub(super) own: OwnAddresses,
+    host_traffic: HostTraffic,
     /// The merged counts of a bond or of a patch port's interfaces; empty for a plain uplink.
     uplink: UplinkCounts,
     /// The totals at the last reading, by interface. Their `senders` and `events` have been moved out.
@@ -79,6 +80,7 @@ impl Bridge {
             blind_spot: None,
             carrier: Carrier::default(),
             own: OwnAddresses::default(),
+            host_traffic: HostTraffic::default(),
             uplink: UplinkCounts::default(),
             counted: BTreeMap::new(),
             host: BTreeMap::new(),
@@ -117,9 +119,7 @@ impl Bridge {
         if reading.interfaces.is_empty() {
             self.neighbors = NeighborTable::default();
         }
-        let mut counted = BTreeMap::new();
-        let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);
-        let mut behind_uplink = Vec::new();
+        let (mut counted, mut senders) = (BTreeMap::new(), Vec::new());
         for (interface, mut new) in reading.interfaces {
             events.take(
                 &group.bridge,
@@ -127,31 +127,40 @@ impl Bridge {
                 std::mem::take(&mut new.events),
                 now,
             );
+            let claims = std::mem::take(&mut new.senders).into_iter().map(|sender| {
+                claimed(
+                    &sender,
+                    (sender.direction == Direction::Ingress).then_some(&interface),
+                )
+            });
+            senders.push((Arc::clone(&interface), claims.collect()));
+            counted.insert(interface, new);
+        }
+        self.own.interfaces = reading.host_interfaces;
+        let of_host = self
+            .host_traffic
+            .remove(group, &self.own.interfaces, &mut senders);
+        let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);
+        let mut behind_uplink = Vec::new();
+        for (interface, senders) in senders {
             let is_uplink = group.counted_interfaces().any(|name| *name == interface);
             if is_uplink && group.uplink_path.is_some() {
-                let senders = std::mem::take(&mut new.senders).into_iter().map(|sender| {
-                    claimed(
-                        &sender,
-                        (sender.direction == Direction::Ingress).then_some(&interface),
-                    )
-                });
-                behind_uplink.push((Arc::clone(&interface), senders.collect()));
-                counted.insert(interface, new);
+                behind_uplink.push((interface, senders));
                 continue;
             }
             // A frame that leaves by another port than the uplink was counted when it came in, or is a pod's.
-            for sender in std::mem::take(&mut new.senders) {
-                match sender.direction {
-                    Direction::Ingress => incoming.push(claimed(&sender, Some(&interface))),
-                    Direction::Egress if is_uplink => leaving.push(claimed(&sender, None)),
-                    Direction::Egress => {}
+            for sender in senders {
+                match sender.port {
+                    Some(_) => incoming.push(sender),
+                    None if is_uplink => leaving.push(sender),
+                    None => {}
                 }
             }
             // A program that was reattached counts from zero.
-            let total = new.frames();
+            let total = counted.get(&interface).map_or(0, Counted::frames);
             let before = self.counted.get(&interface).map_or(total, Counted::frames);
-            frames += total.checked_sub(before).unwrap_or(total);
-            counted.insert(interface, new);
+            let new = total.checked_sub(before).unwrap_or(total);
+            frames += new.saturating_sub(of_host.get(&interface).copied().unwrap_or_default());
         }
         let (merged, more_frames) = self.uplink.read(group, behind_uplink);
         let senders = incoming.into_iter().chain(merged).chain(leaving);

@@ -7,11 +7,12 @@ use std::{
     sync::Arc,
 };
 
-use super::kernel;
+use super::{host_interfaces::Host, kernel};
 use crate::{
     datapath::{self, Checks, Counter, DatapathError, Direction, Event, Sender, netlink, read},
     diagnosis::incidents::{
-        Attempts, Destination, KernelTableUse, LinkState, RequestCounts, SenderCounts, VlanAddress,
+        Attempts, Destination, HostInterfaces, KernelTableUse, LinkState, RequestCounts,
+        SenderCounts, VlanAddress,
     },
     ids::Mac,
     time::Millis,
@@ -45,6 +46,7 @@ pub(super) struct BridgeReading {
     pub(super) host: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
     pub(super) host_addresses: Vec<IpAddr>,
+    pub(super) host_interfaces: HostInterfaces,
     /// The counts of requests that have left by the uplink's interfaces, concatenated; `None` if no interface is
     /// counted, or one cannot be read.
     pub(super) requests: Option<Vec<RequestCounts>>,
@@ -111,18 +113,19 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         })
     };
     // These may wait long for RTNL. They come first, so that `now_ns` is the time of the counters.
+    let all = Host::read();
     let hosts = bridges.iter().map(|(bridge, interfaces)| {
         let host = netlink::neighbours(bridge).unwrap_or_else(|error| {
             tracing::debug!(%bridge, %error, "the host's neighbours are not read");
             BTreeMap::new()
         });
-        (host, links(&interfaces.links).unwrap_or_default())
+        let beside = all.beside(bridge, interfaces.uplink.iter().chain(&interfaces.others));
+        (host, beside, links(&interfaces.links).unwrap_or_default())
     });
     let hosts: Vec<_> = hosts.collect();
-    let mut addresses = kernel::addresses();
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().zip(hosts);
-    let bridges = bridges.map(|((bridge, interfaces), (host, links))| {
+    let bridges = bridges.map(|((bridge, interfaces), (host, host_interfaces, links))| {
         // Requests are read before the senders, so that each request's reply is in the reading.
         let Interfaces { uplink, others, .. } = interfaces;
         let requests: Option<Vec<_>> = uplink.iter().map(|name| requests(name, bpffs)).collect();
@@ -143,7 +146,8 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         let reading = BridgeReading {
             interfaces: interfaces.collect(),
             host,
-            host_addresses: addresses.remove(&*bridge).unwrap_or_default(),
+            host_addresses: all.addresses(&bridge),
+            host_interfaces,
             requests,
             destinations,
             links,

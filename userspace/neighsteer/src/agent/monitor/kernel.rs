@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fs, net::IpAddr};
 
 use nix::{net::if_::if_indextoname, sys::socket::AddressFamily};
 
+use super::host_interfaces::Host;
 use crate::{
     datapath::netlink::neighbour_tables,
     diagnosis::incidents::{BusiestInterface, HostEntries, KernelTable, KernelTableUse},
@@ -95,27 +96,7 @@ impl Overflows {
 
 /// The host's addresses by interface.
 pub(crate) fn addresses() -> BTreeMap<String, Vec<IpAddr>> {
-    let all = nix::ifaddrs::getifaddrs()
-        .inspect_err(|error| tracing::debug!(%error, "the host's addresses are not read"));
-    let mut addresses = BTreeMap::<String, Vec<IpAddr>>::new();
-    for entry in all.into_iter().flatten() {
-        let Some(address) = entry.address else {
-            continue;
-        };
-        let ipv4 = address
-            .as_sockaddr_in()
-            .map(|socket| IpAddr::from(socket.ip()));
-        let ipv6 = address
-            .as_sockaddr_in6()
-            .map(|socket| IpAddr::from(socket.ip()));
-        // An IPv4 address may have a label, such as `br-ex:vip`.
-        let interface = entry.interface_name.split(':').next().unwrap_or_default();
-        addresses
-            .entry(interface.to_owned())
-            .or_default()
-            .extend(ipv4.or(ipv6));
-    }
-    addresses
+    Host::read().into_addresses()
 }
 
 /// Parses the column `title` of a file in `/proc/net/stat`, which has one hex value for each CPU.

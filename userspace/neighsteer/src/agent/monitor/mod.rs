@@ -5,6 +5,7 @@ mod counters;
 pub(crate) mod daemons;
 mod flow_check;
 pub(crate) mod frame_log;
+mod host_interfaces;
 mod incident_log;
 pub(crate) mod kernel;
 pub(crate) mod needs;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{FdbKey, NeighborTable};
-use crate::base::time::Millis;
+use crate::{base::time::Millis, ids::Mac};
 
 /// Number of FDB reads that must show a MAC at two ports for `mac-moves`. A single move shows in two at most.
 const READS: usize = 3;
@@ -142,6 +142,12 @@ impl Forwarding {
         self.last.ports.as_ref()?.get(&key)
     }
 
+    /// Whether the latest listing has an entry in this VLAN.
+    pub(crate) fn has_vlan(&self, vlan: u16) -> bool {
+        let all = (vlan, Mac([0; 6]))..=(vlan, Mac([0xff; 6]));
+        (self.last.ports.as_ref()).is_some_and(|ports| ports.range(all).next().is_some())
+    }
+
     /// The MACs that the bridge does not learn: they were missing, have sent a frame since, and are missing in two more
     /// listings. Two, because the frame may be newer than the first of them.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
@@ -161,10 +167,7 @@ impl Forwarding {
 mod tests {
     use super::*;
 
-    use crate::{
-        diagnosis::evidence::{SenderCounts, VlanAddress},
-        ids::Mac,
-    };
+    use crate::diagnosis::evidence::{SenderCounts, VlanAddress};
 
     const ONE: FdbKey = (0, Mac([2, 0, 0, 0, 0, 1]));
     const OTHER: FdbKey = (0, Mac([2, 0, 0, 0, 0, 2]));

@@ -10,6 +10,7 @@ mod claim;
 mod dispute;
 mod fdb_history;
 mod frame_counts;
+mod host_interfaces;
 mod neighbor_table;
 mod neighbour;
 mod node_objects;
@@ -34,6 +35,7 @@ pub use self::{
     claim::Claim,
     fdb_history::{FdbSnapshot, Forwarding},
     frame_counts::{FdbKey, RequestCounts, SenderCounts, VlanAddress},
+    host_interfaces::{ArpResponder, HostInterfaces, HostTraffic},
     neighbor_table::{NeighborTable, Rate},
     neighbour::Neighbour,
     own_addresses::OwnAddresses,

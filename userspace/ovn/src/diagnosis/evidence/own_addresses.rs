@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{
-    Claim, NeighborTable, Neighbour,
+    Claim, HostInterfaces, NeighborTable, Neighbour,
     claim::RECENT_MS,
     node_objects::{NodeObjects, disagreements},
 };
@@ -30,6 +30,9 @@ pub struct OwnAddresses {
     taken: BTreeMap<IpAddr, Claim>,
     /// The MACs that the host or a router has had within the last 20 s, each with the last reading that showed it.
     macs: BTreeMap<Mac, Millis>,
+    /// The host's other interfaces.
+    #[doc(hidden)]
+    pub interfaces: HostInterfaces,
     pub(crate) objects: NodeObjects,
     /// Since when the host, a follower or the Node object has differed from the source router in MAC or addresses.
     pub(crate) disagreed: Option<Millis>,

@@ -6,7 +6,9 @@ use std::{
     net::IpAddr,
 };
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::counted};
+use super::{
+    Cause, Diagnosis, Figures, Finding, Inspection, advice, finding::counted, other_interfaces,
+};
 use crate::{
     base::text::names,
     diagnosis::evidence::{Bindings, Claim, Dispute, DisputeKind, are_forwarders, is_link_local},
@@ -93,10 +95,16 @@ impl Inspection<'_> {
                 ),
             ),
         };
+        let (sender, advice) = match self.own.interfaces.macs.get(&mac) {
+            Some(name) if address.is_ipv4() => (
+                format!("this node's interface {name} ({mac})"),
+                other_interfaces::advice(name),
+            ),
+            _ => (self.own.objects.named(mac), advice),
+        };
         let diagnosis = Diagnosis {
             what: format!(
-                "{} claims {address}, which is {whose} ({own}), in {}",
-                self.own.objects.named(mac),
+                "{sender} claims {address}, which is {whose} ({own}), in {}",
                 counted(frames, "frame")
             ),
             effect: effect.to_owned(),

@@ -68,7 +68,10 @@ impl Inspection<'_> {
         }
         // A full table evicts hosts that send, and a stalled switch learns nothing.
         let is_evidence = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
-        for (_, mac) in forwarding.not_learnt().filter(|_| is_evidence) {
+        // Another VLAN may end before the bridge: at a pod's VLAN interface, or at a port that does not trunk it.
+        let is_switched = |vlan: u16| vlan == self.gateway.vlan() || forwarding.has_vlan(vlan);
+        let missing = forwarding.not_learnt();
+        for (_, mac) in missing.filter(|(vlan, _)| is_evidence && is_switched(*vlan)) {
             let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
                 effect: format!("{bridge} floods frames for this host to all ports"),

@@ -115,6 +115,7 @@ impl Inspection<'_> {
         self.addresses(&mut found);
         self.resolution(&mut found);
         self.silent_hosts(&mut found);
+        self.other_interfaces(&mut found);
         self.routes(&mut found);
         self.identity(&mut found);
         found.extend(self.mirror_full());

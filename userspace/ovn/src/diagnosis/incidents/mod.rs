@@ -23,6 +23,7 @@ mod no_answer;
 mod no_carrier;
 mod node_identity;
 mod old_mac;
+mod other_interfaces;
 mod rate_limit;
 mod scan;
 mod silent_host;
@@ -51,10 +52,12 @@ pub use self::{
     no_carrier::{Carrier, LinkState},
     unrepaired::Unrepaired,
 };
+#[doc(hidden)]
+pub use super::evidence::{
+    ArpResponder, BlindSpot, Destination, Destinations, HostInterfaces, HostTraffic, ProbeReplies,
+};
 pub use super::evidence::{
     Attempts, BindingTable, Bindings, Claim, FdbKey, FdbSnapshot, Forwarding, InterfaceSenders,
     NeighborTable, Neighbour, OwnAddresses, Rate, RequestCounts, RequestTable, SenderCounts,
     UplinkCounts, VlanAddress,
 };
-#[doc(hidden)]
-pub use super::evidence::{BlindSpot, Destination, Destinations, ProbeReplies};

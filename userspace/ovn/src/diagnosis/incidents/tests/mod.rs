@@ -6,6 +6,7 @@ mod disputes;
 mod findings;
 mod identity;
 mod list;
+mod own_node;
 mod probes;
 mod recorded;
 mod replies;

@@ -1,0 +1,140 @@
+//! Reads the host's interfaces: their MACs, addresses and VLANs, and which of them answer ARP for others. Blocks.
+
+use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc};
+
+use nix::{
+    ifaddrs::getifaddrs,
+    net::if_::{InterfaceFlags, if_nametoindex},
+    sys::socket::SockaddrStorage,
+};
+
+use crate::{
+    datapath::netlink,
+    diagnosis::incidents::{ArpResponder, HostInterfaces},
+    ids::Mac,
+    topology::Prefix,
+};
+
+#[derive(Debug, Default)]
+struct Interface {
+    mac: Option<Mac>,
+    networks: Vec<Prefix>,
+    /// Whether the interface has a carrier, and uses ARP.
+    has_arp: bool,
+}
+
+/// All interfaces of this network namespace at one moment.
+#[derive(Debug)]
+pub(super) struct Host(BTreeMap<Arc<str>, Interface>);
+
+impl Host {
+    pub(super) fn read() -> Self {
+        let all = getifaddrs()
+            .inspect_err(|error| tracing::debug!(%error, "the host's addresses are not read"));
+        let mut interfaces = BTreeMap::<Arc<str>, Interface>::new();
+        for entry in all.into_iter().flatten() {
+            let Some(address) = entry.address else {
+                continue;
+            };
+            // An IPv4 address may have a label, such as `br-ex:vip`.
+            let name = entry.interface_name.split(':').next().unwrap_or_default();
+            let interface = interfaces.entry(name.into()).or_default();
+            if let Some(link) = address.as_link_addr() {
+                interface.mac = link.addr().map(Mac).filter(|mac| mac.0 != [0; 6]);
+                interface.has_arp = entry.flags.contains(InterfaceFlags::IFF_RUNNING)
+                    && !entry.flags.contains(InterfaceFlags::IFF_NOARP);
+            } else if let Some(address) = ip(&address) {
+                let length = match entry.netmask.as_ref().and_then(ip) {
+                    Some(IpAddr::V4(mask)) => mask.to_bits().count_ones(),
+                    Some(IpAddr::V6(mask)) => mask.to_bits().count_ones(),
+                    None => 0,
+                };
+                let length = u8::try_from(length).unwrap_or_default();
+                interface.networks.push(Prefix { address, length });
+            }
+        }
+        Self(interfaces)
+    }
+
+    /// The addresses of one interface.
+    pub(super) fn addresses(&self, name: &str) -> Vec<IpAddr> {
+        self.networks(name).map(|network| network.address).collect()
+    }
+
+    fn networks(&self, name: &str) -> impl Iterator<Item = &Prefix> {
+        let interface = self.0.get(name).into_iter();
+        interface.flat_map(|interface| &interface.networks)
+    }
+
+    /// The interfaces other than `bridge`. `ports` are those on which a program counts for that bridge.
+    pub(super) fn beside<'a>(
+        &self,
+        bridge: &str,
+        ports: impl Iterator<Item = &'a Arc<str>>,
+    ) -> HostInterfaces {
+        let mut host = HostInterfaces::default();
+        let shares_subnet = |other: &Prefix| {
+            other.address.is_ipv4() && self.networks(bridge).any(|own| own.contains(other.address))
+        };
+        for (name, interface) in self.0.iter().filter(|(name, _)| ***name != *bridge) {
+            host.addresses
+                .extend(interface.networks.iter().map(|network| network.address));
+            let Some(mac) = interface.mac else { continue };
+            // A bond and its members have one MAC. The interface with the addresses is the one to name.
+            if !interface.networks.is_empty() || !host.macs.contains_key(&mac) {
+                host.macs.insert(mac, Arc::clone(name));
+            }
+            if interface.has_arp
+                && interface.networks.iter().any(shares_subnet)
+                && answers_for_others(name)
+            {
+                let neighbours = netlink::all_neighbours(name).unwrap_or_default();
+                host.responders.push(ArpResponder {
+                    name: Arc::clone(name),
+                    mac,
+                    neighbours: neighbours.into_keys().filter(IpAddr::is_ipv4).collect(),
+                });
+            }
+        }
+        // Without the module 8021q there is no VLAN interface, and the kernel would list all others.
+        if fs::exists("/proc/thread-self/net/vlan").unwrap_or(true) {
+            let ports = ports.filter_map(|name| Some((if_nametoindex(&**name).ok()?, name)));
+            let ports: BTreeMap<_, _> = ports.collect();
+            let vlans = netlink::vlans()
+                .inspect_err(|error| tracing::debug!(%error, "the host's VLANs are not read"));
+            let vlans = vlans.into_iter().flatten();
+            host.vlans.extend(
+                vlans.filter_map(|(parent, id)| Some((Arc::clone(ports.get(&parent)?), id))),
+            );
+        }
+        host
+    }
+
+    pub(super) fn into_addresses(self) -> BTreeMap<String, Vec<IpAddr>> {
+        let names = self.0.keys();
+        names
+            .map(|name| (name.to_string(), self.addresses(name)))
+            .collect()
+    }
+}
+
+fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    let ipv4 = address.as_sockaddr_in().map(|socket| socket.ip().into());
+    ipv4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+}
+
+/// Whether an interface answers ARP requests for another's address, although that one has the route to the sender.
+fn answers_for_others(interface: &str) -> bool {
+    // The kernel uses the higher of the two values.
+    let setting = |name: &str| {
+        let [all, own] = ["all", interface].map(|scope| {
+            let text = fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{scope}/{name}"));
+            text.ok()?.trim().parse::<u8>().ok()
+        });
+        Some(all?.max(own?))
+    };
+    matches!(
+        ["arp_ignore", "arp_filter", "rp_filter"].map(setting),
+        [Some(0 | 3), Some(0), Some(0 | 2)]
+    )
+}

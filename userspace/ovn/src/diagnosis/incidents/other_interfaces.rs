@@ -1,0 +1,73 @@
+//! Other interfaces of this node in the bridge's subnet: they are no neighbours, and can take the node's traffic.
+
+use std::net::IpAddr;
+
+use super::{ArpResponder, Cause, Diagnosis, Figures, Finding, Inspection};
+use crate::{base::text::names, ids::Mac};
+
+/// The advice for an interface that answers for the node's address.
+pub(super) fn advice(interface: &str) -> String {
+    format!(
+        "set the sysctls net.ipv4.conf.all.arp_ignore=1 and net.ipv4.conf.all.arp_announce=2, or move {interface} to another subnet"
+    )
+}
+
+impl Inspection<'_> {
+    /// Removes the conflicts between the host's own MACs about an address of another of its interfaces. Replaces
+    /// `silent-host` by `node-address-taken` if the host may send its answers to such an interface.
+    pub(super) fn other_interfaces(&self, found: &mut Vec<Finding>) {
+        let host = &self.own.interfaces;
+        let is_own = |mac: &Mac| host.macs.contains_key(mac) || self.own.is_own_mac(*mac);
+        found.retain(|finding| {
+            let address = finding.diagnosis.subject.address();
+            let is_internal = matches!(finding.cause(), Cause::AddressDisputed | Cause::OldMac)
+                && address.is_some_and(|address| host.addresses.contains(&address))
+                && finding
+                    .figures
+                    .iter()
+                    .flat_map(|figures| &figures.macs)
+                    .all(is_own);
+            !is_internal
+        });
+        let mut own = self.evidence.group.node_addresses.iter().copied();
+        let Some(own) = own.find(IpAddr::is_ipv4) else {
+            return;
+        };
+        for responder in &host.responders {
+            let is_diverted = |finding: &mut Finding| {
+                let address = finding.diagnosis.subject.address();
+                finding.cause() == Cause::SilentHost
+                    && address.is_some_and(|ip| responder.neighbours.contains(&ip))
+            };
+            let diverted = found.extract_if(.., is_diverted);
+            let hosts =
+                Vec::from_iter(diverted.filter_map(|finding| finding.diagnosis.subject.address()));
+            let is_named = |finding: &Finding| {
+                finding.cause() == Cause::NodeAddressTaken
+                    && finding.diagnosis.subject.address() == Some(own)
+            };
+            if !hosts.is_empty() && !found.iter().any(is_named) {
+                found.push(self.diverted(own, responder, &hosts));
+            }
+        }
+    }
+
+    fn diverted(&self, own: IpAddr, responder: &ArpResponder, hosts: &[IpAddr]) -> Finding {
+        let (ArpResponder { name, mac, .. }, bridge) = (responder, &self.evidence.group.bridge);
+        let silent = names(hosts.iter().map(|host| self.named(*host)));
+        let diagnosis = Diagnosis {
+            what: format!(
+                "this node's interface {name} ({mac}) also answers ARP for {own}, the address of {bridge}, and nothing comes back to {bridge} from {silent}"
+            ),
+            effect: format!(
+                "hosts that learn this MAC send the pods' packets to {name}, where they are lost"
+            ),
+            advice: format!("{}; if the loss goes on, check {silent}", advice(name)),
+            ..self.about(Cause::NodeAddressTaken, own)
+        };
+        diagnosis.with(Figures {
+            macs: vec![*mac],
+            ..Figures::of(hosts.len(), "hosts")
+        })
+    }
+}

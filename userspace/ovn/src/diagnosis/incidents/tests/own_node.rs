@@ -1,0 +1,98 @@
+//! Frames and losses whose cause is on this node, and not at a neighbour.
+
+use super::*;
+
+const GATEWAY: &str = "172.18.0.1";
+
+impl Segment {
+    /// Pings that a host has answered before get no answer. Returns the open incidents, each as one line.
+    fn lose_pings(&mut self, address: &str) -> Vec<String> {
+        self.attempts = vec![Attempts {
+            address: ip(address),
+            mac: A,
+            count: 5,
+            first: self.now.at,
+            last: self.now.at.after(2 * PERIOD),
+            has_answered: true,
+            silent_since: Some(self.now.at),
+        }];
+        self.pass(2);
+        let issues = self.incidents.open().map(|incident| &incident.issue);
+        Vec::from_iter(
+            issues.map(|issue| format!("{}: {}; {}", issue.cause, issue.what, issue.advice)),
+        )
+    }
+
+    /// Gives the host the interface eth2, with the MAC `B`.
+    fn with_second_card(answered: &[&str]) -> Self {
+        let mut segment = Self::new();
+        segment.own.interfaces = HostInterfaces {
+            macs: [(B, "eth2".into())].into(),
+            addresses: [ip("172.18.0.4")].into(),
+            responders: vec![ArpResponder {
+                name: "eth2".into(),
+                mac: B,
+                neighbours: answered.iter().map(|address| ip(address)).collect(),
+            }],
+            ..HostInterfaces::default()
+        };
+        segment
+    }
+}
+
+#[test]
+fn a_second_card_is_named_in_place_of_a_silent_host_that_it_has_answered() {
+    for (answered, expected) in [
+        (
+            &[GATEWAY][..],
+            "node-address-taken: this node's interface eth2",
+        ),
+        (&[], "silent-host: "),
+    ] {
+        let open = Segment::with_second_card(answered).lose_pings(GATEWAY);
+        assert!(
+            matches!(&*open, [only] if only.starts_with(expected)),
+            "{open:?}"
+        );
+    }
+}
+
+#[test]
+fn a_second_card_may_share_its_own_address_with_the_bridge_but_not_that_of_the_node() {
+    let mut segment = Segment::with_second_card(&[]);
+    let (mac, own) = (segment.group.bridge_mac, segment.group.node_addresses[0]);
+    for _ in 0..8 {
+        segment.send(ip("172.18.0.4"), mac, None, [0, 1, 0]);
+        segment.answer("172.18.0.4", B, 1);
+        assert_eq!(segment.pass(1), []);
+    }
+    segment.send(own, B, Some("eth1"), [1, 0, 0]);
+    let issue = segment.pass(1).remove(0).issue;
+    assert!(
+        issue.what.starts_with("this node's interface eth2")
+            && issue.advice.contains("arp_announce"),
+        "{issue:?}"
+    );
+}
+
+#[test]
+fn a_host_is_not_learnt_only_on_a_vlan_that_the_bridge_switches() {
+    for (learnt_vlan, incidents) in [(0, 0), (300, 1)] {
+        let mut segment = Segment::new();
+        for _ in 0..5 {
+            segment.sent.clear();
+            segment.answer("10.3.0.9", A, 1);
+            segment.sent[0].place.vlan = 300;
+            let snapshot = FdbSnapshot {
+                entries: 1,
+                most: 8_192,
+                ports: Some([((learnt_vlan, B), "eth1".into())].into()),
+            };
+            segment
+                .forwarding
+                .take(snapshot, &segment.book, Millis(segment.now.at.0 - 1));
+            segment.pass(1);
+        }
+        assert_eq!(segment.open().len(), incidents, "{learnt_vlan}");
+    }
+}
