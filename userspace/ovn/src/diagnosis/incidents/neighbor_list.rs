@@ -116,7 +116,11 @@ impl Inspection<'_> {
             .flat_map(|rows| rows.addresses(MAX_NEIGHBOURS));
         let places = known.chain(asked.keys().copied()).map(own);
         let seen = book.neighbours().map(|(place, _)| *place);
-        let places: BTreeSet<VlanAddress> = seen.chain(places).collect();
+        // A host that checks whether its address is free sends from the unspecified one.
+        let places = seen
+            .chain(places)
+            .filter(|place| !place.address.is_unspecified());
+        let places: BTreeSet<VlanAddress> = places.collect();
         let listed = places.into_iter().map(|place| {
             let VlanAddress { vlan, address } = place;
             let is_own = vlan == own_vlan;

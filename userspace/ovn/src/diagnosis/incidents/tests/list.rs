@@ -29,3 +29,14 @@ fn a_masquerade_address_is_listed_as_this_nodes() {
     let own = Some(crate::diagnosis::incidents::Role::ThisNode);
     assert_eq!(roles, addresses.map(|address| (address, own)));
 }
+
+#[test]
+fn duplicate_address_detection_adds_no_neighbour() {
+    let mut segment = Segment::new();
+    for address in ["::", "0.0.0.0", "172.18.0.9"] {
+        segment.send(ip(address), A, Some("eth1"), [1, 0, 0]);
+    }
+    segment.pass(1);
+    let listed = segment.records.iter().map(|(listed, _)| listed.address);
+    assert_eq!(Vec::from_iter(listed), [ip("172.18.0.9")]);
+}
