@@ -36,7 +36,9 @@ impl Inspection<'_> {
         for responder in &host.responders {
             let is_diverted = |finding: &mut Finding| {
                 let address = finding.diagnosis.subject.address();
+                let mut macs = finding.figures.iter().flat_map(|figures| &figures.macs);
                 finding.cause() == Cause::SilentHost
+                    && macs.all(|mac| self.local_port(*mac).is_none())
                     && address.is_some_and(|ip| responder.neighbours.contains(&ip))
             };
             let diverted = found.extract_if(.., is_diverted);

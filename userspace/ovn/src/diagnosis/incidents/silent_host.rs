@@ -3,7 +3,7 @@
 //! No ARP or NDP frame shows this until OVN probes the row. The evidence is the node's own TCP SYNs and echo requests.
 //! A reply to ARP or NS does not outweigh it: a switch may send that from its table.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use super::{Cause, Diagnosis, Figures, Finding, Inspection, finding::counted};
 use crate::{
@@ -188,6 +188,16 @@ impl Inspection<'_> {
         (is_only_requests && replier.last_answer? < claim.last).then_some(replier.mac)
     }
 
+    /// The localnet port or other port of this node behind which the bridge has learnt a MAC.
+    pub(super) fn local_port(&self, mac: Mac) -> Option<&Arc<str>> {
+        let group = self.evidence.group;
+        let port = self.evidence.forwarding.port((self.gateway.vlan(), mac))?;
+        let localnets = group.secondary.iter().map(|port| &port.name);
+        localnets
+            .chain(&group.other_ports)
+            .find(|name| *name == port)
+    }
+
     fn silent_host(
         &self,
         address: IpAddr,
@@ -228,7 +238,18 @@ impl Inspection<'_> {
         } else {
             format!("if this node sends to no other remote address, only {destination} may be down")
         };
-        let (what, effect, advice) = if self.is_resolved_meanwhile(address, attempts) {
+        let (what, effect, advice) = if let Some(port) = self.local_port(mac) {
+            let group = self.evidence.group;
+            (
+                format!(
+                    "packets for {name} leave {} by {}, but {mac} is behind {port}: {sent}",
+                    group.bridge,
+                    group.uplink_name()
+                ),
+                format!("the pods that send them cannot reach {address}"),
+                "no flow takes their network's packets to a localnet pod or another port of the same bridge: move one of the two to another node".to_owned(),
+            )
+        } else if self.is_resolved_meanwhile(address, attempts) {
             (
                 format!(
                     "{protocol} for {name} is answered, packets are not (MAC {mac}{known}): {sent}"

@@ -96,3 +96,22 @@ fn a_host_is_not_learnt_only_on_a_vlan_that_the_bridge_switches() {
         assert_eq!(segment.open().len(), incidents, "{learnt_vlan}");
     }
 }
+
+#[test]
+fn packets_that_leave_by_the_uplink_for_a_localnet_pod_of_this_node_do_not_show_that_it_is_down() {
+    let group = crate::fixtures::Recorded::EGRESS_IP.topology().groups[0].clone();
+    let port = Arc::clone(&group.secondary[0].name);
+    let mut segment = Segment::of(group);
+    let snapshot = FdbSnapshot {
+        ports: Some([((0, A), Arc::clone(&port))].into()),
+        ..FdbSnapshot::default()
+    };
+    segment
+        .forwarding
+        .take(snapshot, &segment.book, segment.now.at);
+    let [text] = segment.lose_pings("172.18.0.9").try_into().unwrap();
+    assert!(
+        text.contains(&format!("is behind {port}")) && text.ends_with("to another node"),
+        "{text}"
+    );
+}
