@@ -117,6 +117,7 @@ impl Inspection<'_> {
         self.silent_hosts(&mut found);
         self.other_interfaces(&mut found);
         self.routes(&mut found);
+        self.cut_off(&mut found);
         self.identity(&mut found);
         found.extend(self.mirror_full());
         merge_by_cause(found, |address| self.is_next_hop(address))

@@ -9,6 +9,7 @@ mod affected;
 mod bfd_down;
 mod binding_growth;
 mod cause;
+mod cut_off;
 mod fdb_faults;
 mod finding;
 mod flood;

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::text::names,
-    diagnosis::evidence::{Series, Target},
+    diagnosis::evidence::{Series, Target, is_link_local},
     model::constants::{BUFFER_TIMEOUT_MS, PROBE_INTERVAL_SIXTEENTHS},
 };
 
@@ -316,7 +316,11 @@ impl Inspection<'_> {
     }
 
     /// «on VLAN N» or «untagged», if frames of an address have come in outside the routers' VLAN within the last 10 s.
-    fn other_vlan(&self, address: IpAddr) -> Option<String> {
+    /// Each VLAN has link-local addresses of its own.
+    pub(super) fn other_vlan(&self, address: IpAddr) -> Option<String> {
+        if is_link_local(address) {
+            return None;
+        }
         let vlans = self.evidence.book.vlans_of(address, self.now.at);
         let vlan = vlans
             .into_iter()

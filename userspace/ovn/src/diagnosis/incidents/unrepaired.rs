@@ -29,6 +29,14 @@ impl Unrepaired {
         let last_reading = std::mem::replace(&mut self.last_reading, now);
         let mut former = std::mem::take(&mut self.kept);
         for finding in &*found {
+            if let Some(figures) = finding
+                .figures
+                .as_ref()
+                .filter(|figures| figures.is_next_hop)
+            {
+                // The next hop's finding stands for these too.
+                former.retain(|address, _| !figures.addresses.contains(address));
+            }
             let Some(address) = finding.diagnosis.subject.address() else {
                 continue;
             };

@@ -115,3 +115,56 @@ fn packets_that_leave_by_the_uplink_for_a_localnet_pod_of_this_node_do_not_show_
         "{text}"
     );
 }
+
+/// The incidents while pods try the gateway, 3 known and 12 unknown hosts, and none answers.
+fn incidents_without_answers(meanwhile: impl Fn(&mut Segment)) -> Vec<Incident> {
+    let mut segment = Segment::new();
+    segment.group.on_link = Arc::new(OnLink::new(
+        ["172.18.0.3/16".parse().unwrap()],
+        [ip(GATEWAY)],
+    ));
+    for host in 10..13 {
+        segment.answer(&format!("172.18.0.{host}"), A, 1);
+    }
+    let mut changes = segment.pass(1);
+    for _ in 0..8 {
+        for host in (10..25).chain([1]) {
+            segment.request([172, 18, 0, host].into(), 2);
+        }
+        meanwhile(&mut segment);
+        changes.extend(segment.pass(1));
+    }
+    changes
+}
+
+#[test]
+fn a_wrong_gateway_vlan_is_one_incident() {
+    let [silent] = incidents_without_answers(|_| {}).try_into().unwrap();
+    assert_eq!(
+        (silent.cause(), &*silent.issue.subject),
+        (Cause::NoAnswer, GATEWAY)
+    );
+    assert!(silent.issue.advice.contains("gateway VLAN") && silent.figures.unwrap().is_next_hop);
+    let seen = incidents_without_answers(|segment| {
+        segment.answer(GATEWAY, B, 1);
+        segment.sent.last_mut().unwrap().place.vlan = 100;
+    });
+    assert!(
+        matches!(&*seen, [only] if only.issue.advice.ends_with("172.18.0.1 sends on VLAN 100")),
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn while_one_neighbour_sends_a_dead_gateway_hides_no_other_incident() {
+    let incidents = incidents_without_answers(|segment| {
+        let uplink = Arc::clone(segment.group.uplink_name());
+        segment.send(ip("172.18.0.99"), B, Some(&uplink), [1, 0, 0]);
+    });
+    assert!(
+        incidents
+            .iter()
+            .any(|incident| incident.cause() == Cause::Scan),
+        "{incidents:?}"
+    );
+}

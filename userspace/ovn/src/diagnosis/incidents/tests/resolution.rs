@@ -149,6 +149,9 @@ fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
             );
         }
         segment.request(hop, 1);
+        // Without any live neighbour, the routers would count as cut off.
+        let uplink = Arc::clone(segment.group.uplink_name());
+        segment.send(ip("10.0.0.9"), A, Some(&uplink), [1, 0, 0]);
         segment.pass(1);
         assert!(segment.requests.targets().count() <= 4_097);
     }

@@ -1,0 +1,127 @@
+//! One `no-answer` for routers that reach no host at all, as on a wrong VLAN, in place of an incident for each.
+
+use std::net::IpAddr;
+
+use super::{
+    Cause, Finding, Inspection,
+    finding::{MAX_LISTED, counted},
+    no_answer::REPLY_TIMEOUT_MS,
+};
+use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
+
+const EFFECTS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
+
+impl Inspection<'_> {
+    /// If a next hop does not answer or a host is on another VLAN, and no neighbour has sent anything since, merges all
+    /// findings about missing answers into that one.
+    pub(super) fn cut_off(&self, found: &mut Vec<Finding>) {
+        let is_effect = |finding: &Finding| EFFECTS.contains(&finding.cause());
+        let address_of = |finding: &Finding| finding.diagnosis.subject.address();
+        // Without a program, nothing shows whether other hosts send.
+        let Some(requests) = self.requests else {
+            return;
+        };
+        // `scan` needs one reading less than `no-answer`, so it waits for a next hop's verdict.
+        let is_undecided = |hop| {
+            let series = requests.target(hop).and_then(|target| target.unanswered);
+            series.is_some_and(|series| {
+                self.now.at.since(series.since) < 2 * REPLY_TIMEOUT_MS
+                    && series.span_ms() < REPLY_TIMEOUT_MS
+                    && self.last_frame_of_a_neighbour() < Some(series.since)
+            })
+        };
+        if self.gateway.next_hops().any(is_undecided) {
+            found.retain(|finding| finding.cause() != Cause::Scan);
+        }
+        let unanswered = found
+            .iter()
+            .filter(|finding| finding.cause() == Cause::NoAnswer);
+        let telling = unanswered
+            .filter_map(address_of)
+            .filter(|ip| self.is_next_hop(*ip) || self.other_vlan(*ip).is_some());
+        let Some(address) = telling.min_by_key(|ip| (!self.is_next_hop(*ip), *ip)) else {
+            return;
+        };
+        let effects = Vec::from_iter(found.iter().filter(|finding| is_effect(finding)));
+        let series = requests
+            .target(address)
+            .and_then(|target| target.unanswered);
+        let lately = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
+        let since = series.map_or(lately, |series| series.since.max(lately));
+        let last_frame = self.last_frame_of_a_neighbour();
+        let mut addresses = effects.iter().map(|finding| address_of(finding));
+        let elsewhere = addresses
+            .clone()
+            .flatten()
+            .find_map(|ip| Some((ip, self.other_vlan(ip)?)));
+        let is_one_family = addresses
+            .clone()
+            .flatten()
+            .all(|ip| ip.is_ipv4() == address.is_ipv4());
+        // Next hops alone show only that gateways are down, unless nothing has ever worked in either family.
+        let is_gateway = (last_frame.is_some() || is_one_family)
+            && elsewhere.is_none()
+            && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
+        if effects.len() < 2 || last_frame >= Some(since) || is_gateway {
+            return;
+        }
+        let (mut first, mut others) = (None, Vec::<IpAddr>::new());
+        for finding in found.extract_if(.., |finding| is_effect(finding)) {
+            match address_of(&finding) {
+                Some(ip) if ip == address => first = Some(finding),
+                Some(ip) => others.push(ip),
+                None => others.extend(
+                    finding
+                        .figures
+                        .iter()
+                        .flat_map(|figures| &figures.addresses),
+                ),
+            }
+        }
+        found.extend(first.map(|first| self.for_all(first, others, elsewhere)));
+    }
+
+    /// The time of the last ARP or NDP frame or answer that has come in by the uplink from the routers' subnets.
+    fn last_frame_of_a_neighbour(&self) -> Option<Millis> {
+        let uplink = self.evidence.group.uplink_name();
+        let neighbours = self.evidence.book.neighbours();
+        let neighbours =
+            neighbours.filter(|(at, _)| self.gateway.accepts(at.vlan, at.address).is_ok());
+        let claims = neighbours.flat_map(|(_, neighbour)| &neighbour.claims);
+        let frames = claims
+            .filter(|claim| claim.port.as_ref() == Some(uplink))
+            .map(|claim| claim.last);
+        let answered = self.attempts.iter().filter(|attempts| {
+            attempts.count == 0 && self.gateway.role(attempts.address).is_neighbor()
+        });
+        frames.chain(answered.map(|attempts| attempts.last)).max()
+    }
+
+    fn for_all(
+        &self,
+        mut first: Finding,
+        mut others: Vec<IpAddr>,
+        elsewhere: Option<(IpAddr, String)>,
+    ) -> Finding {
+        let vlan = match self.gateway.vlan() {
+            0 => "untagged".to_owned(),
+            vlan => format!("on VLAN {vlan}"),
+        };
+        let diagnosis = &mut first.diagnosis;
+        diagnosis.what = format!(
+            "no neighbour answers the gateway routers, which send {vlan}; {}; the same holds for {}",
+            diagnosis.what,
+            counted(others.len(), "other host")
+        );
+        "all networks on this bridge are cut off from the external network"
+            .clone_into(&mut diagnosis.effect);
+        let agree = "the switch port's VLAN and the gateway VLAN of ovnkube-node agree";
+        diagnosis.advice = match elsewhere {
+            Some((ip, vlan)) => format!("make {agree}: {ip} sends {vlan}"),
+            None => format!("check that {agree}, and that the switch and the gateway are up"),
+        };
+        others.truncate(MAX_LISTED);
+        first.figures.get_or_insert_default().addresses = others;
+        first
+    }
+}
