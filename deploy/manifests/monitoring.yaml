@@ -864,6 +864,16 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: NeighsteerAddressDisputed
+      annotations:
+        description: '`neighsteer incidents` on the node names the address and the hosts.'
+        runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
+          $labels.cause }}
+        summary: '{{ $labels.instance }}: several hosts claim one address'
+      expr: neighsteer_incidents{cause="address-disputed"} > 0
+      for: 3m
+      labels:
+        severity: warning
     - alert: NeighsteerIncident
       annotations:
         description: '`neighsteer incidents` on the node says what is wrong, and what

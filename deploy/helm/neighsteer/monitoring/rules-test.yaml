@@ -98,3 +98,17 @@ tests:
               summary: "a: the agent does not answer"
               description: Without an agent, the fan-out of ARP and NDP is back within 20 s.
               runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent"
+  # Two quiet hosts have replied to one request.
+  - interval: 1m
+    input_series:
+      - series: 'neighsteer_incidents{instance="a", cause="address-disputed"}'
+        values: 0 1x4 0x10
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: NeighsteerAddressDisputed
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, cause: address-disputed }
+            exp_annotations:
+              summary: "a: several hosts claim one address"
+              description: "`neighsteer incidents` on the node names the address and the hosts."
+              runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#address-disputed"

@@ -20,6 +20,16 @@ groups:
           summary: "{{ or $labels.node $labels.instance }}: {{ $labels.cause }} of a next hop"
           description: Whole networks of this node lose what is routed through this next hop. `neighsteer incidents` on the node names it.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
+      - alert: NeighsteerAddressDisputed
+        # Hosts with one address are quiet between two requests, and the evidence of one request lasts 5 minutes.
+        expr: neighsteer_incidents{cause="address-disputed"} > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: several hosts claim one address"
+          description: "`neighsteer incidents` on the node names the address and the hosts."
+          runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
         expr: neighsteer_incidents{cause!~"node-address-taken|lookup-limit|old-mac|answer-lost|kernel-table-full|no-carrier|daemon-down|port-missing|stale-flows|frames-dropped|no-flood|not-mirrored"} > 0
         for: 15m
