@@ -78,6 +78,35 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
     }
 }
 
+#[test]
+fn flows_that_end_with_the_switch_or_expire_in_a_stall_do_not_count_as_removed() {
+    let mut rig = Rig::on(Lab::builder().start().unwrap());
+    let agent = watching_agent(&rig);
+    let have_lasted = |rig: &Rig, rounds: u64| {
+        rig.wait_for_bridge("our flows again", |bridge| {
+            bridge["converged"] == true
+                && bridge["watched"] == true
+                && bridge["flows_added"].as_u64() >= Some(rounds * FLOWS as u64)
+        });
+        assert_eq!(number(rig, "flows_lost"), 0);
+        assert_eq!(rig.status()["lasting_flows"][BRIDGE], "yes");
+    };
+    rig.lab.appctl(Daemon::Vswitchd, &["exit"]).unwrap();
+    rig.wait_for_bridge("a lost monitor", |bridge| bridge["watched"] == false);
+    rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    have_lasted(&rig, 2);
+    agent.signal(Signal::SIGSTOP).unwrap();
+    eventually("our flows to expire", || match rig.our_flows().len() {
+        0 => Ok(()),
+        left => Err(left),
+    });
+    agent.signal(Signal::SIGCONT).unwrap();
+    wait_complete(&rig, 1, &[1, 2, 3]);
+    rig.wait_for_lease(true);
+    have_lasted(&rig, 2);
+}
+
 /// Ordinary flows are also what 0.2.0 leaves.
 #[test]
 fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {

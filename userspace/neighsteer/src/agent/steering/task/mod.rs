@@ -69,6 +69,7 @@ pub(super) struct BridgeTask {
     renew_at: Option<Instant>,
     /// When the last renewal began that included the service flows.
     services_renewed: Option<Instant>,
+    expiry: schedule::Expiry,
     /// How many passes in a row have failed.
     failures: u32,
     /// Whether the last pass withdrew our flows, so that their deletion events are not counted as
@@ -103,6 +104,7 @@ impl BridgeTask {
             is_installed: false,
             renew_at: None,
             services_renewed: None,
+            expiry: schedule::Expiry::default(),
             failures: 0,
             withdrawn: false,
             due: None,

@@ -87,6 +87,7 @@ impl BridgeTask {
                 // Events may have been missed.
                 Event::Connected => self.renew_after_pass(),
                 Event::Ended(error) => {
+                    self.damage.losses = 0;
                     let (bridge, error) = (&self.bridge, chain(&error));
                     if self.record.watched {
                         tracing::warn!(%bridge, %error, "lost the flow monitor of a bridge; reconnecting");
@@ -96,7 +97,13 @@ impl BridgeTask {
                 }
             }
         }
-        self.record.flows_lost += mem::take(&mut self.damage.losses);
+        if self.expiry.explains_deletions(Instant::now()) {
+            self.damage.losses = 0;
+        }
+        // Otherwise the repair counts them.
+        if self.damage.lost.is_empty() {
+            self.record.flows_lost += mem::take(&mut self.damage.losses);
+        }
         if mem::take(&mut self.damage.dependencies) {
             self.verify_soon();
         }
@@ -136,6 +143,10 @@ impl BridgeTask {
             self.restored.extend(lost);
             self.verify_soon();
         }
+        // An ovs-vswitchd that exits reports all flows as deleted, and then closes the connection.
+        if self.watches.is_watching() {
+            self.record.flows_lost += damage.losses;
+        }
     }
 
     /// Takes the steering lease as soon as its flows are there. The resolver's task renews it.
@@ -151,7 +162,8 @@ impl BridgeTask {
     /// Writes the flows again. That restarts their timeouts, and converts flows that another agent left in another form.
     pub(super) async fn renew(&mut self) {
         let expire = self.steering.switch.has_lasting_flows();
-        self.renew_at = expire.then(|| Instant::now() + RENEW_INTERVAL);
+        let began = Instant::now();
+        self.renew_at = expire.then(|| began + RENEW_INTERVAL);
         let age = self.services_renewed.map(|renewed| renewed.elapsed());
         let with_services = age.is_none_or(schedule::are_services_due);
         if with_services {
@@ -161,6 +173,9 @@ impl BridgeTask {
             if !self.write(&bundle).await {
                 return;
             }
+        }
+        if expire {
+            self.expiry.renewed(began, with_services, Instant::now());
         }
     }
 

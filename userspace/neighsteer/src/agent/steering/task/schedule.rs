@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::{
     openflow::Flow,
     plan::{FLOW_TIMEOUT, is_service_priority},
@@ -20,6 +22,31 @@ const MAX_CHECKS: u32 = 20;
 /// Whether service flows of this age need a renewal. They take part in every third one.
 pub(super) fn are_services_due(age: Duration) -> bool {
     age > RENEW_INTERVAL * 5 / 2
+}
+
+/// Tells flows that have expired, because a stall has delayed their renewal, from flows that a program has removed.
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// When the first flow expires unless it is renewed.
+    at: Option<Instant>,
+    /// Until when deletions from before a late renewal may still be read.
+    late_until: Option<Instant>,
+}
+
+impl Expiry {
+    /// Notes a renewal. `is_complete` is whether it has included all flows.
+    pub(super) fn renewed(&mut self, began: Instant, is_complete: bool, ended: Instant) {
+        if self.at.is_some_and(|at| ended >= at) {
+            self.late_until = Some(ended + Duration::from_secs(2));
+        }
+        if is_complete {
+            self.at = Some(began + Duration::from_secs(FLOW_TIMEOUT.into()));
+        }
+    }
+
+    pub(super) fn explains_deletions(&self, now: Instant) -> bool {
+        self.at.is_some_and(|at| now >= at) || self.late_until.is_some_and(|until| now < until)
+    }
 }
 
 /// The bundles of one renewal. The flows that are not for services depend on each other, so they
@@ -44,6 +71,23 @@ pub(super) fn comparison_interval(check_interval: Duration, flows_read: usize) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deletions_are_expiries_only_around_a_late_renewal() {
+        let (mut expiry, start) = (Expiry::default(), Instant::now());
+        let at = |second| start + Duration::from_secs(second);
+        expiry.renewed(at(0), true, at(0));
+        expiry.renewed(at(15), true, at(15));
+        assert_eq!(
+            [16, 34, 35].map(|second| expiry.explains_deletions(at(second))),
+            [false, false, true]
+        );
+        expiry.renewed(at(40), true, at(40));
+        assert_eq!(
+            [41, 42].map(|second| expiry.explains_deletions(at(second))),
+            [true, false]
+        );
+    }
 
     #[test]
     fn service_flows_are_renewed_in_small_bundles_and_before_they_expire() {
