@@ -9,11 +9,13 @@ use super::Subject;
 use crate::{
     diagnosis::audit::{Fields, TrafficKind, Translation, probes},
     ids::OfPort,
-    model::topology::GatewayRouter,
+    model::topology::{BridgeGroup, GatewayRouter},
 };
 
-/// Maximum number of followers that one check traces. Each trace is a turn of ovs-vswitchd's main loop.
+/// Maximum number of followers whose turn it is in one check. Each trace is a turn of ovs-vswitchd's main loop.
 const MAX_TRACED: usize = 8;
+/// Maximum number of followers with a lost reply. Each check traces all of them again.
+const MAX_LOST: usize = 32;
 
 /// A reply to trace from the other end of a follower's patch port.
 #[derive(Clone, Debug)]
@@ -31,6 +33,8 @@ pub struct FollowerReply {
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReplies {
     lost: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
+    /// The followers that were traced since the first of these losses.
+    traced: BTreeSet<Arc<str>>,
     /// The index of the follower whose turn is next.
     next: usize,
 }
@@ -41,7 +45,13 @@ impl FollowerReplies {
         let (followers, lost) = (&subject.group.followers, &self.lost);
         let mut frames = probes(&subject.group);
         frames.retain(|(kind, _)| !kind.is_multicast());
-        let turns = MAX_TRACED.saturating_sub(lost.len());
+        if lost.is_empty() {
+            self.traced.clear();
+        } else {
+            let present = BTreeSet::from_iter(followers.iter().map(|router| &router.name));
+            self.traced.retain(|router| present.contains(router));
+        }
+        let turns = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
         let in_turn = self.next..self.next + turns;
         self.next = if in_turn.end < followers.len() {
             in_turn.end
@@ -64,6 +74,8 @@ impl FollowerReplies {
                 })
             })
             .collect();
+        self.traced
+            .extend(replies.iter().map(|reply| Arc::clone(&reply.router)));
         // A trace can fail, so a reply stays lost until a trace shows the repair, or it is no longer traced.
         self.lost.retain(|router, kinds| {
             kinds.retain(|kind| frames.iter().any(|(traced, _)| traced == kind));
@@ -104,6 +116,11 @@ impl FollowerReplies {
         !self.lost.is_empty()
     }
 
+    /// Whether no follower but those that are known can have lost its reply.
+    pub(super) fn has_traced_all(&self, group: &BridgeGroup) -> bool {
+        (group.followers.iter()).all(|router| self.traced.contains(&router.name))
+    }
+
     pub(super) fn is_lost(&self, router: &GatewayRouter, kind: TrafficKind) -> bool {
         self.lost
             .get(&router.name)
@@ -114,7 +131,7 @@ impl FollowerReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::Recorded;
+    use crate::{diagnosis::node_checks::Traces, fixtures::Recorded};
 
     /// A recorded node, whose first follower is repeated under 20 names.
     fn subject() -> Subject {
@@ -133,6 +150,24 @@ mod tests {
             let traced = replies.start(&subject).into_iter();
             let traced = traced.map(|reply| reply.router.parse::<u8>().unwrap());
             assert_eq!(Vec::from_iter(traced), Vec::from_iter(expected));
+        }
+    }
+
+    #[test]
+    fn a_loss_names_at_least_the_followers_so_far_and_then_all() {
+        let (subject, mut traces) = (subject(), Traces::default());
+        let dropped = Translation::parse("Datapath actions: drop\n");
+        for expected in [(8, true), (16, true), (20, false), (20, false)] {
+            for reply in traces.followers.start(&subject) {
+                traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
+            }
+            let mut faults = Vec::new();
+            traces.add_faults(&subject, None, &mut faults);
+            let [fault] = faults.try_into().unwrap();
+            assert_eq!(
+                (fault.networks.len(), fault.what.contains("at least")),
+                expected
+            );
         }
     }
 

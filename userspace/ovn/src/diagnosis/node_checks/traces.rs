@@ -47,6 +47,8 @@ struct Traced {
     missed_localnets: Vec<String>,
     /// Whether the bridge outputs the frame to a router that does not get it.
     is_lost_behind_patch: bool,
+    /// Whether routers that were not traced may lose the frame too.
+    is_partial: bool,
     /// The flow that outputs or drops the frame.
     flow: Option<String>,
 }
@@ -80,7 +82,7 @@ impl Traced {
 pub struct Traces {
     traced: BTreeMap<Probe, Traced>,
     turns: u64,
-    followers: FollowerReplies,
+    pub(super) followers: FollowerReplies,
     /// A hash of the flows and flags at the last check.
     bridge: Option<u64>,
     /// Whether something has changed since all probes were last traced.
@@ -181,6 +183,7 @@ impl Traces {
                 .filter(|(port, (_, vlan))| *vlan == probe.vlan && !reached.contains(port))
                 .map(|(_, (network, _))| network.clone())
                 .collect(),
+            is_partial: false,
             flow: output.or(last).and_then(|step| flow_text(step)),
         };
         if let Some(last) = self.traced.get(&probe) {
@@ -325,6 +328,7 @@ impl Traces {
         let of_ports = faults.len();
         let behind_patch = Traced {
             is_lost_behind_patch: true,
+            is_partial: !self.followers.has_traced_all(group),
             ..Traced::default()
         };
         let of_followers = [TrafficKind::UnicastArp, TrafficKind::UnicastNa].map(|kind| {
@@ -385,6 +389,7 @@ fn dropped(
     let (bridge, networks) = (&group.bridge, networks_of(routers));
     Some(Fault {
         what: match probe.router {
+            None if traced.is_partial => format!("{frames} from the uplink of {bridge} do not reach at least the {}; not all followers were checked", listed(&networks)),
             None => format!("{frames} from the uplink of {bridge} do not reach {}", listed(&networks)),
             Some(_) => format!("{bridge} drops the {frames} of {}, and possibly of others", listed(&networks)),
         },
