@@ -10,6 +10,7 @@ mod incident_log;
 pub(crate) mod kernel;
 pub(crate) mod needs;
 pub(crate) mod node_checks;
+mod not_seen;
 mod poller;
 pub(crate) mod resubmits;
 mod samples;
@@ -484,14 +485,6 @@ impl Neighbours {
         };
         let groups = known.topology.groups.iter();
         groups.filter_map(of_group).flatten().collect()
-    }
-
-    /// For each bridge with a blind spot, a sentence that says which incidents cannot be found there, and why.
-    pub(super) fn not_seen(&self) -> BTreeMap<Arc<str>, String> {
-        let bridges = self.bridges.iter();
-        bridges
-            .filter_map(|(name, bridge)| Some((Arc::clone(name), bridge.blind_spot?.to_string())))
-            .collect()
     }
 
     /// The MACs that incoming ARP and NDP frames on the gateway VLAN have claimed for `address`, each with the time of

@@ -43,6 +43,20 @@ pub struct Fault {
     /// The affected neighbours; empty if the fault is not limited to some.
     #[serde(skip)]
     pub(super) neighbours: Vec<String>,
+    #[serde(skip)]
+    pub(super) nature: Nature,
+}
+
+/// How a fault relates to the restarts of a healthy node. That decides how long it must last to become an incident.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Nature {
+    /// A restart looks the same for some seconds.
+    #[default]
+    LikeRestart,
+    /// No restart causes the fault.
+    Certain,
+    /// ovnkube-node causes the fault on purpose while it starts.
+    Startup,
 }
 
 impl Fault {
@@ -132,7 +146,7 @@ impl From<Incident> for Fault {
             effect: incident.issue.effect,
             advice: incident.issue.advice,
             networks: incident.figures.unwrap_or_default().networks,
-            neighbours: Vec::new(),
+            ..Self::default()
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Daemon, Fault, Urgency};
+use super::{Daemon, Fault, Urgency, fault::Nature};
 use crate::{
     base::time::{Millis, Now},
     diagnosis::incidents::{Cause, Finding, Incidents},
@@ -13,7 +13,7 @@ use crate::{
 
 /// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
 const GRACE_MS: u64 = 15_500;
-/// The same for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
+/// The same while ovnkube-node starts, and for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
 const BACKLOG_GRACE_MS: u64 = 300_000;
 /// For how long a repaired fault still explains lost packets, in ms. `silent-host` counts attempts for 15 s.
 const AFTERMATH_MS: u64 = 16_000;
@@ -117,6 +117,7 @@ impl FaultHistory {
             let progressed = old.as_ref().and_then(|old| old.progress(&fault, ended));
             let grace = match progressed {
                 Some(at) if ended.since(at) < GRACE_MS => BACKLOG_GRACE_MS,
+                _ if fault.nature == Nature::Startup => BACKLOG_GRACE_MS,
                 _ => GRACE_MS,
             };
             let has_lasted = parts
@@ -124,8 +125,7 @@ impl FaultHistory {
                 .filter_map(since)
                 .any(|since| ended.since(since) >= grace);
             let entry = Entry {
-                // No restart causes too many resubmits.
-                is_confirmed: has_lasted || fault.is(Cause::LookupLimit),
+                is_confirmed: has_lasted || fault.nature == Nature::Certain,
                 parts: parts
                     .iter()
                     .map(|part| (part.clone(), since(part).unwrap_or(began)))
@@ -154,13 +154,26 @@ impl FaultHistory {
             if entry.fault.is(Cause::LookupLimit) {
                 // Only a change of ports or flows ends this fault.
                 Urgency::Timer
-            } else if entry.is_confirmed && entry.repaired.is_none() {
+            } else if (entry.is_confirmed || entry.fault.nature == Nature::Startup)
+                && entry.repaired.is_none()
+            {
                 Urgency::Fault
             } else {
                 Urgency::Evidence
             }
         });
         urgencies.max().unwrap_or_default()
+    }
+
+    /// The faults that are no incident yet, because they belong to a start of ovnkube-node.
+    pub fn of_startup(&self) -> impl Iterator<Item = &Fault> {
+        let current = self
+            .0
+            .values()
+            .filter(|entry| !entry.is_confirmed && entry.repaired.is_none());
+        current
+            .map(|entry| &entry.fault)
+            .filter(|fault| fault.nature == Nature::Startup)
     }
 
     /// Removes the findings that a fault explains, even one that may still be a restart, and adds the faults that have

@@ -238,3 +238,25 @@ fn a_flow_for_arp_outdates_the_traces_but_a_service_or_another_order_does_not() 
         );
     }
 }
+
+#[test]
+fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_after_five_minutes() {
+    let subject = subject();
+    for (cookie, advice, second) in [("0x305", "wait", 300), ("0xbad", "they take the flow", 18)] {
+        let trace = format!(
+            "bridge(\"breth0\")\n----------------\n 0. arp,in_port=2,arp_op=1, priority 499, cookie {cookie}\n    drop\n\nDatapath actions: drop\n"
+        );
+        let mut probes = subject.probes(&[], &[].into()).into_iter();
+        let (request, ..) = probes.find(|(probe, ..)| probe.router.is_some()).unwrap();
+        let (mut traces, mut faults) = (Traces::default(), Vec::new());
+        traces.insert(&subject, request, &Translation::parse(&trace), &[]);
+        traces.add_faults(&subject, None, &mut faults);
+        let [fault] = faults.try_into().unwrap();
+        assert!(fault.advice.starts_with(advice), "{fault}");
+        let (mut history, open) = (FaultHistory::default(), Incidents::default());
+        let reported = (0..400).step_by(6).find(|second| {
+            causes(&mut history, &open, *second, Some(fault.clone())).contains("frames-dropped")
+        });
+        assert_eq!(reported, Some(second));
+    }
+}

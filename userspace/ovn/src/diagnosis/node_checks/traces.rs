@@ -10,7 +10,7 @@ use neighsteer_contract::need;
 
 use super::{
     Fault, Probe, Resubmits, Subject,
-    fault::{ADVERTISEMENTS, ARP_REPLIES, listed, networks_of},
+    fault::{ADVERTISEMENTS, ARP_REPLIES, Nature, listed, networks_of},
     follower_replies::{FollowerReplies, FollowerReply},
     resubmits::{is_near, on_vlan},
 };
@@ -24,7 +24,7 @@ use crate::{
     ids::OfPort,
     model::topology::{BridgeGroup, GatewayRouter},
     openflow::{InstalledFlow, PortDescription, Protocol},
-    steering::plan::STEERING_PRIORITY,
+    steering::plan::{STARTUP_COOKIE, STEERING_PRIORITY},
 };
 
 /// The summary of one trace.
@@ -49,6 +49,8 @@ struct Traced {
     is_lost_behind_patch: bool,
     /// Whether routers that were not traced may lose the frame too.
     is_partial: bool,
+    /// Whether the last flow is one that ovnkube-node has only while it starts.
+    is_startup: bool,
     /// The flow that outputs or drops the frame.
     flow: Option<String>,
 }
@@ -184,6 +186,7 @@ impl Traces {
                 .map(|(_, (network, _))| network.clone())
                 .collect(),
             is_partial: false,
+            is_startup: last.is_some_and(|step| step.cookie == STARTUP_COOKIE),
             flow: output.or(last).and_then(|step| flow_text(step)),
         };
         if let Some(last) = self.traced.get(&probe) {
@@ -387,13 +390,28 @@ fn dropped(
         (None, _) => return None,
     };
     let (bridge, networks) = (&group.bridge, networks_of(routers));
+    let effect = format!("their gateway routers resolve no new {family} neighbour");
+    if traced.is_startup {
+        return Some(Fault {
+            what: format!(
+                "ovnkube-node is starting, and until its first sync {bridge} drops the {frames} of {}",
+                listed(&networks)
+            ),
+            effect,
+            advice: "wait; if it takes more than a few minutes, read the log of ovnkube-node"
+                .to_owned(),
+            networks,
+            nature: Nature::Startup,
+            ..Fault::on(bridge, Cause::FramesDropped, frames)
+        });
+    }
     Some(Fault {
         what: match probe.router {
             None if traced.is_partial => format!("{frames} from the uplink of {bridge} do not reach at least the {}; not all followers were checked", listed(&networks)),
             None => format!("{frames} from the uplink of {bridge} do not reach {}", listed(&networks)),
             Some(_) => format!("{bridge} drops the {frames} of {}, and possibly of others", listed(&networks)),
         },
-        effect: format!("their gateway routers resolve no new {family} neighbour"),
+        effect,
         advice: match &traced.flow {
             _ if traced.is_lost_behind_patch => {
                 "the frames are lost behind the patch port: look for a foreign flow on br-int and for a disabled router port, or else read the log of ovn-controller, and restart it".to_owned()
@@ -425,6 +443,7 @@ fn localnet_flood(
         effect: format!("ports of {} miss broadcasts, such as the announcement of a failover", listed(&networks)),
         advice: traced.advice(),
         networks,
+        nature: Nature::Certain,
         ..Fault::on(bridge, Cause::LookupLimit, format!("localnet{vlan}"))
     })
 }

@@ -19,11 +19,15 @@ pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 /// The cookie of ovnkube-node's usual flows.
 pub const MANAGER_COOKIE: Cookie = Cookie(0xdef_f105);
 
+/// The cookie of the flows with which a starting ovnkube-node drops the routers' gratuitous ARP, or on OpenShift all
+/// their ARP requests.
+pub(crate) const STARTUP_COOKIE: Cookie = Cookie(0x0305);
+
 /// The cookies of ovnkube-node's own flows on external bridges: the usual one, path MTU discovery,
 /// gratuitous ARP and services with a local traffic policy. Those of other services are hashes.
 pub(super) const MANAGER_COOKIES: [Cookie; 4] = [
     MANAGER_COOKIE,
     Cookie(0x0304),
-    Cookie(0x0305),
+    STARTUP_COOKIE,
     Cookie(0xe7_45ec_f105),
 ];

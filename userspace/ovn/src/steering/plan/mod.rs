@@ -23,6 +23,7 @@ mod tests;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+pub(crate) use self::cookies::STARTUP_COOKIE;
 pub use crate::model::topology::host_endpoint::host_port;
 pub(crate) use announcement_flows::FAN_OUT_TABLE;
 #[doc(hidden)]
