@@ -18,7 +18,7 @@ use crate::{
         BindingRow, GroupMembers, Mirror, MirrorSet, Mode, NextHopMoved, Reason, RowWrite,
         Settings, Status, TABLE,
     },
-    ovsdb::{Change, Client, Lock, LockState},
+    ovsdb::{Change, Client, ErrorKind, Lock, LockState, TransactError},
     time::Now,
 };
 
@@ -41,6 +41,8 @@ pub struct Mirrors {
     grouped: bool,
     /// Whether IPv6 is left alone, as on a DPU: rows of such addresses are neither copied nor compared.
     pub(crate) ipv4_only: bool,
+    /// The server's error if it could not store a transaction, until it stores a row or restarts.
+    pub(crate) storage_error: Option<String>,
 }
 
 impl Mirrors {
@@ -58,6 +60,7 @@ impl Mirrors {
             connected: true,
             grouped: false,
             ipv4_only: false,
+            storage_error: None,
         }
     }
 
@@ -166,6 +169,7 @@ impl Mirrors {
     pub fn apply(&mut self, changes: &[Change], conditions: u64) {
         let now = self.clock.now();
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
+            self.storage_error = None;
             let new = change.new.as_ref();
             let row = match new.map(|row| BindingRow::parse(change.uuid, row)) {
                 Some(Ok(row)) if self.ipv4_only && row.ip.is_ipv6() => continue,
@@ -204,6 +208,7 @@ impl Mirrors {
 
     /// Records that the southbound connection is lost. Cached rows stay, and nothing is written until `synced`.
     pub fn disconnected(&mut self) {
+        self.storage_error = None;
         self.connected = false;
         for mirror in self.set.mirrors.values_mut() {
             mirror.disconnected();
@@ -264,6 +269,12 @@ impl Mirrors {
                 tracing::debug!(%bridge, rows, missed = missed.len(), "a transaction of MAC bindings was committed");
             }
             Err(error) => {
+                if let TransactError::Aborted(aborted) = &error
+                    && let Some((_, cause)) = aborted.cause()
+                    && matches!(cause.kind, ErrorKind::InputOutput | ErrorKind::NoResources)
+                {
+                    self.storage_error = Some(cause.to_string());
+                }
                 tracing::warn!(%bridge, rows, error = %chain(&error), "a transaction of MAC bindings failed");
                 mirror.failed(batch.id, &batch.failure(&error), now);
             }

@@ -20,7 +20,7 @@ pub(super) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer_ovn::node_checks::{Budget, Read, Urgency, not_mirrored};
+use neighsteer_ovn::node_checks::{Budget, Daemon, Read, Urgency, not_mirrored};
 
 use self::{
     bridge::{Bridge, Rates},
@@ -275,7 +275,12 @@ impl Neighbours {
                 nodes.copied(),
             )
         });
-        self.node_checks.check_rows(known.topology, rows, mirroring);
+        let error = known
+            .mirrors
+            .and_then(|mirrors| mirrors.storage_error.as_deref());
+        let storage = error.map(|error| Daemon::Southbound.cannot_write(error));
+        self.node_checks
+            .check_rows(known.topology, rows, mirroring.chain(storage));
     }
 
     /// The groups that this agent neither steers nor mirrors.

@@ -37,17 +37,21 @@ pub(crate) async fn controller_state(connection: &Connection) -> DaemonState {
     }
 }
 
-/// The fault of ovn-controller, if any. For a bundle, or without access to the daemon, the agent's incident decides.
+/// The fault of ovn-controller or of the southbound database, if any. For the database, for a bundle, and without
+/// access to the daemon, the agent's incident decides.
 pub(crate) async fn controller_fault(source: &Source) -> Option<Fault> {
     let state = match source {
         Source::Live { connection, .. } => controller_state(connection).await,
         Source::Recorded { .. } => DaemonState::Unknown,
     };
-    if state != DaemonState::Unknown {
-        return Daemon::Controller.fault(state);
+    if let Some(fault) = Daemon::Controller.fault(state) {
+        return Some(fault);
     }
     let mut open = open_faults(source, Cause::DaemonDown).await.into_iter();
-    open.find(|fault| fault.subject == Daemon::Controller.name())
+    open.find(|fault| {
+        fault.subject == Daemon::Southbound.name()
+            || state == DaemonState::Unknown && fault.subject == Daemon::Controller.name()
+    })
 }
 
 /// The agent's open incidents with this cause.

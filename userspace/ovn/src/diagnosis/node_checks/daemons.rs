@@ -1,6 +1,6 @@
 //! `daemon-down`: a daemon that each first packet needs does not work.
 
-use super::Fault;
+use super::{Fault, fault::Nature};
 use crate::diagnosis::incidents::Cause;
 
 /// A daemon that handles a pod's first packet to a neighbour.
@@ -66,6 +66,18 @@ impl Daemon {
             Self::Switch => &["version"],
             Self::Controller => &["debug/status", "connection-status"],
             Self::Southbound | Self::SwitchDatabase => &["get_server_id"],
+        }
+    }
+
+    /// The fault of a database server that has answered a transaction with an error of its storage.
+    #[must_use]
+    pub fn cannot_write(self, error: &str) -> Fault {
+        let fault = self.fault(DaemonState::Stalled).unwrap_or_default();
+        Fault {
+            what: format!("the ovsdb-server of {} cannot write: {error}", self.name()),
+            advice: "check the free space and the state of the file system that has its database, and read its log".to_owned(),
+            nature: Nature::Certain,
+            ..fault
         }
     }
 
