@@ -92,6 +92,9 @@ pub(crate) struct AgentStatus {
     pub(crate) nodes: Option<NodeBindingsStatus>,
     /// The open incidents.
     pub(crate) incidents: Vec<Incident>,
+    /// For each bridge whose flows and ports the agent cannot check, a sentence with the error.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) not_checked: BTreeMap<Arc<str>, String>,
     /// The problems that the other fields show. A command derives them itself, because older agents send none.
     #[serde(skip_deserializing)]
     pub(crate) problems: Vec<Problem<String>>,

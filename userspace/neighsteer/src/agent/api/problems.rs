@@ -70,6 +70,9 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         problems.push(Problem::caused(&found, datapath.error.as_ref()));
     }
     problems.extend(status.nodes.iter().flat_map(of_nodes));
+    for (bridge, sentence) in &status.not_checked {
+        problems.push(Problem::new(format!("bridge {bridge}: {sentence}")));
+    }
     for issue in status.incidents.iter().map(|incident| &incident.issue) {
         problems.push(Problem {
             is_incident: true,

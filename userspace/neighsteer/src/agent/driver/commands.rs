@@ -117,6 +117,7 @@ impl Driver {
             need: Some(self.neighbours.node_checks.needs.verdicts()),
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
             shared_lookup: Some(lookups),
+            not_checked: self.neighbours.unchecked_bridges(),
             ..status
         }
     }

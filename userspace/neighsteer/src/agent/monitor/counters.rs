@@ -42,6 +42,8 @@ pub(super) struct Interfaces {
 pub(super) struct BridgeReading {
     /// The counts of each interface whose maps could be read, the uplink first.
     pub(super) interfaces: Vec<(Arc<str>, Counted)>,
+    /// Why the counts of an interface of the uplink were not read.
+    pub(super) error: Option<String>,
     /// The kernel's neighbours on the bridge's own interface, without `STALE` and unresolved entries.
     pub(super) host: BTreeMap<IpAddr, Mac>,
     /// The addresses of the bridge's own interface.
@@ -136,15 +138,22 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             [only] => destinations(only, bpffs),
             _ => None,
         };
-        let interfaces = uplink.into_iter().chain(others).filter_map(|name| {
-            // `status` says why nothing is attached.
-            let counted = read(&name).inspect_err(
-                |error| tracing::debug!(interface = %name, %error, "neighbours not read"),
-            );
-            Some((name, counted.ok()?))
-        });
+        let (mut interfaces, mut uplink_error) = (Vec::new(), None);
+        for name in uplink.iter().chain(&others) {
+            match read(name) {
+                Ok(counted) => interfaces.push((Arc::clone(name), counted)),
+                // `status` says why nothing is attached.
+                Err(error) => {
+                    tracing::debug!(interface = %name, %error, "neighbours not read");
+                    if uplink.contains(name) {
+                        uplink_error = Some(error.to_string());
+                    }
+                }
+            }
+        }
         let reading = BridgeReading {
-            interfaces: interfaces.collect(),
+            interfaces,
+            error: uplink_error,
             host,
             host_addresses: all.addresses(&bridge),
             host_interfaces,

@@ -33,6 +33,8 @@ pub(super) struct Allowance {
 pub(super) struct FlowResults {
     pub(super) traces: BTreeMap<Arc<str>, Traces>,
     pub(super) faults: Vec<Fault>,
+    /// The error for each bridge that could not be checked.
+    pub(super) errors: BTreeMap<Arc<str>, String>,
     pub(super) resubmits: BTreeMap<Arc<str>, Resubmits>,
     pub(super) loads: BTreeMap<Arc<str>, Load>,
     pub(super) missed: Missed,
@@ -47,8 +49,7 @@ pub(super) struct Costs {
     pub(super) retraces: Cost,
 }
 
-/// Checks each bridge. A bridge that cannot be read keeps its resubmits, and has no other fault:
-/// `daemon-down` says why.
+/// Checks each bridge. A bridge that cannot be read keeps its resubmits.
 pub(super) async fn check_flows(
     switch: &Switch,
     bridges: Vec<(Subject, Traces)>,
@@ -61,7 +62,11 @@ pub(super) async fn check_flows(
         let bridge = &subject.group.bridge;
         match checked {
             Ok(faults) => results.faults.extend(faults),
-            Err(error) => tracing::debug!(%bridge, error = %chain(&*error), "flows not checked"),
+            Err(error) => {
+                let error = chain(&*error);
+                tracing::debug!(%bridge, %error, "flows not checked");
+                results.errors.insert(Arc::clone(bridge), error);
+            }
         }
         if let Some(resubmits) = traces.resubmits(&subject) {
             results.resubmits.insert(Arc::clone(bridge), resubmits);

@@ -20,7 +20,7 @@ pub(super) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer_ovn::node_checks::{Budget, Daemon, Read, Urgency, not_mirrored};
+use neighsteer_ovn::node_checks::{Budget, Daemon, Input, Read, Urgency, not_mirrored};
 
 use self::{
     bridge::{Bridge, Rates},
@@ -278,9 +278,17 @@ impl Neighbours {
         let error = known
             .mirrors
             .and_then(|mirrors| mirrors.storage_error.as_deref());
+        let lacks_bindings = |bridge: &str| {
+            let group = known.topology.group(bridge);
+            group.is_some_and(|group| bindings(group, known, self.southbound.as_ref()).is_none())
+        };
         let storage = error.map(|error| Daemon::Southbound.cannot_write(error));
-        self.node_checks
-            .check_rows(known.topology, rows, mirroring.chain(storage));
+        self.node_checks.check_rows(
+            known.topology,
+            rows,
+            mirroring.chain(storage),
+            lacks_bindings,
+        );
     }
 
     /// The groups that this agent neither steers nor mirrors.
@@ -324,6 +332,7 @@ impl Neighbours {
         if !stats.tables.is_empty() {
             self.switch_answered = now;
         }
+        self.note_switch_errors(&stats, now);
         for (read, cost) in stats.costs {
             self.budget.charge(read, cost, self.poller.switch_began);
         }
@@ -370,6 +379,12 @@ impl Neighbours {
             (of_bridge.requests)
                 .take_if(|_| bridge.blind_spot.is_some_and(BlindSpot::hides_replies));
             let bindings = bindings(group, known, self.southbound.as_ref());
+            let unchecked = &mut self.node_checks.unchecked;
+            let error = bindings
+                .is_none()
+                .then_some("the southbound database has not sent them");
+            unchecked.note(&name, Input::Bindings, error, now.at);
+            unchecked.note(&name, Input::Counters, of_bridge.error.as_deref(), now.at);
             bridge.apply(
                 group,
                 of_bridge,
@@ -438,7 +453,10 @@ impl Neighbours {
                 (bridge.carrier).explain(group, &mut findings, sees_requests, read_at);
             }
         }
-        let mut changes = self.incidents.update(findings, now);
+        let unchecked = &mut self.node_checks.unchecked;
+        unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);
+        let is_unchecked = |incident: &Incident| unchecked.keeps_open(incident);
+        let mut changes = self.incidents.update_partly(findings, is_unchecked, now);
         for incident in changes.iter().filter(|incident| !incident.is_over) {
             self.node_checks.note_incident(incident.cause(), now.at);
         }

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use neighsteer_ovn::node_checks::{
-    Budget, Check, Cost, Daemon, Fault, FaultHistory, KnownPorts, Read, Resubmits, Subject, Traces,
-    Urgency,
+    Budget, Check, Cost, Daemon, DaemonState, Fault, FaultHistory, Input, KnownPorts, Read,
+    Resubmits, Subject, Traces, Unchecked, Urgency,
 };
 use tokio::task::JoinSet;
 
@@ -38,7 +38,7 @@ pub(crate) struct NodeChecks {
     switch: Switch,
     /// The clients that no task uses, each with the earliest time of its next query.
     idle: Vec<(DaemonClient, Millis)>,
-    daemons: JoinSet<(DaemonClient, Option<Fault>, [Millis; 2])>,
+    daemons: JoinSet<(DaemonClient, DaemonState, [Millis; 2])>,
     flows: JoinSet<(FlowResults, [Millis; 2])>,
     /// The earliest time of the next check of the flows.
     flows_due: Millis,
@@ -58,6 +58,7 @@ pub(crate) struct NodeChecks {
     traces: BTreeMap<Arc<str>, Traces>,
     ports: KnownPorts,
     pub(super) history: FaultHistory,
+    pub(super) unchecked: Unchecked,
     pub(crate) resubmits: BTreeMap<Arc<str>, Resubmits>,
     pub(crate) needs: Needs,
 }
@@ -89,6 +90,7 @@ impl NodeChecks {
             traces: BTreeMap::new(),
             ports: KnownPorts::default(),
             history: FaultHistory::default(),
+            unchecked: Unchecked::default(),
             resubmits: BTreeMap::new(),
             needs: Needs::new(connection),
         }
@@ -142,8 +144,18 @@ impl NodeChecks {
             self.round = self.round.wrapping_add(1);
         }
         budget.charge_reserve(results.costs.retraces, began);
+        for bridge in results.traces.keys() {
+            let error = results.errors.get(bridge).map(String::as_str);
+            self.unchecked.note(bridge, Input::Flows, error, ended);
+        }
+        let has_failed = |fault: &Fault| {
+            fault
+                .bridge
+                .as_ref()
+                .is_some_and(|bridge| results.errors.contains_key(bridge))
+        };
         self.history
-            .update(&Check::Flows, results.faults, began, ended);
+            .update_partly(&Check::Flows, results.faults, has_failed, [began, ended]);
         self.flows_due = ended.after(PAUSE_MS);
         (self.traces, self.resubmits) = (results.traces, results.resubmits);
         self.needs.loads = results.loads;
@@ -199,14 +211,20 @@ impl NodeChecks {
 
     /// Stores the states of the daemons that have been queried, and queries those that are due.
     pub(super) fn poll_daemons(&mut self, southbound: &[Remote], budget: &mut Budget) {
-        while let Some(Ok((client, fault, [began, ended]))) = self.daemons.try_join_next() {
+        while let Some(Ok((client, state, [began, ended]))) = self.daemons.try_join_next() {
             // The main loops of the other daemons grow with the node too.
             budget.charge(Read::Daemon(client.daemon), Cost::of_dump(0), began);
+            let fault = client.daemon.fault(state);
             let pause = if fault.is_some() { 0 } else { PAUSE_MS };
             // A query that took longer than its timeout shows a stall of the agent.
             let began = began.max(Millis(ended.0.saturating_sub(DAEMON_TIMEOUT_MS)));
-            self.history
-                .update(&Check::Daemon(client.daemon), fault, began, ended);
+            let is_unknown = |_: &Fault| state == DaemonState::Unknown;
+            self.history.update_partly(
+                &Check::Daemon(client.daemon),
+                fault,
+                is_unknown,
+                [began, ended],
+            );
             self.idle.push((client, ended.after(pause)));
         }
         let now = self.clock.now().at;
@@ -221,8 +239,8 @@ impl NodeChecks {
             }
             let clock = self.clock.clone();
             self.daemons.spawn(async move {
-                let fault = client.daemon.fault(client.state().await);
-                (client, fault, [now, clock.now().at])
+                let state = client.state().await;
+                (client, state, [now, clock.now().at])
             });
         }
     }
@@ -233,6 +251,7 @@ impl NodeChecks {
         topology: &Topology,
         rows: &Rows,
         mirroring: impl Iterator<Item = Fault>,
+        lacks_bindings: impl Fn(&str) -> bool,
     ) {
         let now = self.clock.now().at;
         if now >= self.rows_due {
@@ -242,7 +261,11 @@ impl NodeChecks {
                 .check(topology, rows)
                 .into_iter()
                 .chain(mirroring);
-            self.history.update(&Check::Rows, faults, now, now);
+            let is_unchecked = |fault: &Fault| {
+                fault.is(Cause::NotMirrored) && fault.bridge.as_deref().is_some_and(&lacks_bindings)
+            };
+            self.history
+                .update_partly(&Check::Rows, faults, is_unchecked, [now, now]);
         }
     }
 }

@@ -41,6 +41,10 @@ pub struct SwitchStats {
     /// The external and load-balancer IP addresses of Kubernetes services, by bridge. A bridge whose flows were not
     /// read has no entry.
     pub(super) services: super::services::Addresses,
+    /// Why the FDBs that `tables` lacks were not read.
+    pub(super) fdb_error: Option<String>,
+    /// Why the meters were not read, or not named.
+    pub(super) meter_error: Option<String>,
     /// The reads that were made.
     pub(super) costs: BTreeMap<Read, Cost>,
 }
@@ -76,6 +80,7 @@ impl FdbReader {
         let mut found = SwitchStats::default();
         if let Err(error) = self.tables(directory, bridges, may_list, &mut found).await {
             tracing::debug!(error = %chain(&*error), "forwarding tables not read");
+            found.fdb_error = Some(chain(&*error));
         }
         found
     }
@@ -128,6 +133,7 @@ pub(super) async fn read_meters(
 ) {
     if let Err(error) = meters(run_directory, bridge, dropped, found).await {
         tracing::debug!(error = %chain(&*error), "meters of ovn-controller not read");
+        found.meter_error = Some(chain(&*error));
     }
 }
 

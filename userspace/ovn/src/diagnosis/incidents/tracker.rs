@@ -70,6 +70,17 @@ impl Incidents {
         findings: impl IntoIterator<Item = Finding>,
         now: Now,
     ) -> Vec<Incident> {
+        self.update_partly(findings, |_| false, now)
+    }
+
+    /// Like [`update`](Self::update), but ends no incident that `is_unchecked`.
+    #[doc(hidden)]
+    pub fn update_partly(
+        &mut self,
+        findings: impl IntoIterator<Item = Finding>,
+        is_unchecked: impl Fn(&Incident) -> bool,
+        now: Now,
+    ) -> Vec<Incident> {
         let mut changes = Vec::new();
         self.left_out = 0;
         for finding in findings {
@@ -105,7 +116,7 @@ impl Incidents {
                 Cause::SilentHost => silent_host::QUIET_MS,
                 _ => QUIET_MS,
             };
-            now.at.since(incident.seen) >= quiet_ms
+            now.at.since(incident.seen) >= quiet_ms && !is_unchecked(incident)
         };
         for (_, mut incident) in self.open.extract_if(.., is_over) {
             incident.is_over = true;

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
-const GRACE_MS: u64 = 15_500;
+pub(super) const GRACE_MS: u64 = 15_500;
 /// The same while ovnkube-node starts, and for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
 const BACKLOG_GRACE_MS: u64 = 300_000;
 /// For how long a repaired fault still explains lost packets, in ms. `silent-host` counts attempts for 15 s.
@@ -100,6 +100,17 @@ impl FaultHistory {
         began: Millis,
         ended: Millis,
     ) {
+        self.update_partly(check, faults, |_| false, [began, ended]);
+    }
+
+    /// Like [`update`](Self::update) for a check that has failed in part. A lasting fault stays if it `is_unchecked`.
+    pub fn update_partly(
+        &mut self,
+        check: &Check,
+        faults: impl IntoIterator<Item = Fault>,
+        is_unchecked: impl Fn(&Fault) -> bool,
+        [began, ended]: [Millis; 2],
+    ) {
         let mut former = BTreeMap::from_iter(self.0.extract_if(.., |key, _| key.0 == *check));
         for fault in faults {
             let key = (
@@ -139,6 +150,10 @@ impl FaultHistory {
             self.0.insert(key, entry);
         }
         for (key, mut entry) in former {
+            if entry.is_confirmed && entry.repaired.is_none() && is_unchecked(&entry.fault) {
+                self.0.insert(key, entry);
+                continue;
+            }
             let repaired = *entry.repaired.get_or_insert(ended);
             if ended.since(repaired) < repaired.since(entry.since).min(AFTERMATH_MS) {
                 self.0.insert(key, entry);

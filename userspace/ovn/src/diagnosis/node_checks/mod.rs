@@ -18,6 +18,7 @@ mod resubmits;
 #[cfg(test)]
 mod tests;
 mod traces;
+mod unchecked;
 mod verdict;
 
 pub use self::{
@@ -33,6 +34,7 @@ pub use self::{
     probes::{Probe, Subject},
     resubmits::Resubmits,
     traces::Traces,
+    unchecked::{Input, Unchecked},
     verdict::{load, verdict},
 };
 #[cfg(not(without_released))]

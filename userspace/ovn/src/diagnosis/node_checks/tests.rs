@@ -260,3 +260,41 @@ fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_aft
         assert_eq!(reported, Some(second));
     }
 }
+
+#[test]
+fn a_failed_check_repairs_no_lasting_fault() {
+    let (mut history, open) = (FaultHistory::default(), Incidents::default());
+    let fault = Fault::on(&"br-ex".into(), Cause::StaleFlows, "eth0");
+    for second in [0, 18] {
+        causes(&mut history, &open, second, Some(fault.clone()));
+    }
+    for (second, has_failed) in [(24, true), (600, true), (606, false)] {
+        history.update_partly(&Check::Flows, None, |_| has_failed, [at(second).at; 2]);
+        let mut findings = Vec::new();
+        history.explain(&mut findings, &open, at(second));
+        assert_eq!(findings.len(), usize::from(has_failed), "{second}");
+    }
+}
+
+#[test]
+fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovered() {
+    let (mut unchecked, mut incidents, bridge) =
+        (Unchecked::default(), Incidents::default(), "br-ex".into());
+    incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
+    let failed = "not checked: the MAC bindings (refused)";
+    for (second, error, open, said) in [
+        (2, Some("refused"), 2, failed),
+        (600, Some("refused"), 1, failed),
+        (602, None, 1, ""),
+        (612, None, 0, ""),
+        // A restart is not worth a line.
+        (614, Some("refused"), 0, ""),
+        (630, Some("refused"), 0, failed),
+    ] {
+        unchecked.note(&bridge, Input::Bindings, error, at(second).at);
+        unchecked.retain(|_| true, at(second).at);
+        incidents.update_partly([], |incident| unchecked.keeps_open(incident), at(second));
+        let text = String::from_iter(unchecked.sentences(&incidents).map(|(.., text)| text));
+        assert_eq!((incidents.open().count(), &*text), (open, said), "{second}");
+    }
+}
