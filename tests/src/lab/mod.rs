@@ -7,6 +7,7 @@
 //! leaves behind is found by [`sweep`]. Needs root.
 
 mod agent;
+mod bare_metal;
 mod bridge;
 mod builder;
 mod command;
@@ -53,6 +54,7 @@ use std::process::Command;
 use self::northbound::RouterOptions;
 
 pub use self::agent::{AgentProcess, STEERING, binary};
+pub use self::bare_metal::*;
 pub use self::builder::Builder;
 pub(crate) use self::command::run;
 pub use self::connect::TCP_RETRY;

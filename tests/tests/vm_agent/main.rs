@@ -1,6 +1,7 @@
 //! The real agent on a node whose bridges are the kernel's, in the virtual machines of
 //! `cargo xtask vm run`.
 
+mod bare_metal;
 mod bond;
 mod costs;
 mod ovs_bond;

@@ -5,6 +5,7 @@ export PATH="$PROGRAMS:/usr/sbin:/sbin" HOME=/root LC_ALL=C.UTF-8
 # Not /tmp: what the host has there may be the clone itself.
 mkdir -p /run/tmp /run/netns /run/lock
 export TMPDIR=/run/tmp NEIGHSTEER_VM="$KERNEL" CARGO_TARGET_DIR="$TARGET" PROPTEST_RNG_SEED="$SEED"
+export NEIGHSTEER_LAB_SECONDS="$LAB_SECONDS"
 # The machine has a copy of this tree, and none of the default's.
 export NEIGHSTEER_LAB_OVN=newest
 

@@ -138,6 +138,10 @@ impl Machine {
             // It begins with what `.cargo/run` has put there.
             ("PROGRAMS", env::var("PATH").unwrap_or_default()),
             ("SEED", seed.to_string()),
+            (
+                "LAB_SECONDS",
+                env::var("NEIGHSTEER_LAB_SECONDS").unwrap_or_default(),
+            ),
             ("TEST", job.name.clone()),
             ("COMMAND", job.command(&share)),
         ];

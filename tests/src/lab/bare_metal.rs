@@ -1,0 +1,100 @@
+//! The usual bare-metal node: the uplink is a Linux bond with VLANs of the host, and the host has a second card.
+
+use std::net::Ipv4Addr;
+
+use neighsteer::ids::Mac;
+
+use super::{
+    Lab,
+    error::Result,
+    flows::FlowSet,
+    layouts::MEMBERS,
+    namespace::{Namespace, veth},
+    network::{BRIDGE, BRIDGE_MAC, EXTERNAL_INTERFACE},
+};
+
+/// The host's own VLANs on the bond.
+pub const HOST_VLANS: [u8; 2] = [30, 31];
+/// The second card, which is in the node's subnet.
+pub const SECOND_CARD: &str = "card1";
+/// Its address.
+pub const SECOND_CARD_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
+/// Its MAC.
+pub const SECOND_CARD_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
+
+/// The address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is host 2.
+#[must_use]
+pub const fn vlan_host(vlan: u8, host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 30, vlan, host)
+}
+
+impl Lab {
+    /// Replaces the uplink by an active-backup bond of that name, and sets these flows. The bond has a link-local
+    /// address, and takes the MAC of its active member. The second card answers ARP only for its own address.
+    ///
+    /// # Errors
+    /// When it was done before, or the kernel has no bonds or VLANs.
+    pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
+        let (bond, switch, [first, second]) = (self.uplink(), self.switch(), MEMBERS);
+        switch.create()?;
+        switch.sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
+        self.vsctl(["del-port", &bond])?;
+        self.node
+            .ip(&format!("link set {bond} netns {}\n", switch.name()))?;
+        // The former uplink is now the switch's port to the external host.
+        switch.ip(&format!(
+            "link add switch up type bridge\n\
+             link set {bond} address 02:00:00:00:5e:01 master switch up\n"
+        ))?;
+        for card in [first, second, SECOND_CARD] {
+            self.node.ip(&veth(card, card, &switch))?;
+            switch.ip(&format!("link set {card} master switch up\n"))?;
+        }
+        self.node.ip(&format!(
+            "link add {bond} type bond mode active-backup fail_over_mac active miimon 100\n\
+             link set {first} down address {BRIDGE_MAC}\n\
+             link set {second} down\n\
+             link set {first} master {bond}\n\
+             link set {second} master {bond}\n\
+             link set {SECOND_CARD} address {SECOND_CARD_MAC}\n\
+             addr add {SECOND_CARD_IPV4}/16 dev {SECOND_CARD} metric 200\n"
+        ))?;
+        for (key, value) in [
+            (format!("ipv6/conf/{bond}/disable_ipv6"), "0"),
+            (format!("ipv4/conf/{SECOND_CARD}/arp_ignore"), "1"),
+            (format!("ipv4/conf/{SECOND_CARD}/rp_filter"), "2"),
+        ] {
+            self.node.sysctl(&format!("net/{key}"), value)?;
+        }
+        self.node.ip(&format!("link set {bond} up\n"))?;
+        for vlan in HOST_VLANS {
+            let add = |parent: &str, host, mac: &str| {
+                format!(
+                    "link add link {parent} name vlan{vlan} {mac} up type vlan id {vlan}\n\
+                     addr add {}/24 dev vlan{vlan}\n",
+                    vlan_host(vlan, host)
+                )
+            };
+            self.node.ip(&add(&bond, 1, ""))?;
+            self.node
+                .sysctl(&format!("net/ipv4/conf/vlan{vlan}/arp_ignore"), "0")?;
+            let peer = format!("address {}", Mac([2, 0, 0, 0, vlan, 2]));
+            self.external.ip(&add(EXTERNAL_INTERFACE, 2, &peer))?;
+        }
+        self.vsctl(["add-port", BRIDGE, &bond])?;
+        self.set_flows(flows)
+    }
+
+    /// Pulls the cable of one of the Linux bond's [`MEMBERS`], or plugs it in.
+    ///
+    /// # Errors
+    /// When there is no such member.
+    pub fn plug_member(&self, member: &str, is_plugged: bool) -> Result<()> {
+        let state = if is_plugged { "up" } else { "down" };
+        self.switch().ip(&format!("link set {member} {state}\n"))
+    }
+
+    fn switch(&self) -> Namespace {
+        self.directory.namespace("switch")
+    }
+}

@@ -1,0 +1,152 @@
+//! A node with a bond, VLANs of the host and a second card.
+
+use std::{
+    env,
+    net::{IpAddr, UdpSocket},
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::{
+    lab::{
+        FlowSet, GATEWAY_IPV4, GATEWAY_IPV6, HOST_VLANS, Lab, MEMBERS, NODE_IPV4, Namespace,
+        Network, SECOND_CARD, SECOND_CARD_IPV4, SECOND_CARD_MAC, vlan_host,
+    },
+    rig::{Rig, eventually},
+    vm,
+};
+use serde_json::{Value, json};
+
+use super::{agent, query};
+
+/// How long the traffic lasts, in seconds. The default is twice as long as a false incident took.
+const SECONDS: &str = "NEIGHSTEER_LAB_SECONDS";
+/// The pace of the traffic.
+const ROUND: Duration = Duration::from_secs(2);
+
+fn ip(namespace: &Namespace, arguments: &str) -> String {
+    let output = namespace
+        .command("ip")
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The external host resolves the node's addresses on all VLANs anew, and a pod pings the gateway.
+fn send_traffic(rig: &Rig) {
+    let outside = rig.lab.external_netns();
+    ip(outside, "neigh flush all");
+    let addresses = HOST_VLANS.map(|vlan| vlan_host(vlan, 1)).into_iter();
+    let addresses = addresses.chain([NODE_IPV4, SECOND_CARD_IPV4]);
+    let send = || {
+        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+        for address in addresses {
+            socket.send_to(b"", (address, 9)).unwrap();
+        }
+    };
+    outside.enter(send).unwrap();
+    for gateway in [IpAddr::from(GATEWAY_IPV4), GATEWAY_IPV6.into()] {
+        eventually("an echo reply", || {
+            rig.lab
+                .ping(Network(1), gateway, ROUND)
+                .unwrap()
+                .ok_or("lost")
+        });
+    }
+}
+
+fn stays_quiet(steers: bool, duration: Duration) {
+    let rig = Rig::build(Lab::builder().kernel_datapath(), 2, &[1]);
+    let lab = &rig.lab;
+    lab.make_bare_metal(FlowSet::Legacy).unwrap();
+    let _agent = if steers {
+        agent(&rig, &[])
+    } else {
+        rig.agent(&[])
+    };
+    eventually("the gateway's frames to be read", || {
+        send_traffic(&rig);
+        let listed = query(&rig, &["neighbors", &GATEWAY_IPV4.to_string()]);
+        listed[0]["claims"][0]
+            .is_object()
+            .then_some(())
+            .ok_or(listed)
+    });
+    let bond = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
+    for (failed, other) in [(0, 1), (1, 0)].map(|(failed, other)| (MEMBERS[failed], MEMBERS[other]))
+    {
+        lab.plug_member(failed, false).unwrap();
+        eventually("a failover", || {
+            let bond = bond();
+            bond.contains(&format!("active_slave {other}"))
+                .then_some(())
+                .ok_or(bond)
+        });
+        lab.plug_member(failed, true).unwrap();
+        let start = Instant::now();
+        while start.elapsed() < duration / 2 {
+            send_traffic(&rig);
+            thread::sleep(ROUND);
+        }
+    }
+    for vlan in HOST_VLANS {
+        let known = ip(lab.node_netns(), &format!("neigh show dev vlan{vlan}"));
+        assert!(
+            known.contains(&format!("{} lladdr", vlan_host(vlan, 2))),
+            "{known}"
+        );
+    }
+    let incidents = query(&rig, &["incidents", "--all"]);
+    let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
+    assert_eq!(incidents, none, "steers: {steers}");
+    let listed = query(&rig, &["neighbors"]);
+    assert!(
+        listed
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|neighbor| neighbor["vlan"] == 0),
+        "{listed}"
+    );
+    if !steers {
+        second_card_is_named_once_it_answers_for_the_node(&rig);
+    }
+}
+
+fn second_card_is_named_once_it_answers_for_the_node(rig: &Rig) {
+    let lab = &rig.lab;
+    let key = format!("net/ipv4/conf/{SECOND_CARD}/arp_ignore");
+    lab.node_netns().sysctl(&key, "0").unwrap();
+    // The card's reply wins the race, and no later request of the node corrects that.
+    let entry =
+        format!("neigh replace {NODE_IPV4} lladdr {SECOND_CARD_MAC} dev ext0 nud permanent");
+    ip(lab.external_netns(), &entry);
+    let open = eventually("an incident", || {
+        lab.ping(Network(1), GATEWAY_IPV4.into(), ROUND / 4)
+            .unwrap();
+        let open = query(rig, &["incidents"])["open"]
+            .as_array()
+            .unwrap()
+            .clone();
+        (!open.is_empty()).then_some(open).ok_or("none")
+    });
+    let names_card = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_CARD);
+    assert!(open.iter().all(names_card), "{open:?}");
+}
+
+#[test]
+#[ignore = "needs `cargo xtask vm run`"]
+fn traffic_on_all_vlans_and_failovers_of_the_bond_are_no_incident_observing_or_steering() {
+    if vm::is_elsewhere() {
+        return;
+    }
+    let seconds = env::var(SECONDS).ok().filter(|text| !text.is_empty());
+    let duration = Duration::from_secs(seconds.map_or(20, |text| text.parse().unwrap()));
+    thread::scope(|scope| {
+        for steers in [false, true] {
+            scope.spawn(move || stays_quiet(steers, duration));
+        }
+    });
+}
