@@ -11,6 +11,7 @@ mod other_mirror;
 mod services;
 mod sharing;
 mod silent;
+mod suspects;
 mod tables;
 mod verdicts;
 

@@ -1,0 +1,107 @@
+//! One fault is one incident, with the error that the agent has seen. A check that fails ends none.
+
+use std::{net::IpAddr, process::Command};
+
+use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network, wait_until};
+use nix::sys::signal::{SigSet, Signal};
+
+use crate::{
+    NOBODY, SHARED,
+    faults::{Mode, all, node, provoke, send_from_pod},
+    open,
+    rig::{TIMEOUT, eventually},
+    wait_for,
+};
+
+#[test]
+fn an_incident_stays_open_while_its_check_fails() {
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let flow = "priority=998,arp,arp_op=2,actions=drop";
+    rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
+    let key = "frames-dropped ARP replies".to_owned();
+    provoke(&rig, [(key.clone(), "priority=998")], || {});
+    rig.lab
+        .vsctl(["set", "bridge", BRIDGE, "protocols=OpenFlow13"])
+        .unwrap();
+    // Each reading renews `last_ms`, and an incident ends 10 s after the last one that has found its fault.
+    let last_ms = || all(&rig)[0]["last_ms"].as_i64().unwrap();
+    rig.wait_for_status("a failed check", |status| {
+        status["not_checked"][BRIDGE].as_str().map(drop)
+    });
+    let failed_ms = last_ms();
+    eventually("further readings", || {
+        (last_ms() > failed_ms + 4_000).then_some(()).ok_or("none")
+    });
+    assert_eq!(open(&rig), [key]);
+    for command in ["incidents", "status"] {
+        let output = rig.query(&[command]).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(
+            output.status.code() == Some(1) && text.contains("not checked: the flows"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_southbound_database_that_cannot_write_its_file_is_named_with_its_error() {
+    // The daemons inherit the mask. This signal would end a server whose file cannot grow.
+    SigSet::from(Signal::SIGXFSZ).thread_block().unwrap();
+    let (rig, agent) = node(Lab::builder(), Mode::Steering);
+    rig.lab.add_external_host(NOBODY.into()).unwrap();
+    agent.signal(Signal::SIGSTOP).unwrap();
+    rig.source_learns_next_hop(&SHARED.to_string());
+    let pid = rig.lab.pid(Daemon::Southbound).unwrap().to_string();
+    let limited = Command::new("prlimit")
+        .args(["--fsize=1:", "--pid", &pid])
+        .status();
+    assert!(limited.unwrap().success());
+    agent.signal(Signal::SIGCONT).unwrap();
+    let words = "OVN_Southbound cannot write: I/O error";
+    provoke(
+        &rig,
+        [("daemon-down OVN_Southbound".to_owned(), words)],
+        || {},
+    );
+    let output = rig.run(&["why", "tenant-1", &NOBODY.to_string()]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        output.status.code() == Some(1) && text.contains(words),
+        "{text}"
+    );
+    assert!(!text.contains("ovn-controller runs"), "{text}");
+    let lifted = Command::new("prlimit")
+        .args(["--fsize=unlimited:", "--pid", &pid])
+        .status();
+    assert!(lifted.unwrap().success());
+    wait_for(&rig, &[], || {});
+}
+
+#[test]
+fn a_switch_port_in_another_vlan_is_one_incident() {
+    let (rig, _agent) = node(Lab::builder().vlan(100), Mode::Steering);
+    rig.lab
+        .vsctl(["set", "port", "access0", "tag=200"])
+        .unwrap();
+    rig.lab.clear_mac_bindings().unwrap();
+    let remote = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
+    let hosts = (100..112).map(|host| IpAddr::from([172, 18, 0, host]));
+    let addresses = Vec::from_iter(remote.into_iter().chain(hosts));
+    wait_until(TIMEOUT * 2, "one incident for all hosts", || {
+        send_from_pod(&rig, Network(1), &addresses);
+        let (report, _) = rig.query_json(&["incidents"]);
+        let others = report["open"][0]["figures"]["addresses"]
+            .as_array()
+            .map(Vec::len);
+        (others == Some(13) && open(&rig) == [format!("no-answer {GATEWAY_IPV4}")])
+            .then_some(())
+            .ok_or(report)
+    })
+    .unwrap();
+    let all = all(&rig);
+    println!("{all:#?}");
+    assert!(
+        all.iter().all(|incident| incident["cause"] == "no-answer"),
+        "{all:?}"
+    );
+}
