@@ -3,6 +3,7 @@
 mod bridge;
 mod counters;
 pub(crate) mod daemons;
+mod entries;
 mod flow_check;
 pub(crate) mod frame_log;
 mod host_interfaces;
@@ -50,7 +51,7 @@ use crate::{
     datapath::{Hook, read},
     diagnosis::incidents::{
         AgentMode, Bindings, BlindSpot, Diagnosis, Evidence, Finding, Incident, Incidents,
-        Inspection, Listed, MeterHistory, Record, RowCounts, Unrepaired, VlanAddress,
+        Inspection, MeterHistory, RowCounts, Unrepaired, VlanAddress,
     },
     ids::Mac,
     ovsdb::{Event, Remote, TlsFiles},
@@ -86,16 +87,6 @@ pub(super) struct Update {
     pub has_new_counters: bool,
     /// The incidents that have started or ended, except those that the log's rate limit suppressed.
     pub incidents: Vec<Incident>,
-}
-
-/// All that the agent knows of a neighbour.
-#[derive(Debug)]
-pub(crate) struct Entry {
-    pub listed: Listed,
-    /// How many of the bridge's gateway routers are missing from the counts in `listed`, since their rows are not read.
-    pub routers_not_read: usize,
-    /// The neighbour's ARP and NDP frames, the MACs in its bindings, and its answers to TCP SYNs and echo requests.
-    pub record: Record,
 }
 
 /// A result or database event that waits for the next update.
@@ -588,25 +579,6 @@ impl Neighbours {
                 now,
             })
         })
-    }
-
-    /// The neighbours of all bridges: each address that a host claims or a router has a row for.
-    pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
-        let entries = self.inspections(known).flat_map(|inspection| {
-            let all = inspection.evidence.group.followers.len() + 1;
-            let routers_not_read = inspection.bindings.map_or(all, Bindings::routers_not_read);
-            let bridge = self.bridges.get(&inspection.evidence.group.bridge);
-            let records = bridge.map(|bridge| inspection.records(&bridge.destinations));
-            records
-                .into_iter()
-                .flatten()
-                .map(move |(listed, record)| Entry {
-                    listed,
-                    routers_not_read,
-                    record,
-                })
-        });
-        entries.collect()
     }
 }
 

@@ -1,0 +1,35 @@
+//! The list of neighbours that the agent serves.
+
+use super::{Known, Neighbours};
+use crate::diagnosis::incidents::{Bindings, Listed, Record};
+
+/// All that the agent knows of a neighbour.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub listed: Listed,
+    /// How many of the bridge's gateway routers are missing from the counts in `listed`, since their rows are not read.
+    pub routers_not_read: usize,
+    /// The neighbour's ARP and NDP frames, the MACs in its bindings, and its answers to TCP SYNs and echo requests.
+    pub record: Record,
+}
+
+impl Neighbours {
+    /// The neighbours of all bridges: each address that a host claims or a router has a row for.
+    pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
+        let entries = self.inspections(known).flat_map(|inspection| {
+            let all = inspection.evidence.group.followers.len() + 1;
+            let routers_not_read = inspection.bindings.map_or(all, Bindings::routers_not_read);
+            let bridge = self.bridges.get(&inspection.evidence.group.bridge);
+            let records = bridge.map(|bridge| inspection.records(&bridge.destinations));
+            records
+                .into_iter()
+                .flatten()
+                .map(move |(listed, record)| Entry {
+                    listed,
+                    routers_not_read,
+                    record,
+                })
+        });
+        entries.collect()
+    }
+}
