@@ -1,8 +1,8 @@
 //! One fault is one incident, with the error that the agent has seen. A check that fails ends none.
 
-use std::{net::IpAddr, process::Command};
+use std::{net::IpAddr, process::Command, time::Duration};
 
-use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network, wait_until};
+use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network, Release, wait_until};
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
@@ -99,9 +99,37 @@ fn a_switch_port_in_another_vlan_is_one_incident() {
     })
     .unwrap();
     let all = all(&rig);
-    println!("{all:#?}");
     assert!(
         all.iter().all(|incident| incident["cause"] == "no-answer"),
         "{all:?}"
     );
+}
+
+#[test]
+fn a_localnet_pod_that_a_udn_of_its_node_cannot_reach_is_not_called_down() {
+    let (mut rig, _agent) = node(Lab::builder().release(Release::V1_3), Mode::Steering);
+    rig.lab.add_secondary_localnet("phys").unwrap();
+    let pod = rig.lab.pod_netns(Network(u16::MAX));
+    for arguments in [
+        &format!("addr add {SHARED}/16 dev eth0"),
+        "link set eth0 up",
+    ] {
+        assert!(
+            pod.command("ip")
+                .args(arguments.split(' '))
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+    let expected = (
+        format!("silent-host {SHARED}"),
+        "is behind patch-cluster_udn_phys",
+    );
+    provoke(&rig, [expected], || {
+        let reply = rig
+            .lab
+            .ping(Network(1), SHARED.into(), Duration::from_millis(500));
+        assert_eq!(reply.unwrap(), None);
+    });
 }
