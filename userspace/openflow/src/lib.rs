@@ -22,6 +22,7 @@ mod released;
 mod rewrite;
 mod rewrite_flow;
 mod session;
+mod socket;
 mod switch;
 pub mod unixctl;
 mod watch;

@@ -4,7 +4,7 @@ use std::{fmt, io, path::PathBuf, str::FromStr, time::Duration};
 
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, UnixStream},
+    net::TcpStream,
 };
 
 use super::tls::{self, TlsError, TlsFiles};
@@ -145,10 +145,10 @@ impl Remote {
         files: Option<&TlsFiles>,
     ) -> Result<Box<dyn Transport>, ConnectError> {
         match self {
-            Self::Unix(path) => match UnixStream::connect(path).await {
-                Ok(stream) => Ok(Box::new(stream)),
-                Err(source) => Err(self.explain(path, source)),
-            },
+            Self::Unix(path) => {
+                let stream = connect_unix(path).await;
+                stream.map_err(|source| self.explain(path, source))
+            }
             Self::Tcp { host, port } => Ok(Box::new(self.connect_tcp(host, *port).await?)),
             Self::Ssl { host, port } => {
                 let files = files.ok_or_else(|| ConnectError::NoTlsFiles {
@@ -188,6 +188,17 @@ impl Remote {
             },
         }
     }
+}
+
+#[cfg(unix)]
+async fn connect_unix(path: &std::path::Path) -> io::Result<Box<dyn Transport>> {
+    Ok(Box::new(tokio::net::UnixStream::connect(path).await?))
+}
+
+/// The plugin of kubectl links this crate on Windows, where tokio has no Unix sockets.
+#[cfg(not(unix))]
+async fn connect_unix(_: &std::path::Path) -> io::Result<Box<dyn Transport>> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 impl FromStr for Remote {

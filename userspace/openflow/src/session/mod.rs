@@ -9,7 +9,6 @@ use std::{io, path::Path, time::Duration};
 use bytes::BytesMut;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::UnixStream,
     time::{Instant, timeout_at},
 };
 
@@ -37,7 +36,7 @@ pub(crate) struct Session {
     bridge: String,
     /// What the connection is for, such as `list the flows`. Errors quote it.
     operation: &'static str,
-    stream: UnixStream,
+    stream: crate::socket::Stream,
     version: Version,
     received: BytesMut,
     /// If set, flow dumps and the updates of flow monitors are decoded only into this list.
@@ -64,7 +63,7 @@ impl Session {
         let bridge = bridge.to_owned();
         let now = Instant::now();
         let deadline = now + timeout;
-        let stream = match timeout_at(deadline, UnixStream::connect(&socket)).await {
+        let stream = match timeout_at(deadline, crate::socket::connect(&socket)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(source)) => {
                 return Err(match source.kind() {

@@ -1,4 +1,4 @@
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 
 use super::*;
 use crate::wire::Message::{Flows, Other};

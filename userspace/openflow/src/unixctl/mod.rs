@@ -15,7 +15,6 @@ use std::{
 use neighsteer_common::plain_file;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::UnixStream,
     time::timeout,
 };
 
@@ -116,7 +115,7 @@ pub struct UnixCtl {
 #[derive(Debug)]
 pub struct UnixCtlSession {
     control: UnixCtl,
-    stream: UnixStream,
+    stream: crate::socket::Stream,
     next_id: u64,
 }
 
@@ -182,7 +181,7 @@ impl UnixCtl {
     /// # Errors
     /// If the socket is missing, refuses, or takes too long.
     pub async fn connect(&self) -> Result<UnixCtlSession, UnixCtlError> {
-        let connected = timeout(self.timeout, UnixStream::connect(&self.socket)).await;
+        let connected = timeout(self.timeout, crate::socket::connect(&self.socket)).await;
         let stream = match connected.map_err(|_| self.timed_out("connect"))? {
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
                 let socket = self.socket.clone();

@@ -1,0 +1,18 @@
+//! Unix sockets. The plugin of kubectl links this crate on Windows, where tokio has none and connecting fails.
+
+use std::{io, path::Path};
+
+#[cfg(unix)]
+pub(crate) type Stream = tokio::net::UnixStream;
+#[cfg(not(unix))]
+pub(crate) type Stream = tokio::net::TcpStream;
+
+#[cfg(unix)]
+pub(crate) async fn connect(path: &Path) -> io::Result<Stream> {
+    Stream::connect(path).await
+}
+
+#[cfg(not(unix))]
+pub(crate) async fn connect(_: &Path) -> io::Result<Stream> {
+    Err(io::ErrorKind::Unsupported.into())
+}
