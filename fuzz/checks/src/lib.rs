@@ -3,6 +3,7 @@
 
 mod capture;
 mod certificate;
+mod database_file;
 mod flow_text;
 mod framing;
 mod input;
@@ -21,7 +22,11 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
+    Target {
+        name: "database_file",
+        run: database_file::run,
+    },
     Target {
         name: "framing",
         run: framing::run,

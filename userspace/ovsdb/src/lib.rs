@@ -7,6 +7,8 @@ mod connection;
 pub mod details;
 mod driver;
 mod error;
+#[doc(hidden)]
+pub mod file;
 mod lock;
 mod lock_state;
 mod options;

@@ -11,7 +11,7 @@ const MIN_TEXTS_TO_SWEEP: usize = 1024;
 
 /// Keeps one shared copy of equal strings: rows repeat names, addresses and keys.
 #[derive(Debug, Default)]
-pub(super) struct Interner {
+pub(crate) struct Interner {
     texts: HashSet<Arc<str>>,
     /// When `texts` reaches this size, the strings that no row uses any more are dropped.
     sweep_at: usize,

@@ -5,7 +5,7 @@ mod interner;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use interner::Interner;
+pub(crate) use interner::Interner;
 use serde::{
     Deserialize,
     de::{Error as _, IgnoredAny},
@@ -211,14 +211,27 @@ fn read_row(
     columns: &BTreeMap<String, &RawValue>,
     interner: &mut Interner,
 ) -> Result<Row, Error> {
+    let sent = layout.columns.iter().map(|name| {
+        let raw = columns.get(&**name);
+        raw.map(|raw| serde_json::from_str(raw.get())).transpose()
+    });
+    build_row(layout, old, sent, true, interner)
+}
+
+/// Builds a row from `old` and the `sent` values, one for each column of `layout`. With `is_difference`, a set or map
+/// is the difference to that of `old`.
+pub(crate) fn build_row(
+    layout: &Layout,
+    old: Option<&Row>,
+    sent: impl Iterator<Item = Result<Option<Datum>, Error>>,
+    is_difference: bool,
+    interner: &mut Interner,
+) -> Result<Row, Error> {
     let mut values = Vec::with_capacity(layout.types.len());
-    for (place, (name, kind)) in layout.columns.iter().zip(&layout.types).enumerate() {
+    let columns = layout.columns.iter().zip(&layout.types).zip(sent);
+    for (place, ((name, kind), sent)) in columns.enumerate() {
         let old = old.and_then(|row| row.values().get(place));
-        let sent = columns.get(&**name);
-        let sent: Option<Datum> = sent
-            .map(|raw| serde_json::from_str(raw.get()))
-            .transpose()?;
-        let mut value = match (sent, old) {
+        let mut value = match (sent?, old) {
             (None, Some(old)) => old.clone(),
             (None, None) => kind.default_datum(),
             (Some(sent), old) => {
@@ -227,7 +240,9 @@ fn read_row(
                     Error::custom(format_args!("column {name} of table {table}: not {wanted}"))
                 })?;
                 match old {
-                    Some(old) if kind.is_sent_as_difference() => diff::apply(old, sent),
+                    Some(old) if is_difference && kind.is_sent_as_difference() => {
+                        diff::apply(old, sent)
+                    }
                     _ => sent,
                 }
             }

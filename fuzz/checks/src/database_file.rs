@@ -1,0 +1,43 @@
+//! Files of standalone databases. A fuzzer cannot guess checksums, so each line of the input also becomes a record.
+
+use std::io::Read as _;
+
+use neighsteer::ovsdb::{
+    MonitorRequest, TableRequest,
+    file::{Contents, DatabaseFile, FileError, is_database},
+};
+use sha1::{Digest as _, Sha1};
+
+/// Reads `file`, which arrives in two pieces.
+fn read(file: &[u8], split: usize) -> Result<Contents, FileError> {
+    let (first, second) = file.split_at(split);
+    let request = MonitorRequest::new().table(TableRequest::new("T", ["one", "set", "map"]));
+    DatabaseFile::open(first.chain(second))?.read(&request)
+}
+
+fn with_headers(data: &[u8]) -> Vec<u8> {
+    let records = data.split_inclusive(|byte| *byte == b'\n').map(|line| {
+        let hash = String::from_iter(Sha1::digest(line).iter().map(|byte| format!("{byte:02x}")));
+        [
+            format!("OVSDB JSON {} {hash}\n", line.len()).as_bytes(),
+            line,
+        ]
+        .concat()
+    });
+    records.flatten().collect()
+}
+
+pub(super) fn run(data: &[u8]) {
+    let _ = is_database(data);
+    if let Err(error) = read(data, 0) {
+        let _ = error.to_string();
+    }
+    let file = with_headers(data);
+    let Ok(whole) = read(&file, 0) else { return };
+    let split = read(&file, file.len() / 2).expect("the same bytes");
+    assert_eq!(split.snapshot.tables, whole.snapshot.tables);
+    // A further record that is cut off changes no row. The first transaction must be whole.
+    if let Ok(cut) = read(&[&file[..], b"OVSDB JSON 9 0\n{\"T\":"].concat(), 0) {
+        assert_eq!(cut.snapshot.tables, whole.snapshot.tables);
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads the file of a standalone database (ovsdb(5)): a schema, and then one record for each transaction.
+//!
+//! The file is read as a stream, and only the requested columns are kept. Not a stable interface.
+
+mod records;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read},
+};
+
+use serde::{Deserialize, de::DeserializeSeed as _};
+use serde_json::value::RawValue;
+
+pub use self::records::is_database;
+use self::{records::Records, transaction::Wanted};
+use crate::{
+    MonitorRequest, Snapshot,
+    cache::{Interner, build_row},
+    wire::schema::{SchemaError, layouts},
+};
+
+/// The most bytes of a schema. OVN's have 20 kB.
+const MAX_SCHEMA_BYTES: u64 = 4 << 20;
+/// The most bytes of a transaction. After a compaction, one transaction has the whole database.
+const MAX_RECORD_BYTES: u64 = 8 << 30;
+/// The most rows of the requested tables together. 500 dual-stack networks on 500 nodes have about a million.
+const MAX_ROWS: usize = 4_000_000;
+
+/// Why a database file cannot be read. Each message is worded to follow the file's name, and quotes no row.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant has its message")]
+pub enum FileError {
+    #[error("it is empty; copy it again")]
+    Empty,
+    #[error(
+        "it is a clustered database; convert it with `ovsdb-tool cluster-to-standalone NEW OLD`"
+    )]
+    Clustered,
+    #[error("it is cut off before its first rows; copy it again")]
+    CutOff,
+    /// The record with this number, from 1, has a wrong header or checksum, or does not fit the records before it.
+    #[error("its record {0} is damaged; copy it again")]
+    Damaged(u64),
+    #[error("its record {0} has more than {1} MiB")]
+    LongRecord(u64, u64),
+    #[error("it has more than {MAX_ROWS} rows in the tables that are read")]
+    ManyRows,
+    #[error(transparent)]
+    Schema(#[from] SchemaError),
+    #[error("it cannot be read to its end ({0}); copy it again")]
+    Io(io::ErrorKind),
+}
+
+impl From<io::Error> for FileError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error.kind())
+    }
+}
+
+/// A database file whose schema has been read.
+pub struct DatabaseFile<R> {
+    records: Records<R>,
+    schema: Box<RawValue>,
+    name: String,
+}
+
+/// The state of a database after the last whole record of its file.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// The rows of the requested tables.
+    pub snapshot: Snapshot,
+    /// The time of the last transaction that has one, ms since the epoch.
+    pub at_ms: Option<i64>,
+    /// Whether the file ends inside a record, as a copy of a file in use may. That record is dropped.
+    pub is_cut_off: bool,
+}
+
+impl<R: Read> DatabaseFile<R> {
+    /// Reads the schema.
+    ///
+    /// # Errors
+    /// If the file does not begin with the schema of a standalone database.
+    pub fn open(file: R) -> Result<Self, FileError> {
+        #[derive(Deserialize)]
+        struct Named {
+            name: String,
+        }
+        let mut records = Records::new(file)?;
+        let schema = records.next(MAX_SCHEMA_BYTES, |json| Box::<RawValue>::deserialize(json))?;
+        let schema = schema.ok_or(FileError::Empty)?;
+        let Named { name } = serde_json::from_str(schema.get()).map_err(|_| records.damaged())?;
+        Ok(Self {
+            records,
+            schema,
+            name,
+        })
+    }
+
+    /// The name of the database, such as `OVN_Southbound`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Replays the transactions on the tables and columns of `request`, whose conditions are ignored.
+    ///
+    /// # Errors
+    /// If a record is damaged, a limit is exceeded, or the schema lacks what `request` needs.
+    pub fn read(mut self, request: &MonitorRequest) -> Result<Contents, FileError> {
+        let layouts = layouts(self.schema.get().as_bytes(), &self.name, request)?;
+        let mut tables = vec![BTreeMap::new(); layouts.len()];
+        let (mut contents, mut interner) = (Contents::default(), Interner::default());
+        loop {
+            let wanted = Wanted(&layouts);
+            let record = (self.records).next(MAX_RECORD_BYTES, |json| wanted.deserialize(json));
+            let transaction = match record {
+                Ok(Some(transaction)) => transaction,
+                Ok(None) => break,
+                // The first transaction of a compacted file has all rows.
+                Err(FileError::CutOff) if self.records.number > 2 => {
+                    contents.is_cut_off = true;
+                    break;
+                }
+                Err(error) => return Err(error),
+            };
+            if transaction.rows.len() > MAX_ROWS {
+                return Err(FileError::ManyRows);
+            }
+            for (table, uuid, values) in transaction.rows {
+                let Some((layout, rows)) = layouts.get(table).zip(tables.get_mut(table)) else {
+                    continue;
+                };
+                let Some(values) = values else {
+                    rows.remove(&uuid).ok_or_else(|| self.records.damaged())?;
+                    continue;
+                };
+                let (values, is_diff) = (values.into_iter().map(Ok), transaction.is_diff);
+                let row = build_row(layout, rows.get(&uuid), values, is_diff, &mut interner);
+                rows.insert(uuid, row.map_err(|_| self.records.damaged())?);
+            }
+            if tables.iter().map(BTreeMap::len).sum::<usize>() > MAX_ROWS {
+                return Err(FileError::ManyRows);
+            }
+            contents.at_ms = transaction.at_ms.or(contents.at_ms);
+        }
+        let tables = layouts.into_iter().zip(tables);
+        let tables = tables.map(|(layout, rows)| (layout.table, rows.into_iter().collect()));
+        contents.snapshot.tables = tables.collect();
+        Ok(contents)
+    }
+}

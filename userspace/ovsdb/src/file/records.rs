@@ -1,0 +1,138 @@
+//! The records of a database file: a line `OVSDB JSON LENGTH SHA-1`, and then that many bytes of JSON.
+
+use std::io::{self, BufRead as _, BufReader, Read, Take};
+
+use serde_json::{Deserializer, de::IoRead};
+use sha1::{Digest as _, Sha1};
+
+use super::FileError;
+
+const STANDALONE: &str = "OVSDB JSON ";
+const CLUSTERED: &str = "OVSDB CLUSTER ";
+const MAX_HEADER_BYTES: u64 = 128;
+/// The byte order marks of UTF-8 and UTF-16.
+const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+
+/// Whether a file that begins with `head` is a standalone or clustered database. 32 bytes are enough.
+#[must_use]
+pub fn is_database(head: &[u8]) -> bool {
+    let mut line = Vec::new();
+    let read = Records::new(head).and_then(|mut records| records.text.read_to_end(&mut line));
+    let has_magic = |magic: &&str| line.starts_with(magic.as_bytes());
+    read.is_ok() && [STANDALONE, CLUSTERED].iter().any(has_magic)
+}
+
+/// The JSON of one record.
+type Json<'a, 'b, R> = Deserializer<IoRead<BufReader<&'a mut Body<'b, R>>>>;
+
+pub(super) struct Records<R> {
+    text: BufReader<AsWritten<R>>,
+    /// The number of the record that was begun last, from 1.
+    pub(super) number: u64,
+}
+
+impl<R: Read> Records<R> {
+    pub(super) fn new(file: R) -> io::Result<Self> {
+        let mut text = BufReader::with_capacity(64 << 10, AsWritten(file));
+        let head = text.fill_buf()?;
+        let mark = MARKS.iter().find(|mark| head.starts_with(mark));
+        text.consume(mark.map_or(0, |mark| mark.len()));
+        Ok(Self { text, number: 0 })
+    }
+
+    /// The error for the record that was begun last.
+    pub(super) const fn damaged(&self) -> FileError {
+        FileError::Damaged(self.number)
+    }
+
+    /// Parses the next record, and returns the result if the record is whole. `None` at the end of the file.
+    pub(super) fn next<T>(
+        &mut self,
+        max_bytes: u64,
+        parse: impl FnOnce(&mut Json<'_, '_, R>) -> serde_json::Result<T>,
+    ) -> Result<Option<T>, FileError> {
+        self.number += 1;
+        let Some((length, checksum)) = self.header()? else {
+            return Ok(None);
+        };
+        if length > max_bytes {
+            return Err(FileError::LongRecord(self.number, max_bytes >> 20));
+        }
+        let mut body = Body {
+            bytes: self.text.by_ref().take(length),
+            hash: Sha1::new(),
+        };
+        let mut json = Deserializer::from_reader(BufReader::new(&mut body));
+        let parsed = parse(&mut json).and_then(|value| json.end().map(|()| value));
+        if let Some(kind) = (parsed.as_ref().err()).and_then(serde_json::Error::io_error_kind) {
+            return Err(FileError::Io(kind));
+        }
+        io::copy(&mut body, &mut io::sink())?;
+        // JSON that is wrong before the file ends has not just been cut off.
+        let is_wrong = parsed.as_ref().is_err_and(|error| !error.is_eof());
+        if body.bytes.limit() > 0 && !is_wrong {
+            return Err(FileError::CutOff);
+        }
+        let hash = body.hash.finalize();
+        let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+        let parsed = parsed.ok().filter(|_| hash == checksum);
+        parsed.map(Some).ok_or_else(|| self.damaged())
+    }
+
+    /// The length and the checksum of the next record. Skips empty lines.
+    fn header(&mut self) -> Result<Option<(u64, String)>, FileError> {
+        let mut line = Vec::new();
+        while line.trim_ascii().is_empty() {
+            line.clear();
+            let mut text = self.text.by_ref().take(MAX_HEADER_BYTES);
+            if text.read_until(b'\n', &mut line)? == 0 {
+                return Ok(None);
+            }
+        }
+        let line = String::from_utf8_lossy(&line);
+        if line.starts_with(CLUSTERED) {
+            return Err(FileError::Clustered);
+        }
+        let is_header = line.starts_with(STANDALONE) || STANDALONE.starts_with(&*line);
+        if is_header && !line.ends_with('\n') && self.text.fill_buf()?.is_empty() {
+            return Err(FileError::CutOff);
+        }
+        let fields = (line.strip_prefix(STANDALONE)).and_then(|rest| rest.trim().split_once(' '));
+        let header = fields.and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
+        header.map(Some).ok_or_else(|| self.damaged())
+    }
+}
+
+/// The bytes of one record, which are hashed as they are read.
+pub(super) struct Body<'a, R> {
+    bytes: Take<&'a mut BufReader<AsWritten<R>>>,
+    hash: Sha1,
+}
+
+impl<R: Read> Read for Body<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.bytes.read(buffer)?;
+        self.hash.update(buffer.get(..length).unwrap_or_default());
+        Ok(length)
+    }
+}
+
+/// Drops CR and NUL, which ovsdb-server never writes. `kubectl exec -t` adds the first, and PowerShell's `>` both, as
+/// it converts ASCII to UTF-16. The checksums show whether that restores the file.
+struct AsWritten<R>(R);
+
+impl<R: Read> Read for AsWritten<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let length = self.0.read(buffer)?;
+            let read = buffer.get_mut(..length).unwrap_or_default();
+            if !read.contains(&b'\r') && !read.contains(&0) {
+                return Ok(length);
+            }
+            let kept = Vec::from_iter(read.iter().copied().filter(|byte| !b"\r\0".contains(byte)));
+            if !kept.is_empty() {
+                return kept.as_slice().read(buffer);
+            }
+        }
+    }
+}

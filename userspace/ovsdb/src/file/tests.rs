@@ -1,0 +1,152 @@
+use std::collections::BTreeSet;
+
+use proptest::{collection, option, prelude::*};
+use serde_json::{Value, json};
+use sha1::{Digest as _, Sha1};
+
+use super::*;
+use crate::{Datum, TableRequest, Uuid};
+
+/// A row's optional scalar, set and map.
+type Values = (Option<i64>, BTreeSet<i64>, BTreeMap<i64, i64>);
+type State = BTreeMap<u8, Values>;
+
+fn record(json: &Value) -> String {
+    let body = format!("{json}\n");
+    let hash = Sha1::digest(&body);
+    let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+    format!("OVSDB JSON {} {hash}\n{body}", body.len())
+}
+
+fn schema() -> String {
+    let columns = json!({
+        "one": {"type": {"key": "integer", "min": 0, "max": 1}},
+        "set": {"type": {"key": "integer", "min": 0, "max": "unlimited"}},
+        "map": {"type": {"key": "integer", "value": "integer", "min": 0, "max": "unlimited"}},
+    });
+    record(&json!({"name": "db", "tables": {"T": {"columns": columns}}}))
+}
+
+fn uuid(number: u8) -> Uuid {
+    Uuid(uuid::Uuid::from_u128(number.into()))
+}
+
+fn datums((one, set, map): Values) -> [Datum; 3] {
+    [Datum::set(one), Datum::set(set), Datum::map(map)]
+}
+
+/// The record that ovsdb-server writes for the step from `old` to `new`.
+fn transaction(old: &State, new: &State, is_diff: bool) -> String {
+    let deleted = old.keys().filter(|key| !new.contains_key(key));
+    let mut rows = BTreeMap::from_iter(deleted.map(|key| (uuid(*key).to_string(), Value::Null)));
+    for (key, values) in new {
+        let before = old.get(key).cloned().unwrap_or_default();
+        let mut written = values.clone();
+        if is_diff {
+            written.1 = &before.1 ^ &values.1;
+            written.2 = before.2.clone();
+            written.2.extend(&values.2);
+            (written.2).retain(|key, _| before.2.get(key) != values.2.get(key));
+        }
+        let columns = ["one", "set", "map"].into_iter().zip(datums(written));
+        let columns = columns.zip(datums(before).into_iter().zip(datums(values.clone())));
+        let changed = columns.filter_map(|(column, (old, new))| (old != new).then_some(column));
+        rows.insert(uuid(*key).to_string(), json!(BTreeMap::from_iter(changed)));
+    }
+    record(&json!({"T": rows, "U": {"x": [1, "}"]}, "_is_diff": is_diff, "_date": 7}))
+}
+
+fn read(file: &[u8]) -> Result<Contents, FileError> {
+    let request = MonitorRequest::new().table(TableRequest::new("T", ["one", "set", "map"]));
+    DatabaseFile::open(file)?.read(&request)
+}
+
+fn has(contents: &Contents, state: &State) -> bool {
+    let rows = contents.snapshot.rows("T");
+    let rows = rows.map(|(uuid, row)| (uuid, row.values().to_vec()));
+    rows.eq((state.iter()).map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec())))
+}
+
+/// A file with a transaction for each state, and the position at which each transaction ends.
+fn history() -> impl Strategy<Value = (String, Vec<(usize, State)>)> {
+    let set = collection::btree_set(0..5_i64, 0..4);
+    let values = (
+        option::of(0..3_i64),
+        set,
+        collection::btree_map(0..4_i64, 0..2_i64, 0..4),
+    );
+    let state = collection::btree_map(0..4_u8, values, 0..4);
+    collection::vec((state, any::<bool>()), 1..6).prop_map(|steps| {
+        let (mut file, mut ends, mut old) = (schema(), Vec::new(), State::new());
+        for (new, is_diff) in steps {
+            file += &transaction(&old, &new, is_diff);
+            ends.push((file.len(), new.clone()));
+            old = new;
+        }
+        (file, ends)
+    })
+}
+
+proptest! {
+    #[test]
+    fn a_file_that_is_cut_anywhere_has_the_rows_of_its_last_whole_record(
+        (file, ends) in history(),
+        cut in any::<prop::sample::Index>(),
+    ) {
+        for length in [file.len(), cut.index(file.len())] {
+            let result = read(&file.as_bytes()[..length]);
+            match (ends.iter().rfind(|(end, _)| *end <= length), result) {
+                (Some((end, state)), Ok(contents)) => {
+                    prop_assert!(has(&contents, state), "{contents:?}");
+                    prop_assert_eq!((contents.is_cut_off, contents.at_ms), (*end < length, Some(7)));
+                }
+                (None, Ok(_)) => prop_assert_eq!(length, schema().len()),
+                (None, Err(FileError::CutOff | FileError::Empty)) => {}
+                (_, Err(error)) => prop_assert!(false, "{length}: {error}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_wrong_byte_before_the_last_record_is_an_error(
+        (file, _) in history(),
+        place in any::<prop::sample::Index>(),
+        bit in 0..5_u8,
+    ) {
+        let mut bytes = file.clone().into_bytes();
+        bytes[place.index(file.len())] ^= 1 << bit;
+        bytes.extend(record(&json!({})).bytes());
+        prop_assert!(read(&bytes).is_err());
+    }
+
+    #[test]
+    fn a_terminal_or_powershell_changes_no_row((file, ends) in history()) {
+        let crlf = file.replace('\n', "\r\n");
+        let marked = format!("\u{feff}{crlf}\r\n");
+        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        for bytes in [crlf.as_bytes(), marked.as_bytes(), &utf16] {
+            prop_assert!(is_database(&bytes[..32]));
+            let contents = read(bytes).unwrap();
+            prop_assert!(has(&contents, &ends.last().unwrap().1) && !contents.is_cut_off);
+        }
+    }
+}
+
+#[test]
+fn each_kind_of_unreadable_file_has_its_message() {
+    let row = |row: Value| schema() + &record(&json!({"T": {uuid(1).to_string(): row}}));
+    for (file, message) in [
+        (String::new(), "it is empty"),
+        ("OVSDB CLUSTER 2 0\n{}".to_owned(), "it is a clustered"),
+        ("error: no such pod\n".to_owned(), "its record 1 is damaged"),
+        (row(Value::Null), "its record 2 is damaged"),
+        (row(json!({"one": "secret"})), "its record 2 is damaged"),
+        (
+            schema() + "OVSDB JSON 99999999999 0\n",
+            "its record 2 has more than 8192 MiB",
+        ),
+    ] {
+        let error = read(file.as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with(message), "{error}");
+    }
+}
