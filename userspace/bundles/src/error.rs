@@ -10,6 +10,10 @@ use crate::{
     },
 };
 
+/// Where to go with other files than bundles.
+const CHECK: &str =
+    "`kubectl neighsteer check --from` judges a must-gather, a sosreport or OVN's database files";
+
 /// Why a support bundle cannot be found or read. Each message is worded to be printed after the file's name.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its message")]
@@ -17,7 +21,7 @@ pub enum Error {
     #[error(transparent)]
     Io(io::Error),
     #[error(
-        "it is no folder and no tar or zip archive; give the file that `neighsteer bundle` wrote"
+        "it is no folder and no tar or zip archive; give the file that `neighsteer bundle` wrote. {CHECK}"
     )]
     NoArchive,
     #[error("it is packed with {0}; unpack it, and give the folder")]
@@ -35,11 +39,11 @@ pub enum Error {
     Incomplete,
     #[error("it is a link or no regular file; give the file or folder that it stands for")]
     Link,
-    #[error("it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it")]
+    #[error("it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it. {CHECK}")]
     NoBundle,
     #[error("the archive has no entry {0}")]
     NoEntry(String),
-    #[error("it has no bundle: {} is damaged, or another program's", .0.display())]
+    #[error("it has no bundle: {} is damaged, or another program's. {CHECK}", .0.display())]
     OtherManifest(PathBuf),
     #[error("it has more than {} MiB; give it as a file", MAX_PACKED_BYTES >> 20)]
     LongInput,

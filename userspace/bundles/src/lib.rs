@@ -11,6 +11,7 @@ mod format;
 mod input;
 mod limits;
 mod place;
+mod plain_files;
 mod read;
 mod search;
 mod streams;
@@ -23,6 +24,7 @@ pub use self::{
     format::{FORMAT, MANIFEST},
     input::Input,
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
+    plain_files::PlainFiles,
     read::Files,
     search::{Found, Search},
 };

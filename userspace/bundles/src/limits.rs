@@ -21,3 +21,5 @@ pub(crate) const BYTES_PER_STREAM: u64 = 128;
 pub(crate) const SHARED_STREAMS: u64 = 2 * MAX_ENTRIES as u64;
 /// The most compressed bytes in a row that may unpack to nothing.
 pub(crate) const MAX_BYTES_WITHOUT_OUTPUT: usize = 32 << 10;
+/// The most memory of an xz decoder, in KiB. `xz -9` needs 65 MiB.
+pub(crate) const MAX_XZ_KIB: u32 = 80 << 10;

@@ -6,12 +6,13 @@ use std::{
 };
 
 use flate2::bufread::{DeflateDecoder, GzDecoder};
+use lzma_rust2::XzReader;
 
 use crate::{
     error::Error,
     limits::{
         BYTES_PER_STREAM, MAX_BYTES_WITHOUT_OUTPUT, MAX_LAYERS, MAX_RATIO, MAX_UNPACKED_BYTES,
-        SHARED_STREAMS,
+        MAX_XZ_KIB, SHARED_STREAMS,
     },
 };
 
@@ -102,6 +103,12 @@ impl Budget {
     pub(crate) fn inflate<R: Read>(&self, packed: R) -> io::Result<impl Read> {
         let decoder = DeflateDecoder::new(self.start_stream(packed)?);
         Ok(self.bytes.limit(Inflate(decoder)))
+    }
+
+    pub(crate) fn unxz<R: Read>(&self, packed: R) -> io::Result<impl Read> {
+        self.streams.spend(1)?;
+        let decoder = XzReader::new_mem_limit(BufReader::new(packed), true, MAX_XZ_KIB);
+        Ok(self.bytes.limit(decoder))
     }
 
     fn start_stream<R: Read>(&self, reader: R) -> io::Result<BufReader<Packed<'_, R>>> {

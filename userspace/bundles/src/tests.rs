@@ -163,7 +163,7 @@ fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
     let input = Input::from_bytes(tar(&[
         ("a.tar.gz", &whole),
         ("b.tar.gz", &other[..other.len() - 1]),
-        ("c.tar.xz", b"\xfd7zXZ\0"),
+        ("c.tar.bz2", b"BZh9"),
     ]));
     let Search {
         bundles, failures, ..
@@ -175,7 +175,7 @@ fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
         Vec::from_iter(failures.iter().map(ToString::to_string)),
         [
             "-/b.tar.gz: it is damaged or cut off; copy it again",
-            "-/c.tar.xz: it is packed with xz; unpack it, and give the folder"
+            "-/c.tar.bz2: it is packed with bzip2; unpack it, and give the folder"
         ]
     );
 }

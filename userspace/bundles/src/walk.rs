@@ -22,8 +22,8 @@ const MAX_HEADER_BYTES: u64 = 4 << 20;
 /// The bytes of a block in a tar file.
 const BLOCK: usize = 512;
 const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
-const UNSUPPORTED: [(&[u8], &str); 5] = [
-    (b"\xfd7zXZ\0", "xz"),
+const XZ_MAGIC: &[u8] = b"\xfd7zXZ\0";
+const UNSUPPORTED: [(&[u8], &str); 4] = [
     (b"\x28\xb5\x2f\xfd", "zstd"),
     (b"BZh", "bzip2"),
     (b"7z\xbc\xaf\x27\x1c", "7z"),
@@ -60,6 +60,11 @@ pub(crate) trait Visitor {
 
     /// Takes the content of a file that claims to have `size` bytes.
     fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error>;
+
+    /// Takes the content of a file that was entered but is no archive. A compressed file arrives unpacked.
+    fn read_plain(&mut self, _place: &str, _content: &mut dyn Read) -> Result<(), Error> {
+        Err(Error::NoArchive)
+    }
 
     /// Notes that the file, folder or archive at `place` could not be read to its end. The walk goes on with the next entry.
     fn failed(&mut self, place: &str, error: Error);
@@ -190,6 +195,9 @@ impl Walk<'_> {
         } else if head.starts_with(GZIP_MAGIC) {
             let room = room.inside()?;
             self.stream(place, &mut self.budget.gunzip(stream)?, room)
+        } else if head.starts_with(XZ_MAGIC) {
+            let room = room.inside()?;
+            self.stream(place, &mut self.budget.unxz(&mut stream)?, room)
         } else if head.starts_with(ZIP_MAGIC) {
             let (mut room, mut bytes) = (room.inside()?, Vec::new());
             let length = stream.take(room.memory + 1).read_to_end(&mut bytes)?;
@@ -197,8 +205,10 @@ impl Walk<'_> {
             self.zip(place, Cursor::new(bytes), room)
         } else {
             let mut formats = UNSUPPORTED.iter();
-            let format = formats.find(|(magic, _)| head.starts_with(magic));
-            Err(format.map_or(Error::NoArchive, |(_, name)| Error::Unsupported(name)))
+            match formats.find(|(magic, _)| head.starts_with(magic)) {
+                Some((_, name)) => Err(Error::Unsupported(name)),
+                None => self.visitor.read_plain(place, &mut stream),
+            }
         }
     }
 

@@ -1,0 +1,67 @@
+//! Hands every file of an input to the caller, unpacked, in one pass.
+
+use std::{io::Read, path::Path};
+
+use crate::{
+    error::Error,
+    format::is_macos_metadata,
+    input::Input,
+    place::is_below,
+    walk::{Kind, Step, Visitor, walk},
+};
+
+/// Takes the files of an input. In a path, an archive counts as a folder.
+pub trait PlainFiles {
+    /// Takes a file that is no archive, and reads as much of it as it needs.
+    fn read(&mut self, path: &Path, content: &mut dyn Read);
+
+    /// Notes that a file, folder or archive could not be read to its end, or is a link that leaves the input.
+    fn failed(&mut self, path: &Path, error: Error);
+}
+
+impl Input {
+    /// Hands each file of this input to `files`. The input may be a single file that is no archive.
+    pub fn each_file(&self, files: &mut dyn PlainFiles) {
+        walk(self, &mut Every { input: self, files });
+    }
+}
+
+struct Every<'a> {
+    input: &'a Input,
+    files: &'a mut dyn PlainFiles,
+}
+
+impl Visitor for Every<'_> {
+    fn visit(&mut self, place: &str, kind: Kind) -> Step {
+        let within = &self.input.within;
+        if is_macos_metadata(place) || !(is_below(place, within) || is_below(within, place)) {
+            return Step::Skip;
+        }
+        match kind {
+            Kind::File(_) | Kind::Folder => return Step::Enter,
+            Kind::LinkOut => self.failed(place, Error::Link),
+            Kind::LongPath => self.failed(place, Error::LongPath),
+            Kind::Other => {}
+        }
+        Step::Skip
+    }
+
+    fn read(&mut self, _: &str, _: u64, _: &mut dyn Read) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn read_plain(&mut self, place: &str, content: &mut dyn Read) -> Result<(), Error> {
+        if is_below(place, &self.input.within) {
+            self.files.read(&self.input.path(place), content);
+        }
+        Ok(())
+    }
+
+    fn failed(&mut self, place: &str, error: Error) {
+        self.files.failed(&self.input.path(place), error);
+    }
+
+    fn is_done(&self) -> bool {
+        false
+    }
+}
