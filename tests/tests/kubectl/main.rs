@@ -7,6 +7,7 @@ mod certificate_fields;
 mod certificates;
 mod commands;
 mod credentials;
+mod files;
 mod fleet;
 mod network;
 mod recorded;

@@ -22,6 +22,7 @@ Examples:
   kubectl neighsteer why -n shop web-0 172.18.0.9
   kubectl neighsteer pause --node worker-7
   kubectl neighsteer status --from case-1234.zip
+  kubectl neighsteer check --from must-gather.local.1
 
 Exit codes: 0 nothing was found, 1 something was found or a node did not
 answer, 2 not done. Run with --help for all flags."
@@ -32,7 +33,7 @@ pub(crate) struct Args {
     /// The output format [default: text]
     #[arg(short, long, global = true, value_name = "FORMAT")]
     pub(crate) output: Option<Format>,
-    /// Read the bundles in this folder or archive
+    /// Read the bundles in this folder or archive; for `check` also a must-gather, a sosreport or database files
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) from: Vec<PathBuf>,
     #[command(flatten)]

@@ -1,13 +1,14 @@
 //! `kubectl neighsteer`: runs the agent's commands in the pods of all nodes, and merges their answers.
 //!
-//! `api` talks to the API server, `fleet` queries many agents at once, `merge` decides without any I/O, and `commands`
-//! connects them. The agents' JSON is declared in the crate `neighsteer-contract`.
+//! `api` talks to the API server, `fleet` queries many agents at once, `files` reads a must-gather, `merge` decides
+//! without any I/O, and `commands` connects them. The agents' JSON is declared in the crate `neighsteer-contract`.
 
 mod api;
 mod args;
 mod clock;
 mod commands;
 mod complete;
+mod files;
 mod fleet;
 mod line;
 mod merge;

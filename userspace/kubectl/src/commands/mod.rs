@@ -2,6 +2,7 @@
 
 mod bundle;
 mod check;
+mod files;
 mod neighbors;
 mod recorded;
 mod status;
@@ -39,6 +40,7 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
     }
     match &*args.from {
         [] => {}
+        _ if matches!(args.command, Command::Check) => return files::run(args),
         [path] => return recorded::run(args, path),
         _ => bail!("--from takes one path: put the bundles into one folder, and name that folder"),
     }

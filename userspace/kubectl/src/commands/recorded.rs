@@ -65,7 +65,7 @@ pub(super) fn run(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
         Command::Audit(audit) => print(format, open()?.audit(&audit.arguments("audit"))?),
         Command::Bindings(flags) => print(format, open()?.bindings(&flags.arguments("bindings"))?),
         Command::Why(why) => print(format, open()?.why(why, args.pod_namespace())?),
-        _ => bail!("--from is for status, incidents, neighbors, audit, bindings and why"),
+        _ => bail!("--from is for status, incidents, neighbors, check, audit, bindings and why"),
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod bundle;
 pub(crate) mod caveats;
 pub(crate) mod check;
 pub(crate) mod doctor;
+pub(crate) mod files;
 pub(crate) mod incidents;
 pub(crate) mod neighbors;
 pub(crate) mod owners;

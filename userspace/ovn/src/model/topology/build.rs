@@ -25,7 +25,7 @@ use crate::{
 
 /// A router's port on the egress-gateway bridge is named like its first external port, with this
 /// prefix.
-const EGRESS_GATEWAY_PREFIX: &str = "exgw-";
+pub(super) const EGRESS_GATEWAY_PREFIX: &str = "exgw-";
 
 /// Groups this node's gateway routers by bridge. The same rows give the same topology, whatever order they came in.
 ///
@@ -328,7 +328,7 @@ impl<'a> Builder<'a> {
         self.prefixed_port(router, "")
     }
 
-    fn prefixed_port(
+    pub(super) fn prefixed_port(
         &self,
         router: &LogicalRouter,
         prefix: &str,

@@ -12,6 +12,7 @@ mod bridge_ports;
 mod build;
 mod choose_source;
 mod dpu;
+mod external_ports;
 pub(crate) mod host_endpoint;
 mod ingress_port;
 mod local_routers;
@@ -33,6 +34,8 @@ pub use age_threshold::AgeThreshold;
 pub use bridge_group::{BridgeGroup, GatewayRouter};
 pub use build::{build, build_on_dpu, is_mapped};
 pub use dpu::Dpu;
+#[doc(hidden)]
+pub use external_ports::{ExternalPort, external_ports};
 pub use host_endpoint::HostEndpoint;
 pub use ingress_port::IngressPort;
 pub use local_routers::{LocalRouter, local_routers};

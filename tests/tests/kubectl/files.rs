@@ -1,0 +1,295 @@
+//! `check --from` judges nodes by their database files, as a must-gather, a sosreport or `kubectl cp` delivers them.
+
+use std::{
+    fs,
+    io::Write as _,
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use flate2::read::GzDecoder;
+use lzma_rust2::{XzOptions, XzWriter};
+use neighsteer_tests::lab::{cpu_time, memory_bytes, wait_until};
+use serde_json::json;
+use sha1::{Digest as _, Sha1};
+use tempfile::TempDir;
+
+use crate::plugin::{Ended, binary};
+
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sample");
+const WORKER_1: &str = "ovnk_database_store/ovnkube-node-7xk2p";
+const WORKER_2: &str = "ovnk_database_store/ovnkube-node-b9q4d";
+const WORKER_3: &str = "ovnk_database_store/ovnkube-node-m5t8w";
+const DISAGREEMENT: &str = "routers disagree on the next hop 172.18.0.1: 02:aa:00:00:00:02 on 25 networks; \
+                            the older MAC 02:42:ac:12:00:01 on 21 networks";
+const OVER: &str = "|00007|ofproto_dpif_xlate(handler1)|WARN|over 4096 resubmit actions on bridge br-int while processing";
+
+/// A folder with the unpacked databases of the sample.
+struct Case(TempDir);
+
+impl Case {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let packed = fs::File::open(format!("{SAMPLE}/network_logs/ovnk_database_store.tar.gz"));
+        let mut archive = tar::Archive::new(GzDecoder::new(packed.unwrap()));
+        archive.unpack(&folder).unwrap();
+        Self(folder)
+    }
+
+    fn read(&self, pod: &str, database: &str) -> String {
+        fs::read_to_string(self.0.path().join(format!("{pod}_{database}db"))).unwrap()
+    }
+
+    fn write(&self, path: &str, content: impl AsRef<[u8]>) {
+        let path = self.0.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    fn command(&self, program: impl AsRef<Path>, line: &str) -> Command {
+        let mut command = Command::new(program.as_ref());
+        command
+            .env_clear()
+            .current_dir(&self.0)
+            .args(line.split(' '));
+        command
+    }
+
+    fn check(&self, from: &str) -> Ended {
+        let mut command = self.command(binary(), &format!("check --from {from}"));
+        command.output().unwrap().into()
+    }
+}
+
+/// A database file with a text replaced in each record.
+fn replaced(file: &str, old: &str, new: &str) -> String {
+    let records = file.lines().skip(1).step_by(2).map(|record| {
+        let record = record.replace(old, new) + "\n";
+        let hash = String::from_iter(
+            Sha1::digest(&record)
+                .iter()
+                .map(|byte| format!("{byte:02x}")),
+        );
+        format!("OVSDB JSON {} {hash}\n{record}", record.len())
+    });
+    records.collect()
+}
+
+#[test]
+fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit() {
+    let case = Case::new();
+    let texts = [
+        "worker-1 br-ex 5 no ~",
+        "worker-2 br-ex 46 yes ~",
+        "worker-3 br-ex 101 yes ~>4096 over",
+        "(an estimate)",
+        DISAGREEMENT,
+        "worker-1, worker-2, worker-3: whether br-ex is steered already",
+    ];
+    case.check(SAMPLE).expect(1, &texts);
+    let report = case.check(&format!("{SAMPLE} -o json")).json();
+    for (node, answer, errors) in [
+        ("worker-1", "no", 0),
+        ("worker-2", "yes", 1),
+        ("worker-3", "yes", 0),
+    ] {
+        let node = &report["nodes"][node];
+        assert_eq!(node["bridges"][0]["need"]["answer"], answer);
+        assert_eq!(node["bridges"][0]["need"]["meter_rate"], 25);
+        assert_eq!(node["errors"].as_array().unwrap().len(), errors);
+    }
+    let older = &report["nodes"]["worker-2"]["disagreements"][0]["macs"][1];
+    assert_eq!(older["networks"].as_array().unwrap().len(), 21);
+    case.check(". --node worker-1")
+        .expect(0, &["0 of 1 node in need"]);
+    case.check(". --node worker-9")
+        .expect(2, &["no readable database of worker-9"]);
+}
+
+#[test]
+fn the_meters_rate_is_that_of_the_database() {
+    let case = Case::new();
+    let faster = replaced(&case.read(WORKER_2, "nb"), r#""rate":25"#, r#""rate":200"#);
+    case.write(&format!("{WORKER_2}_nbdb"), faster);
+    let report = case.check(". -o json").json();
+    let need = &report["nodes"]["worker-2"]["bridges"][0]["need"];
+    assert_eq!(
+        (&need["meter_rate"], &need["routers_within_meter"]),
+        (&json!(200), &json!(46))
+    );
+}
+
+#[test]
+fn two_files_are_recognised_by_their_content_and_one_gives_a_part_of_the_answer() {
+    let case = Case::new();
+    case.write("north", case.read(WORKER_2, "nb").replace('\n', "\r\n"));
+    case.write("south", case.read(WORKER_2, "sb"));
+    case.check("south --from north")
+        .expect(1, &["worker-2 br-ex 46", DISAGREEMENT]);
+    case.check("north").expect(
+        1,
+        &["worker-2 physnet 46", "no southbound database was read"],
+    );
+    case.check("south").expect(
+        1,
+        &[
+            "worker-2 br-ex 46",
+            "on 21 networks",
+            "no northbound database",
+        ],
+    );
+}
+
+#[test]
+fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
+    let case = Case::new();
+    let south = case.read(WORKER_2, "sb");
+    case.write(&format!("{WORKER_2}_sbdb"), &south[..south.len() - 5]);
+    case.write(&format!("{WORKER_1}_nbdb"), "");
+    case.write(&format!("{WORKER_1}_sbdb"), "OVSDB CLUSTER 2 0\n{}");
+    let damaged = case
+        .read(WORKER_3, "sb")
+        .replace("172.18.0.1", "172.18.0.2");
+    case.write(&format!("{WORKER_3}_sbdb"), damaged);
+    let texts = [
+        "of 2 nodes",
+        DISAGREEMENT,
+        "worker-3 physnet 101",
+        "b9q4d_sbdb is cut off: its last record is dropped",
+        "7xk2p_nbdb: it is empty",
+        "7xk2p_sbdb: it is a clustered database",
+        "m5t8w_sbdb: its record 2 is damaged",
+    ];
+    case.check(".").expect(1, &texts);
+    (case.check(&format!("{WORKER_1}_sbdb"))).expect(2, &["clustered", "no node can be judged"]);
+}
+
+#[test]
+fn of_two_copies_of_a_database_the_newer_one_counts() {
+    let case = Case::new();
+    let older = replaced(&case.read(WORKER_2, "sb"), r#""_date":17"#, r#""_date":16"#);
+    case.write(
+        "a.backup",
+        replaced(&older, "02:aa:00:00:00:02", "02:42:ac:12:00:01"),
+    );
+    case.check(".")
+        .expect(1, &["of 3 nodes", DISAGREEMENT, "a.backup is ignored"]);
+}
+
+#[test]
+fn a_sosreport_adds_its_log_and_its_flows() {
+    let case = Case::new();
+    let log = format!(
+        "2026-01-01T09:00:00.000Z{OVER} arp,in_port=1\n2026-01-01T09:00:01.000Z{OVER} udp,in_port=1\n"
+    );
+    let flows = "NXST_FLOW reply (xid=0x4):\n cookie=0x0, duration=9.1s, table=0, n_packets=0, n_bytes=0, idle_age=9, \
+                 priority=52,arp,in_port=1 actions=output:2,NORMAL\n";
+    let mut tar = tar::Builder::new(Vec::new());
+    for (path, content) in [
+        ("sos_commands/openvswitch/ovs-ofctl_dump-flows_br-ex", flows),
+        ("sos_reports/manifest.json", r#"{"version": "4.8"}"#),
+        ("var/lib/ovn-ic/etc/ovnnb_db.db", &case.read(WORKER_3, "nb")),
+        ("var/lib/ovn-ic/etc/ovnsb_db.db", &case.read(WORKER_3, "sb")),
+        ("var/log/openvswitch/ovs-vswitchd.log", &log),
+    ] {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        (tar.append_data(&mut header, format!("sosreport/{path}"), content.as_bytes())).unwrap();
+    }
+    let mut xz = XzWriter::new(Vec::new(), XzOptions::with_preset(0)).unwrap();
+    xz.write_all(&tar.into_inner().unwrap()).unwrap();
+    let xz = xz.finish().unwrap();
+    case.write("sos.tar.xz", &xz);
+    let texts = [
+        "worker-3 br-ex 101 steered - steered",
+        "worker-3: 1 line \"over 4096 resubmit actions\" for ARP or NDP in sos.tar.xz/sosreport/var/log/",
+        "the lines may be older than the verdict",
+        "for other frames",
+    ];
+    case.check("sos.tar.xz").expect(1, &texts);
+    let program = neighsteer_tests::lab::binary().unwrap();
+    let audit = case
+        .command(program, "audit --from sos.tar.xz")
+        .output()
+        .unwrap();
+    Ended::from(audit).expect(2, &["`kubectl neighsteer check --from` judges"]);
+    case.write("sos.tar.xz", &xz[..xz.len() / 2]);
+    case.check(".").expect(
+        1,
+        &[
+            "of 3 nodes",
+            "not read:",
+            "sos.tar.xz: it is damaged or cut off",
+        ],
+    );
+}
+
+#[test]
+fn a_journals_lines_belong_to_the_host_that_they_name() {
+    let case = Case::new();
+    let line = |host| {
+        format!(
+            "Jan 01 09:00:00 {host} ovs-vswitchd[9]: ovs{OVER} icmp6,icmp_type=136,icmp_code=0\n"
+        )
+    };
+    case.write(
+        "masters/ovs-vswitchd_service.log",
+        ["worker-3.lan", "worker-3.lan", "master-0"]
+            .map(line)
+            .concat(),
+    );
+    let texts = [
+        "worker-3: 2 lines \"over 4096",
+        "in other logs:\n master-0: 1 line",
+        "up to Jan 01 09:00:00",
+    ];
+    case.check(".").expect(1, &texts);
+}
+
+#[test]
+fn a_bundle_is_judged_like_the_databases() {
+    let case = Case::new();
+    let bundle = include_bytes!("../bundles/format-1.tar.gz");
+    case.write("bundle.tar.gz", bundle);
+    case.check("bundle.tar.gz")
+        .expect(0, &["worker-7 br-ex 3 steered - steered"]);
+    case.write("bundle.tar.gz", &bundle[..bundle.len() / 4]);
+    case.check(".")
+        .expect(1, &["of 3 nodes", "bundle.tar.gz: it is damaged"]);
+}
+
+#[test]
+fn ten_times_the_nodes_take_about_ten_times_as_long_in_the_same_memory() {
+    let case = Case::new();
+    let [(few_cpu, few_bytes), (many_cpu, many_bytes)] = [4, 40].map(|nodes| {
+        for database in ["nb", "sb"] {
+            let file = case.read(WORKER_2, database);
+            for node in 0..nodes {
+                let file = replaced(&file, "worker-2", &format!("node-{node}"));
+                case.write(&format!("{nodes}/{node}_{database}db"), file);
+            }
+        }
+        let mut command = case.command(binary(), &format!("check --from {nodes}"));
+        let child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut bytes = 0;
+        // A process that has ended has no memory, but keeps its CPU time until it is reaped.
+        wait_until(Duration::from_secs(300), "the plugin to end", || {
+            bytes = match memory_bytes(child.id(), "VmHWM") {
+                Ok(peak) => peak,
+                Err(_) => return Ok(()),
+            };
+            Err("it runs")
+        })
+        .unwrap();
+        let cpu = cpu_time(child.id()).unwrap();
+        let all = format!("{nodes} of {nodes} nodes in need");
+        Ended::from(child.wait_with_output().unwrap())
+            .fits(1, &[&all])
+            .unwrap();
+        println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes >> 10);
+        (cpu, bytes)
+    });
+    assert!(many_cpu < (few_cpu + Duration::from_millis(20)) * 25);
+    assert!(many_bytes < few_bytes + (8 << 20));
+}

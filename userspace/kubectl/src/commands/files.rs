@@ -1,0 +1,85 @@
+//! `check --from`: the verdict from a must-gather, a sosreport, database files or bundles.
+
+use std::{io::Read, path::Path, process::ExitCode, time::Duration};
+
+use anyhow::{Context as _, bail, ensure};
+use indicatif::{ProgressBar, ProgressStyle};
+use neighsteer_bundles::{Error, Input, PlainFiles};
+
+use crate::{
+    args::Args,
+    files::Collector,
+    merge::files::FilesReport,
+    output::print,
+    text::{Text, names},
+};
+
+/// Hands the files of one path to the collector, and shows on a terminal which is being read.
+struct Reading<'a> {
+    collector: &'a mut Collector,
+    root: &'a Path,
+    progress: &'a ProgressBar,
+}
+
+impl PlainFiles for Reading<'_> {
+    fn read(&mut self, path: &Path, content: &mut dyn Read) {
+        let name = Text::new(path.file_name().unwrap_or_default().to_string_lossy());
+        self.progress.set_message(name.to_string());
+        let mut content = self.progress.wrap_read(content);
+        self.collector.read(path, &mut content, path == self.root);
+    }
+
+    fn failed(&mut self, path: &Path, error: Error) {
+        self.collector.failed(path, &error, path == self.root);
+    }
+}
+
+pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    ensure!(
+        args.selection.node_selector.is_none(),
+        "a database has no labels: choose nodes with --node"
+    );
+    let inputs = args.from.iter().map(|path| {
+        let input = Input::open(path).with_context(|| format!("cannot read {}", path.display()));
+        Ok((path, input?))
+    });
+    let inputs = inputs.collect::<anyhow::Result<Vec<_>>>()?;
+    let style = ProgressStyle::with_template("{spinner} {bytes} read ({elapsed}) {wide_msg}")?;
+    let progress = &ProgressBar::new_spinner().with_style(style);
+    progress.enable_steady_tick(Duration::from_millis(120));
+    let mut collector = Collector::default();
+    for (path, input) in inputs {
+        input.each_file(&mut Reading {
+            collector: &mut collector,
+            root: input.piped_bytes().map_or(path, |_| Path::new("-")),
+            progress,
+        });
+    }
+    progress.finish_and_clear();
+    let mut found = collector.finish();
+    for (path, reason) in &found.unsearched {
+        eprintln!("warning: not searched: {path}: {reason}");
+    }
+    if found.nodes.is_empty() {
+        let (report, _) = FilesReport::new(found);
+        (report.without_verdicts().iter()).for_each(|line| eprintln!("{line}"));
+        let paths = names(args.from.iter().map(|path| path.display()), false);
+        bail!(
+            "no node can be judged: {paths} has no readable database of OVN and no bundle. Give a must-gather with \
+             network_logs, a sosreport, or a node's ovnnb_db.db and ovnsb_db.db"
+        );
+    }
+    let chosen = Vec::from_iter(args.selection.nodes.iter().map(Text::new));
+    if !chosen.is_empty() {
+        let missing = chosen.iter().filter(|node| !found.nodes.contains_key(node));
+        let missing = names(missing, false);
+        ensure!(
+            missing.is_empty(),
+            "the files have no readable database of {missing}"
+        );
+        found.nodes.retain(|node, _| chosen.contains(node));
+        (found.logs).retain(|(node, ..)| node.as_ref().is_some_and(|node| chosen.contains(node)));
+        found.unread.clear();
+    }
+    print(args.output, FilesReport::new(found))
+}

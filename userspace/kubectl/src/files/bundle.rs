@@ -1,0 +1,150 @@
+//! Collects the parts of one of our bundles, which arrive one by one and in any order.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufReader, Read},
+    path::Path,
+    sync::Arc,
+};
+
+use anyhow::{Context as _, ensure};
+use neighsteer_bundles::{FORMAT, MANIFEST, MAX_UNPACKED_BYTES};
+use neighsteer_contract::manifest::Manifest;
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
+use serde::Deserialize;
+
+use super::{Node, Source, names::Names, northbound, southbound, text};
+
+const NORTHBOUND: &str = "rows/northbound.jsonl";
+const BINDINGS: &str = "rows/mac-bindings.jsonl";
+const METERS: &str = "rows/meters.jsonl";
+const ROWS: [&str; 5] = [
+    METERS,
+    NORTHBOUND,
+    BINDINGS,
+    "rows/open-vswitch.jsonl",
+    "rows/static-mac-bindings.jsonl",
+];
+
+/// The parts of a bundle that have been read.
+#[derive(Default)]
+pub(super) struct Parts {
+    manifest: Option<Manifest>,
+    names: BTreeSet<String>,
+    rows: Snapshot,
+    meters: Snapshot,
+    /// Whether each bridge is steered.
+    steered: BTreeMap<String, bool>,
+    is_damaged: bool,
+}
+
+#[derive(Deserialize)]
+struct RecordedRow {
+    table: Arc<str>,
+    uuid: Uuid,
+    row: BTreeMap<Arc<str>, Datum>,
+}
+
+/// The bridge whose flows a part has.
+fn bridge(part: &str) -> Option<&str> {
+    part.strip_prefix("switch/")?.strip_suffix(".flows")
+}
+
+fn is_needed(part: &str) -> bool {
+    ROWS.contains(&part) || bridge(part).is_some()
+}
+
+/// The bundle's folder and the part's name, if `path` is named like a part that a verdict needs.
+pub(super) fn part(path: &Path) -> Option<(&Path, String)> {
+    let (folder, name) = (path.parent()?, path.file_name()?.to_str()?);
+    if name == MANIFEST {
+        return Some((folder, name.to_owned()));
+    }
+    let part = format!("{}/{name}", folder.file_name()?.to_str()?);
+    is_needed(&part).then_some((folder.parent()?, part))
+}
+
+impl Parts {
+    pub(super) fn add(&mut self, part: String, content: impl Read) {
+        let content = BufReader::new(content.take(MAX_UNPACKED_BYTES));
+        if part == MANIFEST {
+            let manifest = serde_json::from_reader::<_, Manifest>(content).ok();
+            self.manifest = manifest.filter(|it| it.format > 0 && !it.node.is_empty());
+            return;
+        }
+        if let Some(bridge) = bridge(&part) {
+            let is_steered = text::is_steered(content).ok().flatten();
+            (self.steered).extend(is_steered.map(|is_steered| (bridge.to_owned(), is_steered)));
+        } else {
+            let snapshot = if part == METERS {
+                &mut self.meters
+            } else {
+                &mut self.rows
+            };
+            for row in serde_json::Deserializer::from_reader(content).into_iter() {
+                let Ok(RecordedRow { table, uuid, row }) = row else {
+                    self.is_damaged = true;
+                    break;
+                };
+                let rows = snapshot.tables.entry(table).or_default();
+                rows.push((uuid, row.into()));
+            }
+        }
+        self.is_damaged |= !self.names.insert(part);
+    }
+
+    /// Whether this is a bundle at all: other programs write a `manifest.json` too.
+    pub(super) fn is_bundle(&self) -> bool {
+        self.manifest.is_some() || !self.names.is_empty()
+    }
+
+    /// Whether the manifest and all needed parts that it lists have arrived.
+    pub(super) fn is_whole(&self) -> bool {
+        self.manifest.as_ref().is_some_and(|manifest| {
+            let mut needed = manifest.parts.keys().filter(|part| is_needed(part));
+            needed.all(|part| self.names.contains(part))
+        })
+    }
+
+    /// The node's name, and what the bundle at `path` shows of it.
+    pub(super) fn finish(self, path: &Path, names: &mut Names) -> anyhow::Result<(String, Node)> {
+        let is_sound = self.is_whole() && !self.is_damaged;
+        let manifest = self.manifest.filter(|it| is_sound || it.format > FORMAT);
+        let manifest = manifest.context("it is a damaged or incomplete bundle; copy it again")?;
+        let format = manifest.format;
+        ensure!(
+            format <= FORMAT,
+            "it is a bundle of format {format}: use a newer plugin"
+        );
+        let ids = (self.rows.rows("Open_vSwitch"))
+            .find_map(|(_, row)| row.string_map("external_ids").ok());
+        let mut ids = ids.unwrap_or_default();
+        let chassis = ids.remove(SYSTEM_ID_KEY);
+        let mut nodes = northbound::by_node(&self.rows, &self.meters, names).into_iter();
+        let own =
+            nodes.find(|(_, routers)| chassis.as_ref().is_none_or(|own| *own == routers.chassis));
+        let (name, routers) = own.context("this bundle has no gateway router")?;
+        let bindings = southbound::by_node(&self.rows, names).remove(&name);
+        let mut bindings = bindings.unwrap_or_default();
+        let mappings = ids.remove("ovn-bridge-mappings");
+        let mappings = mappings.map(|mappings| (Arc::clone(&routers.chassis), mappings));
+        bindings.mappings = Arc::new(mappings.into_iter().collect());
+        let source = Source {
+            path: path.to_owned(),
+            at_ms: Some(manifest.at_ms),
+            is_cut_off: false,
+        };
+        let mut node = Node {
+            routers: Some((source.clone(), routers)),
+            bindings: Some((source, bindings)),
+            steered: self.steered,
+            ..Node::default()
+        };
+        if !self.names.contains(BINDINGS) || !manifest.bindings_left_out.is_empty() {
+            node.add_note("its bundle lacks MAC bindings, so some routers were not compared");
+        }
+        node.add_note("`neighsteer audit --from` counts the resubmits from its bundle's traces");
+        Ok((manifest.node, node))
+    }
+}

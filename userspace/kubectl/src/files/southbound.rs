@@ -1,0 +1,132 @@
+//! What a verdict needs of a southbound database: the addresses on which routers disagree, and the bridges' names. Pure.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use neighsteer_contract::Mac;
+use neighsteer_ovn::constants::is_external_port;
+use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
+
+use super::{
+    names::Names,
+    northbound::{self, Port, Routers},
+};
+
+/// The most addresses with several MACs that are kept of a node.
+const MAX_DISPUTES: usize = 32;
+/// OVN-Kubernetes' name for the physical network of the default network.
+const PHYSICAL: &str = "physnet";
+/// OVN-Kubernetes' name for the meter of ARP.
+const METER: &str = "arp-rate-limiter";
+
+/// The MAC bindings of one node.
+#[derive(Default)]
+pub(crate) struct Bindings {
+    /// The addresses with several MACs. Those with the most rows come first, as next hops have.
+    pub(crate) disputes: Vec<(IpAddr, Vec<Binding>)>,
+    /// How many more addresses have several MACs.
+    pub(crate) left_out: usize,
+    /// `ovn-bridge-mappings`, by chassis.
+    pub(crate) mappings: Arc<BTreeMap<Arc<str>, Arc<str>>>,
+    /// The routers as far as this database shows them, for a node whose northbound database is missing.
+    pub(crate) routers: Routers,
+}
+
+/// One router's `MAC_Binding` row.
+pub(crate) struct Binding {
+    /// The name of the router's port without the node.
+    pub(crate) stem: Arc<str>,
+    pub(crate) mac: Mac,
+    /// When OVN wrote the row last, ms since the epoch; 0 if unknown.
+    pub(crate) at_ms: i64,
+}
+
+pub(super) fn request() -> MonitorRequest {
+    let dynamic = TableRequest::new("MAC_Binding", ["logical_port", "ip", "mac"]);
+    let columns = ["logical_port", "ip", "override_dynamic_mac"];
+    northbound::meters()
+        .table(TableRequest::new("Chassis", ["name", "other_config"]))
+        .table(TableRequest::new("Datapath_Binding", ["external_ids"]))
+        .table(TableRequest::new("Static_MAC_Binding", columns))
+        .table(dynamic.optional_column("timestamp"))
+}
+
+/// The bindings by node.
+pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String, Bindings> {
+    let rows = |table| snapshot.rows(table).map(|(_, row)| row);
+    let value = |row: &Row, column, key| row.string_map(column).ok()?.remove(key);
+    let mut nodes = BTreeMap::<String, Bindings>::new();
+    for router in rows("Datapath_Binding").filter_map(|row| value(row, "external_ids", "name")) {
+        let port = format!("rtoe-{router}");
+        if let Some((stem, node)) = is_external_port(&port)
+            .then(|| names.split(&port))
+            .flatten()
+        {
+            let network = names.share(stem.strip_prefix("rtoe-GR_").unwrap_or("default"));
+            let routers = &mut nodes.entry(node.to_owned()).or_default().routers;
+            let ports = routers.ports.entry(PHYSICAL.into()).or_default();
+            let vlan = None;
+            ports.push(Port {
+                stem,
+                network,
+                vlan,
+            });
+        }
+    }
+    let mappings = rows("Chassis").filter_map(|row| {
+        (row.string("name").ok()).zip(value(row, "other_config", "ovn-bridge-mappings"))
+    });
+    let mappings = Arc::new(BTreeMap::from_iter(mappings));
+    let mut disputes = disputes(snapshot, names);
+    for node in disputes.keys() {
+        // A bundle has no datapaths of routers with a name.
+        nodes.entry(node.clone()).or_default();
+    }
+    for (node, bindings) in &mut nodes {
+        let mut disputes = disputes.remove(node).unwrap_or_default();
+        disputes.sort_by_key(|(_, rows)| Reverse(rows.len()));
+        bindings.left_out = disputes.len().saturating_sub(MAX_DISPUTES);
+        bindings.disputes = disputes.drain(..).take(MAX_DISPUTES).collect();
+        bindings.mappings = Arc::clone(&mappings);
+        bindings.routers.meter = northbound::named_meter(snapshot, METER).unwrap_or_default();
+    }
+    nodes
+}
+
+/// The rows of each address that has several MACs, by node. A row that a static binding overrides does not count.
+fn disputes(
+    snapshot: &Snapshot,
+    names: &mut Names,
+) -> BTreeMap<String, Vec<(IpAddr, Vec<Binding>)>> {
+    let rows = |table| snapshot.rows(table).map(|(_, row)| row);
+    let key = |row: &Row| -> Option<(Arc<str>, IpAddr)> {
+        (row.string("logical_port").ok()).zip(row.string("ip").ok()?.parse().ok())
+    };
+    let overrides = |row: &&Row| row.boolean("override_dynamic_mac") == Ok(true);
+    let overridden = rows("Static_MAC_Binding").filter(overrides).filter_map(key);
+    let overridden = BTreeSet::from_iter(overridden);
+    let mut addresses = BTreeMap::<_, Vec<_>>::new();
+    for row in rows("MAC_Binding") {
+        let key = key(row).filter(|key| key.0.contains("rtoe-GR_") && !overridden.contains(key));
+        let mac = row.string("mac").ok().and_then(|mac| mac.parse().ok());
+        if let Some(((port, address), mac)) = key.zip(mac)
+            && let Some((stem, node)) = names.split(&port)
+        {
+            let at_ms = row.integer("timestamp").unwrap_or(0);
+            let bindings = addresses.entry((names.share(node), address)).or_default();
+            bindings.push(Binding { stem, mac, at_ms });
+        }
+    }
+    let mut nodes = BTreeMap::<_, Vec<_>>::new();
+    for ((node, address), bindings) in addresses {
+        if (bindings.iter().zip(bindings.iter().skip(1))).any(|(one, next)| one.mac != next.mac) {
+            let disputes = nodes.entry(node.to_string()).or_default();
+            disputes.push((address, bindings));
+        }
+    }
+    nodes
+}

@@ -1,0 +1,52 @@
+//! Finds the gateway routers' external ports in a northbound database alone, without the node's bridges.
+
+use std::sync::Arc;
+
+use super::build::{Builder, EGRESS_GATEWAY_PREFIX};
+use crate::{
+    model::{
+        constants::{GATEWAY_ROUTER_PREFIX, NETWORK_KEY},
+        rows::Rows,
+    },
+    ovsdb::Uuid,
+};
+
+/// A gateway router's port on a physical network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalPort {
+    /// The router's `Logical_Router` row.
+    pub router: Uuid,
+    /// The chassis that the router is pinned to.
+    pub chassis: Arc<str>,
+    /// The router's user-defined network, `None` for the default network.
+    pub network: Option<Arc<str>>,
+    /// The port's name: `rtoe-…`, or `exgw-rtoe-…` on the egress-gateway bridge.
+    pub name: Arc<str>,
+    /// The physical network, which `ovn-bridge-mappings` maps to a bridge.
+    pub physical: Arc<str>,
+    /// The VLAN of the localnet port.
+    pub vlan: Option<u16>,
+}
+
+/// The external ports of the gateway routers of all chassis. A port that leads to no localnet port is left out.
+#[must_use]
+pub fn external_ports(rows: &Rows) -> Vec<ExternalPort> {
+    let builder = Builder::new(rows, None);
+    let routers = rows.routers.iter();
+    let routers = routers.filter(|(_, router)| router.name.starts_with(GATEWAY_ROUTER_PREFIX));
+    let ports = routers.flat_map(|(row, router)| {
+        ["", EGRESS_GATEWAY_PREFIX].map(|prefix| {
+            let (_, port) = builder.prefixed_port(router, prefix).ok()?;
+            let localnet = builder.localnet_port(&port.name).ok()?;
+            Some(ExternalPort {
+                router: *row,
+                chassis: Arc::clone(router.options.get("chassis")?),
+                network: router.external_ids.get(NETWORK_KEY).cloned(),
+                name: Arc::clone(&port.name),
+                physical: Arc::clone(localnet.options.get("network_name")?),
+                vlan: localnet.tag,
+            })
+        })
+    });
+    ports.flatten().collect()
+}
