@@ -300,8 +300,7 @@ fn names_the_node(text: &str, field: &str) -> Result<(), String> {
 fn all_commands(binary: &Path) -> BTreeSet<String> {
     let help = Command::new(binary).arg("--help").output().unwrap().stdout;
     let help = String::from_utf8(help).unwrap();
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let lines = lines.take_while(|line| !line.is_empty());
+    let lines = help.lines().take_while(|line| *line != "Options:");
     let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     names
         .filter(|name| !name.is_empty())

@@ -149,9 +149,9 @@ fn flags_in_the_help() -> Vec<String> {
             .to_owned()
     };
     let overview = help("");
-    let commands = overview.lines().skip_while(|it| *it != "Commands:").skip(1);
+    let commands = overview.lines().take_while(|it| *it != "Options:");
     let commands = commands
-        .map_while(|it| it.split_whitespace().next())
+        .filter_map(|it| it.strip_prefix("  ")?.split_whitespace().next())
         .filter(|it| *it != "help");
     let mut flags = BTreeMap::<String, String>::new();
     for command in commands.map(|it| it.replace("config", "config/show")) {

@@ -1,6 +1,7 @@
 //! Flags that several commands share, and their sources: command line, environment and configuration file.
 
 pub(crate) mod agent;
+mod command_groups;
 pub(crate) mod config_file;
 pub(crate) mod connection;
 mod deprecated;

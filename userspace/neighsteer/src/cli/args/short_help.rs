@@ -7,6 +7,7 @@ use clap::{Arg, Args as _, Command, builder::Resettable};
 
 use super::{
     agent::AgentSettings,
+    command_groups,
     connection::{ConnectionArgs, StateArgs},
     policy::BpffsArgs,
 };
@@ -24,9 +25,10 @@ const COMMON_SETTINGS: [&str; 8] = [
 ];
 const MORE: &str = "--help has the other flags, the environment variables and examples.";
 
-/// Hides rare flags from the help if `arguments` have only the program's name, or have `-h`. Hidden flags are still
-/// accepted.
+/// Groups the commands. Hides rare flags from the help if `arguments` have only the program's name, or have `-h`.
+/// Hidden flags are still accepted.
 pub(super) fn apply(command: Command, arguments: &[OsString]) -> Command {
+    let command = command_groups::apply(command);
     if arguments.len() < 2 || arguments.iter().any(|argument| argument == "-h") {
         shorten(command)
     } else {

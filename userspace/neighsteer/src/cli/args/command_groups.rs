@@ -1,0 +1,62 @@
+//! Lists the commands in `--help` by purpose. clap has headings only for flags.
+
+use std::fmt::Write as _;
+
+use clap::Command;
+
+/// The visible commands under their headings, those of everyday use first.
+#[rustfmt::skip]
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Everyday commands", &["status", "incidents", "why"]),
+    ("Commands that check a node", &["audit", "doctor", "bindings", "bundle"]),
+    ("Commands that show details", &["neighbors", "top", "events", "stats", "topology", "flows", "trace", "classify"]),
+    ("Commands that change a node", &["agent", "pause", "resume", "cleanup", "attach", "detach"]),
+    ("Other commands", &["config", "version", "help"]),
+];
+/// clap adds the command `help` only when it parses.
+const HELP: &str = "Print the help of a command";
+
+/// Replaces the one list of commands in the help of the root `command`.
+pub(super) fn apply(command: Command) -> Command {
+    let styles = command.get_styles();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        let _ = writeln!(template, "\n{header}{heading}:{header:#}");
+        for name in names {
+            let about = command.find_subcommand(name).and_then(Command::get_about);
+            let about = about.map_or_else(|| HELP.to_owned(), ToString::to_string);
+            let _ = writeln!(template, "  {literal}{name:<9}{literal:#}  {about}");
+        }
+    }
+    let _ = write!(
+        template,
+        "\n{header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
+    command.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn the_help_lists_each_visible_command_once_and_begins_with_the_everyday_ones() {
+        let mut command = apply(Cli::command());
+        let help = command.render_long_help().to_string();
+        let (commands, _) = help.split_once("\nOptions:\n").unwrap();
+        let lines = commands.lines();
+        let listed =
+            Vec::from_iter(lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
+        assert_eq!(listed[..3], ["status", "incidents", "why"]);
+        let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let visible = BTreeSet::from_iter(visible.map(Command::get_name));
+        assert_eq!(listed.len(), visible.len());
+        assert_eq!(BTreeSet::from_iter(listed), visible);
+    }
+}
