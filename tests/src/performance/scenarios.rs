@@ -271,6 +271,14 @@ pub const SCENARIOS: &[Scenario] = &[
                stays small.",
         charts: &[bars("pod-cpu", "CPU time of the agent", "event")],
     },
+    Scenario {
+        name: "files",
+        aliases: &[],
+        title: "Reading a database file",
+        text: "The file of the lab's southbound database is copied while it is in use. The reader of `check --from` and \
+               `ovsdb-tool query` then read its MAC bindings.",
+        charts: &[lines("file-read", "Time to read a southbound file", UDNS)],
+    },
 ];
 
 /// A filter that matches no scenario.

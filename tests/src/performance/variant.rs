@@ -26,14 +26,16 @@ pub const NO_PROGRAM: &str = "no program";
 pub const NO_ROWS: &str = "no rows";
 /// A lab without transit switches.
 pub const PLAIN_LAB: &str = "plain lab";
+/// Reading a database file with Open vSwitch's own program.
+pub const OVSDB_TOOL: &str = "ovsdb-tool query";
 /// The phases of a start.
 pub const START_PHASES: [&str; 3] = ["first frame counted", "steering", "converged"];
 /// The note of a frame that Open vSwitch did not translate to its end.
 pub const OVER_LIMIT: &str = "Open vSwitch stopped at its limit of 4,096 resubmits";
 
 /// The variants that can be a baseline.
-pub(super) const BASELINES: [&str; 7] = [
-    LEGACY, OVN_ALONE, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS, PLAIN_LAB,
+pub(super) const BASELINES: [&str; 8] = [
+    LEGACY, OVN_ALONE, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS, PLAIN_LAB, OVSDB_TOOL,
 ];
 
 /// The first of these that a chart has is its baseline. A failover is compared with rows alone, because legacy does

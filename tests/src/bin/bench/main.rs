@@ -31,7 +31,7 @@ const PARTIAL: &str = "partial.json";
 #[derive(Parser)]
 #[command(name = "neighsteer-bench", bin_name = "cargo xtask bench")]
 struct Args {
-    /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest, programs, gateway, start, nodes, churn, zone
+    /// Run only the scenarios whose name contains this text: frames, pings, rows, hosts, rest, programs, gateway, start, nodes, churn, zone, files
     #[arg(value_name = "SCENARIO", value_delimiter = ',')]
     names: Vec<String>,
     /// The same as SCENARIO
@@ -134,7 +134,8 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     let mut scenarios = select(&names)?;
     if args.quick && names.is_empty() && args.networks.is_empty() {
         // These do not fit into the 10 minutes.
-        scenarios.retain(|name| !["hosts", "rest", "nodes", "churn", "zone"].contains(name));
+        scenarios
+            .retain(|name| !["hosts", "rest", "nodes", "churn", "zone", "files"].contains(name));
     }
     let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
     let partial = args.folder().join(PARTIAL);

@@ -129,7 +129,7 @@ impl Plan {
     /// The numbers of UDNs at which a scenario runs on the shared lab.
     pub(crate) fn sizes(&self, scenario: &str) -> &[u16] {
         match scenario {
-            "frames" | "pings" => &self.networks,
+            "frames" | "pings" | "files" => &self.networks,
             "churn" => &self.loads,
             "rows" => &self.rows,
             "gateway" => &self.gateway,

@@ -16,13 +16,15 @@ use neighsteer_tests::{
 use crate::{
     machine,
     plan::{Plan, active_udns},
-    scenarios::{churn, frames, gateway, hosts, nodes, pings, programs, rest, rows, start, zone},
+    scenarios::{
+        churn, files, frames, gateway, hosts, nodes, pings, programs, rest, rows, start, zone,
+    },
 };
 
 type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
 /// `rows` and `hosts` are first, because daemons do not give memory back.
-const ON_LAB: [(&str, OnLab); 7] = [
+const ON_LAB: [(&str, OnLab); 8] = [
     ("rows", rows::measure),
     ("hosts", hosts::measure),
     ("frames", frames::measure),
@@ -30,6 +32,7 @@ const ON_LAB: [(&str, OnLab); 7] = [
     ("pings", pings::measure),
     ("churn", churn::measure),
     ("start", start::measure),
+    ("files", files::measure),
 ];
 
 type Measure<'a> = Box<dyn Fn(&mut Runner<'_>) -> anyhow::Result<()> + 'a>;

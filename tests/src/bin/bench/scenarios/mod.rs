@@ -1,6 +1,7 @@
 //! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
 
 pub(crate) mod churn;
+pub(crate) mod files;
 pub(crate) mod frames;
 pub(crate) mod gateway;
 pub(crate) mod hosts;

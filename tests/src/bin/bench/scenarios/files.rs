@@ -1,0 +1,46 @@
+//! How long it takes to read the file of a southbound database, as `check --from` does and with `ovsdb-tool`.
+
+use std::{fs, time::Instant};
+
+use anyhow::ensure;
+use neighsteer::ovsdb::{MonitorRequest, TableRequest, file::DatabaseFile};
+use neighsteer_tests::{
+    lab::Lab,
+    performance::{Figure, variant},
+};
+use serde_json::json;
+
+use crate::plan::Plan;
+
+const COLUMNS: [&str; 4] = ["logical_port", "ip", "mac", "timestamp"];
+
+pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    let copy = tempfile::NamedTempFile::new()?;
+    let megabytes = fs::copy(lab.directory().join("sb.db"), &copy)? / 1_000_000;
+    let select = json!({"op": "select", "table": "MAC_Binding", "where": [], "columns": COLUMNS});
+    let request = MonitorRequest::new()
+        .table(TableRequest::new("MAC_Binding", COLUMNS))
+        .table(TableRequest::new(
+            "Static_MAC_Binding",
+            ["logical_port", "ip"],
+        ))
+        .table(TableRequest::new("Datapath_Binding", ["external_ids"]));
+    let (mut tool, mut reader) = (Vec::new(), Vec::new());
+    for _ in 0..plan.rounds {
+        let mut query = lab.tool("ovsdb-tool");
+        query.arg("query").arg(copy.path());
+        query.arg(json!(["OVN_Southbound", select]).to_string());
+        let start = Instant::now();
+        ensure!(query.output()?.status.success(), "{query:?} failed");
+        tool.push(start.elapsed().as_secs_f64() * 1e3);
+        let start = Instant::now();
+        DatabaseFile::open(copy.reopen()?)?.read(&request)?;
+        reader.push(start.elapsed().as_secs_f64() * 1e3);
+    }
+    for (variant, samples) in [(variant::OVSDB_TOOL, tool), ("neighsteer's reader", reader)] {
+        let figure = Figure::new("file-read", variant, lab.state().udns, "ms", samples);
+        let size = (variant == variant::OVSDB_TOOL).then(|| format!("the file has {megabytes} MB"));
+        figures.push(figure.note(size));
+    }
+    Ok(())
+}
