@@ -148,4 +148,13 @@ mod tests {
         assert!(file.contains(&format!("ARG {BUILDER}=docker.io/library/rust:{rust}-")));
         assert!(file.contains(" AS tools\n"));
     }
+
+    /// A link would be a text file in a clone on Windows.
+    #[test]
+    fn the_dockerfile_is_a_copy_of_the_containerfile() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Dockerfile");
+        assert!(!Path::new(file).is_symlink());
+        let original = include_str!("../../../Containerfile");
+        assert_eq!(fs::read_to_string(file).unwrap(), original);
+    }
 }
