@@ -1,31 +1,51 @@
 //! What takes long shows that it goes on: a spinner on a terminal, plain lines elsewhere.
 
-use std::time::Duration;
+use std::{
+    sync::mpsc::{self, RecvTimeoutError, Sender},
+    thread,
+    time::Duration,
+};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// Width to which a program's latest line is cut beside the spinner.
 const DETAIL_CHARS: usize = 70;
 
+/// How often a log gets a line while the work goes on.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Says that a piece of work begins.
 pub(crate) fn step(text: impl Into<String>) -> Step {
     let text = text.into();
     let bar = ProgressBar::new_spinner();
+    let (running, ended) = mpsc::channel();
     if bar.is_hidden() {
         eprintln!("… {text}");
+        let (bar, text) = (bar.clone(), text.clone());
+        thread::spawn(move || {
+            while ended.recv_timeout(LOG_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                eprintln!("… {text} ({} s) {}", bar.elapsed().as_secs(), bar.message());
+            }
+        });
     } else {
         let style = ProgressStyle::with_template("{spinner} {prefix} ({elapsed}) {msg:.dim}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
         bar.set_prefix(text.clone());
         bar.enable_steady_tick(Duration::from_millis(120));
     }
-    Step { bar, text }
+    Step {
+        bar,
+        text,
+        _running: running,
+    }
 }
 
 /// One piece of work under way; dropped without [`Step::done`], it has failed.
 pub(crate) struct Step {
     bar: ProgressBar,
     text: String,
+    /// Dropping it ends the lines in a log.
+    _running: Sender<()>,
 }
 
 impl Step {
