@@ -4,6 +4,7 @@ mod audit;
 mod bpftool;
 mod bundle;
 mod doctor;
+mod files;
 mod kubectl;
 mod page;
 mod read_only;

@@ -1,0 +1,94 @@
+//! The reader of database files, and `check --from`, on the files of a lab.
+
+use std::{collections::BTreeMap, fs, path::Path, process::Command};
+
+use neighsteer::ovsdb::{
+    Datum, MonitorRequest, TableRequest, Uuid, file::DatabaseFile, wire::schema::layouts,
+};
+use neighsteer_tests::{
+    lab::{Daemon, Lab, Network},
+    plugin::{Ended, binary},
+    southbound::now,
+    tools::stdout,
+};
+use serde_json::{Value, json};
+
+/// Compares every column of every table with what `ovsdb-tool query` reads. Returns the number of rows.
+fn compare(lab: &Lab, file: &Path) -> usize {
+    let text = fs::read_to_string(file).unwrap();
+    let schema_text = text.lines().nth(1).unwrap();
+    let schema: Value = serde_json::from_str(schema_text).unwrap();
+    let (mut request, mut query) = (MonitorRequest::new(), vec![schema["name"].clone()]);
+    for (name, table) in schema["tables"].as_object().unwrap() {
+        let columns = table["columns"].as_object().unwrap().keys();
+        request = request.table(TableRequest::new(&**name, columns.map(String::as_str)));
+        query.push(json!({"op": "select", "table": name, "where": []}));
+    }
+    let contents = DatabaseFile::open(text.as_bytes()).unwrap().read(&request);
+    let snapshot = contents.unwrap().snapshot;
+    let mut tool = lab.tool("ovsdb-tool");
+    let results = stdout(tool.arg("query").arg(file).arg(json!(query).to_string()));
+    let results: Vec<Value> = serde_json::from_str(&results).unwrap();
+    let layouts = layouts(schema_text.as_bytes(), "", &request).unwrap();
+    assert_eq!(results.len(), layouts.len());
+    for (layout, result) in layouts.iter().zip(&results) {
+        let expected = result["rows"].as_array().unwrap().iter().map(|row| {
+            let uuid: Uuid = row["_uuid"][1].as_str().unwrap().parse().unwrap();
+            let values = layout
+                .columns
+                .iter()
+                .zip(&layout.types)
+                .map(|(column, kind)| {
+                    let written: Datum = serde_json::from_value(row[&**column].clone()).unwrap();
+                    kind.conform(written).unwrap()
+                });
+            (uuid, Vec::from_iter(values))
+        });
+        let rows = snapshot.rows(&layout.table);
+        let rows = rows.map(|(uuid, row)| {
+            (
+                uuid,
+                Vec::from_iter(row.iter().map(|(_, value)| value.clone())),
+            )
+        });
+        assert_eq!(
+            BTreeMap::from_iter(rows),
+            BTreeMap::from_iter(expected),
+            "{}",
+            layout.table
+        );
+    }
+    snapshot.tables.values().map(Vec::len).sum()
+}
+
+/// Copies the databases while they are in use, compares their rows, and runs the plugin on the copies.
+fn check(lab: &Lab) -> Ended {
+    lab.sync().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["nb.db", "sb.db", "ovs.db"] {
+        let copy = folder.path().join(name);
+        fs::copy(lab.directory().join(name), &copy).unwrap();
+        assert!(compare(lab, &copy) > 10);
+    }
+    let mut plugin = Command::new(binary());
+    plugin.args(["check", "--from"]).arg(folder.path());
+    plugin.output().unwrap().into()
+}
+
+#[test]
+fn files_with_deleted_networks_and_a_compaction_have_the_rows_that_ovsdb_tool_reads() {
+    let mut lab = Lab::builder().udns(3).start().unwrap();
+    for (network, mac) in [(0, 1), (1, 1), (3, 2)] {
+        let mac = format!("02:00:00:00:00:0{mac}");
+        (lab.insert_mac_binding(Network(network), "172.18.9.9", &mac, now().unsigned_abs()))
+            .unwrap();
+    }
+    lab.remove_udn(2).unwrap();
+    check(&lab).expect(1, &["br-ex 3 no ~", "disagree on the neighbour 172.18.9.9"]);
+    for daemon in [Daemon::Northbound, Daemon::Southbound] {
+        lab.appctl(daemon, &["ovsdb-server/compact"]).unwrap();
+    }
+    lab.remove_udn(3).unwrap();
+    lab.recreate_udn(1).unwrap();
+    check(&lab).expect(0, &["br-ex 2 no ~"]);
+}
