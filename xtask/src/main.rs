@@ -74,7 +74,7 @@ enum Verb {
     /// Run a real Kubernetes cluster of lab nodes on this machine, and test the rollout on it
     #[command(subcommand)]
     Cluster(cluster::Verb),
-    /// Run every test, tier by tier, and sum up
+    /// Run the unit, kernel and lab tests, tier by tier, and sum up
     Test(test::Args),
     /// Run the tests of the kernel in virtual machines with other kernels
     #[command(subcommand)]

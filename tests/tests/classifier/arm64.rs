@@ -27,7 +27,7 @@ fn emulated() -> PathBuf {
 fn missing(program: &Path) -> Option<String> {
     if !program.is_file() {
         return Some(format!(
-            "{} is missing: cargo xtask test builds it",
+            "{} is missing: cargo xtask test --all-tiers builds it",
             program.display()
         ));
     }

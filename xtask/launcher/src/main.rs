@@ -3,15 +3,19 @@
 
 mod container;
 mod needs;
+mod privileges;
 
 use std::{
     env, fs,
-    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    os::unix::process::CommandExt as _,
     path::Path,
     process::{Command, ExitCode},
 };
 
-use crate::needs::{Debian, Needs};
+use crate::{
+    needs::{Debian, Needs, Root},
+    privileges::Missing,
+};
 
 fn main() -> ExitCode {
     match command() {
@@ -21,7 +25,10 @@ fn main() -> ExitCode {
             let program = command.get_program().display();
             eprintln!("error: cannot run {program}: {error}");
         }
-        Err(errors) => errors.iter().for_each(|error| eprintln!("error: {error}")),
+        Err(errors) => {
+            errors.iter().for_each(|error| eprintln!("error: {error}"));
+            eprintln!("\n{}", privileges::WITHOUT);
+        }
     }
     ExitCode::FAILURE
 }
@@ -41,15 +48,13 @@ fn command() -> Result<Command, Vec<String>> {
         )]);
     }
     let mut errors = Vec::new();
-    if needs.root && !fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
-        errors.push(format!(
-            "missing: root, to create network namespaces and load eBPF programs. Run:\n  \
-             sudo env PATH=\"$PATH:/usr/sbin\" RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {typed}"
-        ));
+    let missing = (needs.root != Root::Unused).then(Missing::here).flatten();
+    if needs.root == Root::Required {
+        errors.extend(missing.as_ref().map(|missing| missing.error(&typed)));
     }
     if needs.debian != Debian::Unused && !container::is_disabled() && !is_debian() {
         if errors.is_empty() {
-            match container::prepare(needs.root) {
+            match container::prepare(needs.root != Root::Unused && missing.is_none()) {
                 Ok(command) => return Ok(command),
                 Err(error) if needs.debian == Debian::Preferred => eprintln!("warning: {error}"),
                 Err(error) => errors.push(error),
@@ -60,7 +65,9 @@ fn command() -> Result<Command, Vec<String>> {
         }
     }
     if errors.is_empty() {
-        Ok(here())
+        let mut command = here();
+        command.envs(missing.as_ref().map(|it| (privileges::VARIABLE, it.name())));
+        Ok(command)
     } else {
         Err(errors)
     }

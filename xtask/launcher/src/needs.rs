@@ -11,10 +11,19 @@ pub(crate) enum Debian {
     Required,
 }
 
+/// Whether a command needs root with its usual capabilities.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Root {
+    Unused,
+    /// Without root, it does a part of its work.
+    Preferred,
+    Required,
+}
+
 /// The needs of one command line.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Needs {
-    pub(crate) root: bool,
+    pub(crate) root: Root,
     pub(crate) debian: Debian,
 }
 
@@ -36,7 +45,10 @@ impl Needs {
             // The lab's program prints their help.
             ["demo" | "twins", ..] => (!wants_help, Debian::Required),
             _ if wants_help => (false, Debian::Unused),
-            ["test", ..] => (has(&["--plain"]) || has_root_tier(&words), Debian::Required),
+            ["test", ..] => {
+                let is_required = has(&["--plain", "--all-tiers"]) || has_root_tier(&words);
+                (is_required, Debian::Required)
+            }
             ["setup" | "vm", ..] => (false, Debian::Required),
             ["package", ..] if has(&LOCAL_OPTIONS) => (has(&["--install"]), Debian::Unused),
             ["package", ..] => (false, Debian::Preferred),
@@ -45,6 +57,11 @@ impl Needs {
             }
             _ => (false, Debian::Unused),
         };
+        let root = match words.as_slice() {
+            _ if root => Root::Required,
+            ["test", ..] if !wants_help && !has(&["--tier"]) => Root::Preferred,
+            _ => Root::Unused,
+        };
         Self { root, debian }
     }
 }
@@ -52,11 +69,8 @@ impl Needs {
 fn has_root_tier(words: &[&str]) -> bool {
     let pairs = words.iter().zip(words.iter().skip(1));
     let lists = pairs.filter(|(option, _)| **option == "--tier");
-    let tiers = Vec::from_iter(lists.flat_map(|(_, list)| list.split(',')));
-    tiers.is_empty()
-        || tiers
-            .iter()
-            .any(|tier| ["kernel", "lab", "newest"].contains(tier))
+    let mut tiers = lists.flat_map(|(_, list)| list.split(','));
+    tiers.any(|tier| ["kernel", "lab", "newest"].contains(&tier))
 }
 
 #[cfg(test)]
@@ -66,23 +80,28 @@ mod tests {
     #[test]
     fn labs_need_root_and_fetched_programs_need_debian() {
         for (line, root, debian) in [
-            ("demo --udns 5", true, Debian::Required),
-            ("demo --help", false, Debian::Required),
-            ("test", true, Debian::Required),
-            ("test -h", false, Debian::Unused),
+            ("demo --udns 5", Root::Required, Debian::Required),
+            ("demo --help", Root::Unused, Debian::Required),
+            ("test", Root::Preferred, Debian::Required),
+            ("test --all-tiers", Root::Required, Debian::Required),
+            ("test -h", Root::Unused, Debian::Unused),
             (
                 "test --tier unit,pure --filter lab",
-                false,
+                Root::Unused,
                 Debian::Required,
             ),
-            ("test --tier unit --tier=doc,lab", true, Debian::Required),
-            ("test --tier pure --plain", true, Debian::Required),
-            ("package --image", false, Debian::Preferred),
-            ("package --plugin", false, Debian::Unused),
-            ("package --install=trixie", true, Debian::Unused),
-            ("lab up", true, Debian::Unused),
-            ("lint fmt", false, Debian::Unused),
-            ("", false, Debian::Unused),
+            (
+                "test --tier unit --tier=doc,lab",
+                Root::Required,
+                Debian::Required,
+            ),
+            ("test --tier pure --plain", Root::Required, Debian::Required),
+            ("package --image", Root::Unused, Debian::Preferred),
+            ("package --plugin", Root::Unused, Debian::Unused),
+            ("package --install=trixie", Root::Required, Debian::Unused),
+            ("lab up", Root::Required, Debian::Unused),
+            ("lint fmt", Root::Unused, Debian::Unused),
+            ("", Root::Unused, Debian::Unused),
         ] {
             let words = Vec::from_iter(line.split_whitespace());
             assert_eq!(Needs::of(&words), Needs { root, debian }, "{line}");

@@ -1,7 +1,9 @@
-//! `test`: every tier, one summary.
+//! `test`: the chosen tiers, one summary.
+
+mod selection;
 
 use std::{
-    panic,
+    env, panic,
     path::Path,
     process::ExitCode,
     thread,
@@ -11,6 +13,7 @@ use std::{
 use anyhow::ensure;
 use clap::ValueEnum as _;
 
+use self::selection::Selection;
 use crate::{
     arm64, build_ebpf, exec,
     harness::{
@@ -32,15 +35,21 @@ use crate::{
 /// The name of the test that runs the classifier on arm64. The arm64 build is made only if this test is selected.
 const ARM64: &str = "the_classifier_says_on_arm64_of_the_corpus_what_it_says_here";
 
+/// The variable in which the launcher names the privileges that this process lacks.
+const MISSING_PRIVILEGES: &str = "XTASK_MISSING_PRIVILEGES";
+
 /// How many tests run at once on a machine of two cores. Labs mostly wait, for OVN to follow.
 const THREADS: usize = 2;
 
 /// Arguments of `test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run only these tiers
+    /// Run only these tiers [default: unit, doc, pure, and with root also kernel and lab]
     #[arg(long, value_enum, value_delimiter = ',')]
     tier: Vec<Tier>,
+    /// Run every tier, and the classifier on arm64. This installs a second compiler and emulates virtual machines
+    #[arg(long, conflicts_with = "tier")]
+    all_tiers: bool,
     /// Run only tests whose name contains this text
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
@@ -80,8 +89,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     for tree in [trees::LAB, trees::NEWER, trees::OTHERS, trees::BROWSER] {
         tree.ensure(workspace)?;
     }
-    let mut tiers = Tier::value_variants().to_vec();
-    tiers.retain(|tier| args.tier.is_empty() || args.tier.contains(tier));
+    let missing = env::var(MISSING_PRIVILEGES).ok();
+    let Selection {
+        mut tiers,
+        left_out,
+    } = Selection::new(&args.tier, args.all_tiers, missing.as_deref());
+    left_out.iter().for_each(|line| println!("{line}"));
     if !cfg!(target_arch = "x86_64") && tiers.contains(&Tier::Vm) {
         eprintln!("warning: the tier vm does not run: it needs x86-64");
         tiers.retain(|tier| *tier != Tier::Vm);
@@ -121,8 +134,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     thread::scope(|scope| {
         let emulated =
             machines.map(|machines| scope.spawn(|| Row::of(Tier::Vm, || machines.run())));
-        let runs_arm64 =
-            tiers.contains(&Tier::Pure) && filter.is_none_or(|filter| ARM64.contains(filter));
+        let runs_arm64 = args.all_tiers && filter.is_none_or(|filter| ARM64.contains(filter));
         let set_up = || {
             if runs_arm64 {
                 arm64::build_for_tests(workspace)?;
@@ -136,7 +148,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         let plain = set_up().inspect_err(|error| eprintln!("{error:#}"))?;
         let row_of = move |run: Run| {
             Row::of(run.tier, || {
-                run_tier(workspace, &run, filter, seed, plain.as_deref())
+                run_tier(workspace, &run, args, seed, plain.as_deref())
             })
         };
         let beside = row_of.clone();
@@ -160,14 +172,14 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         anyhow::Ok(())
     })?;
     ensure!(!rows.is_empty(), "the selected tiers have no test");
-    Ok(sum_up(&rows))
+    Ok(sum_up(&rows, &left_out))
 }
 
 /// Runs one tier's tests and prints their results.
 fn run_tier(
     workspace: &Workspace,
     run: &Run,
-    filter: Option<&str>,
+    args: &Args,
     seed: u64,
     plain: Option<&Path>,
 ) -> anyhow::Result<Counts> {
@@ -180,9 +192,12 @@ fn run_tier(
         .arg("--")
         .args(["--show-output", "--format", "pretty"])
         .arg(format!("--test-threads={THREADS}"))
-        .args(filter)
+        .args(&args.filter)
         .env("XTASK_COUNTS_SKIPS", "true")
         .env(seed::VARIABLE, seed.to_string());
+    if run.tier == Tier::Pure && !args.all_tiers {
+        cargo.arg(format!("--skip={ARM64}"));
+    }
     if run.tier == Tier::Newest {
         cargo.env(lab::VERSION_VARIABLE, "newest");
         cargo.args(tiers::NOT_ON_NEWEST.map(|module| format!("--skip={module}")));
@@ -207,8 +222,8 @@ fn run_tier(
     Ok(reader.counts)
 }
 
-/// Prints the table and the sum.
-fn sum_up(rows: &[Row]) -> ExitCode {
+/// Prints the table, what was left out, and the sum.
+fn sum_up(rows: &[Row], left_out: &[String]) -> ExitCode {
     let mut sum = Counts::default();
     println!(
         "\n{:<8} {:>7} {:>7} {:>8} {:>9}",
@@ -224,5 +239,6 @@ fn sum_up(rows: &[Row]) -> ExitCode {
         );
         sum += *counts;
     }
+    left_out.iter().for_each(|line| println!("{line}"));
     verdict(sum)
 }

@@ -1,0 +1,91 @@
+//! Whether this process may create the labs' namespaces and load eBPF programs.
+
+use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
+
+/// The variable that tells xtask which privileges are missing.
+pub(crate) const VARIABLE: &str = "XTASK_MISSING_PRIVILEGES";
+
+/// What a newcomer can run without any privilege.
+pub(crate) const WITHOUT: &str = "\
+These commands need no privileges:
+  cargo run --package neighsteer-kubectl --bin kubectl-neighsteer -- check --from tests/sample   # the verdict on a sample must-gather
+  cargo test --workspace --lib                                                                   # the unit tests";
+
+/// The capabilities that labs need, by their bits.
+const CAPABILITIES: [(u8, &str); 2] = [(12, "CAP_NET_ADMIN"), (21, "CAP_SYS_ADMIN")];
+
+/// What this process lacks.
+pub(crate) enum Missing {
+    Root,
+    /// The process is root, as in an ordinary container, but lacks this.
+    Confined(String),
+}
+
+impl Missing {
+    /// `None` if nothing is known to be missing.
+    pub(crate) fn here() -> Option<Self> {
+        if !fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
+            return Some(Self::Root);
+        }
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let missing = missing_capabilities(&status);
+        if !missing.is_empty() {
+            return Some(Self::Confined(missing.join(" and ")));
+        }
+        // seccomp or AppArmor may refuse what the capabilities allow.
+        let probe = Command::new("unshare")
+            .args(["--mount", "--net", "true"])
+            .output();
+        let is_refused = probe.is_ok_and(|output| !output.status.success());
+        is_refused.then(|| Self::Confined("the permission to unshare and mount".to_owned()))
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Root => "root",
+            Self::Confined(what) => what,
+        }
+    }
+
+    /// The error for the command line `typed`.
+    pub(crate) fn error(&self, typed: &str) -> String {
+        let advice = match self {
+            Self::Root => format!(
+                "Run:\n  sudo env PATH=\"$PATH:/usr/sbin\" RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {typed}"
+            ),
+            Self::Confined(_) => {
+                "In a container, root is not enough: start it with --privileged.".to_owned()
+            }
+        };
+        let name = self.name();
+        format!("missing: {name}, to create network namespaces and load eBPF programs. {advice}")
+    }
+}
+
+/// The needed capabilities that `/proc/self/status` does not list as effective.
+fn missing_capabilities(status: &str) -> Vec<&'static str> {
+    let mask = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    let is_missing = |bit| mask.is_some_and(|mask| mask >> bit & 1 == 0);
+    let missing = CAPABILITIES.into_iter().filter(|(bit, _)| is_missing(*bit));
+    missing.map(|(_, name)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_in_an_ordinary_container_lacks_both_capabilities() {
+        let of = |mask| missing_capabilities(&format!("CapPrm:\t0\nCapEff:\t{mask}\n"));
+        assert_eq!(of("00000000a80425fb"), ["CAP_NET_ADMIN", "CAP_SYS_ADMIN"]);
+        assert_eq!(of("00000000a80435fb"), ["CAP_SYS_ADMIN"]);
+        assert!(of("000001ffffffffff").is_empty());
+    }
+
+    #[test]
+    fn the_sample_that_is_offered_exists() {
+        assert!(WITHOUT.contains("--from tests/sample "));
+        assert!(fs::exists(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sample")).unwrap());
+    }
+}
