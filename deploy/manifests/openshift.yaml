@@ -115,7 +115,7 @@ spec:
               memory: 512Mi
             requests:
               cpu: 10m
-              memory: 40Mi
+              memory: 64Mi
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - { name: settings, mountPath: /etc/neighsteer, readOnly: true }

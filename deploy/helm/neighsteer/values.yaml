@@ -30,7 +30,7 @@ podSecurityContext: {}
 priorityClassName: ""
 priorityClass:
   create: true
-# These four are merged into the chart's own: requests of 10m and 40Mi, a limit of 512Mi, and what the agent needs.
+# These four are merged into the chart's own: requests of 10m and 64Mi, a limit of 512Mi, and what the agent needs.
 resources: {}
 securityContext: {}
 livenessProbe: {}

@@ -109,7 +109,7 @@ impl Chart<'_> {
             ("image", json!("registry.example/net/neighsteer:0.1.7")),
             ("imagePullPolicy", json!("Always")),
             ("resources/limits/memory", json!("768Mi")),
-            ("resources/requests/memory", json!("40Mi")),
+            ("resources/requests/memory", json!("64Mi")),
             ("securityContext/readOnlyRootFilesystem", json!(false)),
             (
                 "securityContext/seccompProfile/type",
@@ -146,12 +146,16 @@ impl Chart<'_> {
 
     fn own_values_of_a_kind_go_first(&self) -> anyhow::Result<()> {
         let values = json!({
-            "resources": { "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "64Mi" } },
+            "resources": { "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } },
             "nodeSelector": { "pool": "all" },
-            "neighsteer-node": { "resources": { "limits": { "memory": "2Gi" } }, "nodeSelector": { "pool": "own" } },
+            "neighsteer-node": {
+                // The request is the default of 0.3.0, as after `--reuse-values`.
+                "resources": { "limits": { "memory": "2Gi" }, "requests": { "memory": "40Mi" } },
+                "nodeSelector": { "pool": "own" },
+            },
         });
         let resources =
-            json!({ "limits": { "memory": "2Gi" }, "requests": { "cpu": "1", "memory": "64Mi" } });
+            json!({ "limits": { "memory": "2Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } });
         let fields = [
             ("nodeSelector/pool", json!("own")),
             ("containers/0/resources", resources),
@@ -194,7 +198,7 @@ impl Chart<'_> {
         let values = json!({ "resources": { "limits": null } });
         let fields = [
             ("limits/memory", Value::Null),
-            ("requests/memory", json!("40Mi")),
+            ("requests/memory", json!("64Mi")),
         ];
         self.expect(
             &values,

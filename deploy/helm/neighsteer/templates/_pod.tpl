@@ -100,13 +100,15 @@
 
 {{- /* A kind's quantity overrides that of `resources`, unless it is the default: Helm does not say who has set a value. */}}
 {{- define "neighsteer.resources" }}
-{{- $defaults := dict "requests" (dict "cpu" "10m" "memory" "40Mi") "limits" (dict "memory" "512Mi") }}
+{{- $defaults := dict "requests" (dict "cpu" "10m" "memory" "64Mi") "limits" (dict "memory" "512Mi") }}
+{{- /* `helm upgrade --reuse-values` keeps the default of 0.3.0. */}}
+{{- $former := dict "requests" (dict "memory" "40Mi") }}
 {{- $resources := .kind.resources | default dict | deepCopy }}
 {{- range $section, $quantities := .top.resources }}
 {{- $own := get $resources $section | default dict }}
 {{- /* A section that is null removes its defaults. */}}
 {{- range $name, $quantity := kindIs "invalid" $quantities | ternary (dict "cpu" nil "memory" nil) $quantities }}
-{{- if has (toString (get $own $name)) (list "" (dig $section $name "" $defaults)) }}
+{{- if has (toString (get $own $name)) (list "" (dig $section $name "" $defaults) (dig $section $name "" $former)) }}
 {{- $_ := set $own $name $quantity }}
 {{- if kindIs "invalid" $quantity }}
 {{- $_ := unset $own $name }}

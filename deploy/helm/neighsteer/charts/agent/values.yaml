@@ -12,9 +12,10 @@ maxUnavailable: 5%
 nodeSelector: {}
 # "neighsteer.resources" in templates/_pod.tpl knows these defaults.
 resources:
+  # An agent at rest needs less than this at 500 UDNs: see docs/reference/performance.md#cost-at-rest.
   requests:
     cpu: 10m
-    memory: 40Mi
+    memory: 64Mi
   limits:
     # With 500 networks and 500 nodes, the agent needs about 200Mi.
     memory: 512Mi
