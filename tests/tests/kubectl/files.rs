@@ -166,6 +166,14 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
 }
 
 #[test]
+fn a_file_that_ends_in_zeros_counts_as_cut_off() {
+    let case = Case::new();
+    case.write("south", case.read(WORKER_2, "sb") + &"\0".repeat(100));
+    case.check("south")
+        .expect(1, &["on 21 networks", "south is cut off"]);
+}
+
+#[test]
 fn of_two_copies_of_a_database_the_newer_one_counts() {
     let case = Case::new();
     let older = replaced(&case.read(WORKER_2, "sb"), r#""_date":17"#, r#""_date":16"#);

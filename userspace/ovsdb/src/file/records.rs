@@ -33,7 +33,7 @@ pub(super) struct Records<R> {
 
 impl<R: Read> Records<R> {
     pub(super) fn new(file: R) -> io::Result<Self> {
-        let mut text = BufReader::with_capacity(64 << 10, AsWritten(file));
+        let mut text = BufReader::with_capacity(64 << 10, AsWritten { file, zeros: 0 });
         let head = text.fill_buf()?;
         let mark = MARKS.iter().find(|mark| head.starts_with(mark));
         text.consume(mark.map_or(0, |mark| mark.len()));
@@ -86,6 +86,10 @@ impl<R: Read> Records<R> {
             line.clear();
             let mut text = self.text.by_ref().take(MAX_HEADER_BYTES);
             if text.read_until(b'\n', &mut line)? == 0 {
+                // An interrupted copy may leave the rest of a preallocated file zero. UTF-16 ends with one NUL.
+                if self.text.get_ref().zeros > 1 {
+                    return Err(FileError::CutOff);
+                }
                 return Ok(None);
             }
         }
@@ -119,13 +123,23 @@ impl<R: Read> Read for Body<'_, R> {
 
 /// Drops CR and NUL, which ovsdb-server never writes. `kubectl exec -t` adds the first, and PowerShell's `>` both, as
 /// it converts ASCII to UTF-16. The checksums show whether that restores the file.
-struct AsWritten<R>(R);
+struct AsWritten<R> {
+    file: R,
+    /// How many NUL bytes the file has had since its last other byte.
+    zeros: usize,
+}
 
 impl<R: Read> Read for AsWritten<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let length = self.0.read(buffer)?;
+            let length = self.file.read(buffer)?;
             let read = buffer.get_mut(..length).unwrap_or_default();
+            let zeros = read.iter().rev().take_while(|byte| **byte == 0).count();
+            self.zeros = if zeros == length {
+                self.zeros.saturating_add(zeros)
+            } else {
+                zeros
+            };
             if !read.contains(&b'\r') && !read.contains(&0) {
                 return Ok(length);
             }
