@@ -153,7 +153,8 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
         .replace("172.18.0.1", "172.18.0.2");
     case.write(&format!("{WORKER_3}_sbdb"), damaged);
     let texts = [
-        "of 2 nodes",
+        "of 2 nodes in need of steering, 0 soon; 3 paths not read",
+        "worker-3: MAC bindings are not checked",
         DISAGREEMENT,
         "worker-3 physnet 101",
         "b9q4d_sbdb is cut off: its last record is dropped",
@@ -163,6 +164,10 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
     ];
     case.check(".").expect(1, &texts);
     (case.check(&format!("{WORKER_1}_sbdb"))).expect(2, &["clustered", "no node can be judged"]);
+    fs::create_dir(case.0.path().join("folder")).unwrap();
+    case.write("file", "");
+    case.check(&format!("{WORKER_2}_nbdb --from folder --from file"))
+        .expect(1, &["folder: it has no files", "file: it is empty"]);
 }
 
 #[test]

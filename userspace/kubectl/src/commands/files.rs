@@ -19,10 +19,12 @@ struct Reading<'a> {
     collector: &'a mut Collector,
     root: &'a Path,
     progress: &'a ProgressBar,
+    has_files: bool,
 }
 
 impl PlainFiles for Reading<'_> {
     fn read(&mut self, path: &Path, content: &mut dyn Read) {
+        self.has_files = true;
         let name = Text::new(path.file_name().unwrap_or_default().to_string_lossy());
         self.progress.set_message(name.to_string());
         let mut content = self.progress.wrap_read(content);
@@ -30,6 +32,7 @@ impl PlainFiles for Reading<'_> {
     }
 
     fn failed(&mut self, path: &Path, error: Error) {
+        self.has_files = true;
         self.collector.failed(path, &error, path == self.root);
     }
 }
@@ -49,11 +52,16 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     progress.enable_steady_tick(Duration::from_millis(120));
     let mut collector = Collector::default();
     for (path, input) in inputs {
-        input.each_file(&mut Reading {
+        let mut reading = Reading {
             collector: &mut collector,
             root: input.piped_bytes().map_or(path, |_| Path::new("-")),
             progress,
-        });
+            has_files: false,
+        };
+        input.each_file(&mut reading);
+        if !reading.has_files {
+            collector.has_no_files(path);
+        }
     }
     progress.finish_and_clear();
     let mut found = collector.finish();

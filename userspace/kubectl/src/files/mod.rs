@@ -126,7 +126,7 @@ impl Collector {
             return self.failed(path, &error.into(), is_named);
         }
         let mut content = head.as_slice().chain(content);
-        if is_database(&head) || is_named_like_database(path) {
+        if is_database(&head) || is_named_like_database(path) || (is_named && head.is_empty()) {
             if let Err(error) = self.read_database(path, &mut content) {
                 add_reason(&mut self.found.unread, path, error);
             }
@@ -143,7 +143,7 @@ impl Collector {
             let dump =
                 is_steered.map(|is_steered| (path.to_owned(), bridge.to_owned(), is_steered));
             (self.dumps).extend(dump.filter(|_| self.dumps.len() < MAX_ITEMS));
-        } else if is_named_like_archive(path) || (is_named && head.is_empty()) {
+        } else if is_named_like_archive(path) {
             self.failed(path, &Error::Damaged, is_named);
         } else {
             let mut hosts = BTreeMap::new();
@@ -165,6 +165,11 @@ impl Collector {
             // A sosreport has many links to the machine that it is unpacked on.
             add_reason(&mut self.found.unsearched, path, error);
         }
+    }
+
+    /// Notes a folder or archive that the user has named, and that has no file.
+    pub(crate) fn has_no_files(&mut self, path: &Path) {
+        add_reason(&mut self.found.unread, path, "it has no files");
     }
 
     fn read_database(&mut self, path: &Path, content: &mut dyn Read) -> anyhow::Result<()> {

@@ -233,9 +233,9 @@ impl NodeReport {
 
     fn add_gaps(&mut self, node: &Node) {
         match &node.bindings {
-            None => self.cannot_show(
-                "MAC bindings and the bridges' names: no southbound database was read",
-            ),
+            None => self.warnings.push(Text::new(
+                "MAC bindings are not checked, and bridges have their physical networks' names: no southbound database was read",
+            )),
             Some((_, bindings)) if bindings.left_out > 0 => self.warnings.push(Text::new(format!(
                 "further addresses with several MACs are not listed: {}",
                 bindings.left_out
@@ -255,7 +255,7 @@ impl NodeReport {
             );
         }
         self.cannot_show(
-            "whether pods have lost packets, and what has changed since the files were copied",
+            "whether pods have lost packets, what has changed since the files were copied, and nodes whose files are missing",
         );
     }
 
@@ -423,7 +423,13 @@ impl Report for FilesReport {
         let number = |answer| self.nodes.values().filter(|node| node.has(answer)).count();
         let (now, soon) = (number(Answer::Yes), number(Answer::Soon));
         let all = count(self.nodes.len(), "node");
-        lines.push(format!("\n{now} of {all} in need of steering, {soon} soon"));
+        let unread = match self.unread.len() {
+            0 => String::new(),
+            paths => format!("; {} not read", count(paths, "path")),
+        };
+        lines.push(format!(
+            "\n{now} of {all} in need of steering, {soon} soon{unread}"
+        ));
         lines.extend(section("verdicts:", self.verdicts(is_wide)));
         lines.extend(self.section("errors:", is_wide, |node| {
             let sentences = node
