@@ -93,7 +93,7 @@ pub(crate) enum Command {
     },
     /// Say why a pod cannot reach an address
     Why(Why),
-    /// Before a rollout: show the room below the resubmit limit, and what `doctor` and a dry run find
+    /// Say which nodes need steering, from the agents or with --from from a must-gather
     Check,
     /// Check on each node that everything is in place for the agent
     Doctor,
