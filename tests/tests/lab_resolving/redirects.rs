@@ -292,9 +292,9 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
         || {
             announce();
             let audit = rig.run(&["audit"]);
-            let finding = b"bridge br-ex: 1 finding\n  ovn-controller does not answer";
-            let is_clean =
-                audit.stdout.starts_with(finding) && !flows(&rig.lab).unwrap().is_empty();
+            let finding = "\n\nbridge br-ex: 1 finding\n  ovn-controller does not answer";
+            let is_clean = String::from_utf8_lossy(&audit.stdout).contains(finding)
+                && !flows(&rig.lab).unwrap().is_empty();
             is_clean.then_some(()).ok_or(format!("{audit:?}"))
         },
     );
