@@ -34,7 +34,7 @@ fn ip(namespace: &Namespace, arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The external host resolves the node's addresses on all VLANs anew, and a pod pings the gateway.
+/// The external host resolves the node's addresses on all VLANs again, and a pod pings the gateway.
 fn send_traffic(rig: &Rig) {
     let outside = rig.lab.external_netns();
     ip(outside, "neigh flush all");
