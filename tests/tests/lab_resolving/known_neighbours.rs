@@ -67,7 +67,11 @@ pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
 pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| {
         let host = add_host(rig, family, number);
-        rig.ping(Network(1), host);
+        // New routers of OVN 25.03 send gratuitous ARP requests, which can use up OVN's meter, with or without the agent.
+        eventually(format_args!("an answer of {host}"), || {
+            let answer = rig.lab.ping(Network(1), host, TCP_RETRY).unwrap();
+            answer.ok_or("none")
+        });
         host
     })
 }
@@ -273,4 +277,28 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
     .unwrap();
 
     stray(3, "with the agent");
+}
+
+pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_probes(
+    version: OvnVersion,
+) {
+    /// Several times the probes' timeouts. The stall is the test's input.
+    const STALL: Duration = Duration::from_secs(1);
+    let rig = rig(version, Release::Master, 2, 1);
+    let _agent = rig.steering_agent();
+    rig.wait_for_lease(true);
+    let hosts = used_hosts(&rig, 1);
+    wait_until_shared(&rig, &hosts);
+
+    let signal = |signal| rig.lab.signal_daemon(Daemon::Vswitchd, signal).unwrap();
+    signal(Signal::SIGSTOP);
+    // The eBPF program reports these frames without ovs-vswitchd.
+    for host in hosts {
+        send_request(&rig, host, false);
+    }
+    thread::sleep(STALL);
+    let has_moved = hosts.map(|host| has_mac(&rig, Network(1), host, OTHER));
+    signal(Signal::SIGCONT);
+    assert_eq!(has_moved, [false; 2]);
+    assert_no_loss(&rig, &[Network(1)], &hosts, "after the stall");
 }

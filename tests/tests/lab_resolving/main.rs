@@ -31,6 +31,7 @@ on_both_versions! {
     known_neighbours_need_no_retry_from_24_networks_at_once,
     known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too,
     known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead,
+    known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_probes,
     connections_that_start_together_wait_for_no_retry_and_cause_one_request,
     a_scan_causes_no_revalidation_for_each_address,
     followers_resolve_without_a_working_agent_beside_a_manager,

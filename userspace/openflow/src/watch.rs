@@ -18,6 +18,8 @@ pub struct Watch<E> {
     /// Extracts the events from a message; `None` for a message of another kind.
     events: fn(Message) -> Option<Vec<E>>,
     ignored: u64,
+    /// The transaction ID of the last barrier request.
+    barrier: Option<u32>,
 }
 
 /// A subscription to a bridge's flow updates.
@@ -166,6 +168,16 @@ impl FrameWatch {
             .map(drop)
     }
 
+    /// Queues a barrier request, whose reply [`Self::next_or_barrier`] reports.
+    ///
+    /// # Errors
+    /// If the request cannot be encoded.
+    #[doc(hidden)]
+    pub fn barrier(&mut self) -> Result<(), SwitchError> {
+        self.barrier = Some(self.session.send(Request::Barrier)?);
+        Ok(())
+    }
+
     /// How many queued bytes have not been written to the bridge yet.
     #[doc(hidden)]
     #[must_use]
@@ -181,6 +193,7 @@ impl<E> Watch<E> {
             pending: VecDeque::new(),
             events,
             ignored: 0,
+            barrier: None,
         }
     }
 
@@ -191,10 +204,27 @@ impl<E> Watch<E> {
     /// If the connection has ended. Events may then be lost, so the caller must list everything again.
     pub async fn next(&mut self) -> Result<E, SwitchError> {
         loop {
-            if let Some(event) = self.pending.pop_front() {
+            if let Some(event) = self.next_or_barrier().await? {
                 return Ok(event);
             }
-            match (self.events)(self.session.next_event().await?.message) {
+        }
+    }
+
+    /// Like [`Self::next`], but returns `None` for the reply to the last barrier request.
+    ///
+    /// # Errors
+    /// If the connection has ended.
+    #[doc(hidden)]
+    pub async fn next_or_barrier(&mut self) -> Result<Option<E>, SwitchError> {
+        loop {
+            if let Some(event) = self.pending.pop_front() {
+                return Ok(Some(event));
+            }
+            let received = self.session.next_event().await?;
+            if self.barrier == Some(received.xid) {
+                return Ok(None);
+            }
+            match (self.events)(received.message) {
                 Some(events) => self.pending.extend(events),
                 None => self.ignored = self.ignored.saturating_add(1),
             }

@@ -135,14 +135,9 @@ impl Mirrors {
         resolved.collect()
     }
 
-    /// The old MACs that are due to be probed, each with its bridge and address.
-    pub(crate) fn take_probes(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
-        let now = self.clock.now();
-        let probes = self.set.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
-            let probes = mirror.take_probes(now).into_iter();
-            probes.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
-        });
-        probes.collect()
+    /// The mirrors, each with its bridge.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Mirror)> {
+        self.set.mirrors.iter_mut()
     }
 
     /// Sets the bridges whose followers use the shared lookup, and the pairs that need a row.

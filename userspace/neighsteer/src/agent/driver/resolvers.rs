@@ -68,15 +68,31 @@ impl Driver {
         }
     }
 
+    /// Sends the probes that are due. A probe that waits in a busy ovs-vswitchd does not time out.
+    fn send_probes(&mut self) {
+        let Some(mirrors) = &mut self.mirrors else {
+            return;
+        };
+        let now = mirrors.now();
+        for (bridge, mirror) in mirrors.iter_mut() {
+            if self.resolvers.has_unsent_probes(bridge) {
+                mirror.delay_probes(now);
+                continue;
+            }
+            let probes = mirror.take_probes(now);
+            if !probes.is_empty() {
+                self.resolvers.probe(bridge, &probes);
+            }
+        }
+    }
+
     /// Passes the resolvers the sources' new bindings that followers wait for and the probes that are due, and updates
     /// the resolvers' leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             (self.resolvers).row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
-        for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_probes) {
-            self.resolvers.probe(&bridge, ip, mac);
-        }
+        self.send_probes();
         self.resolvers.set_managers(&self.managers.borrow());
         let steering = self.steering.borrow();
         self.resolvers.update_leases(

@@ -113,6 +113,7 @@ impl Task {
                     let Err(error) = self.serve(&mut connections).await else {
                         return self.stop(&mut connections).await;
                     };
+                    self.end_probes();
                     self.release_leases().await;
                     tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
@@ -150,14 +151,18 @@ impl Task {
             let resend_at = self.resolver.next_deadline();
             let resend_at = resend_at.map(|at| self.clock.instant(at).into());
             let packet_outs = tokio::select! {
-                packet_in = connections.next() => self.packet_in(packet_in?),
+                input = connections.next() => self.handle(input?),
                 changes = self.mac_changes.next() => {
                     self.take_mac_changes(&changes);
                     Vec::new()
                 }
                 Some(event) = self.from_mirror.recv() => match event {
                     FromMirror::Row(event) => self.resolver.row_event(event, self.clock.now().at),
-                    FromMirror::Probe(probe) => vec![probe],
+                    FromMirror::Probes(probes) => {
+                        self.send(probes, &mut connections.requests)?;
+                        connections.requests.barrier()?;
+                        Vec::new()
+                    }
                 },
                 () = if_any(resend_at.map(sleep_until)) => self.resolver.resend(self.clock.now().at),
                 Ok(permit) = self.events.clone().reserve_owned(), if self.resolver.has_report() => {
@@ -216,7 +221,7 @@ impl Task {
 
     async fn linger(&mut self, connections: &mut Connections) -> Result<Infallible, SwitchError> {
         loop {
-            let packet_outs = self.packet_in(connections.next().await?);
+            let packet_outs = self.handle(connections.next().await?);
             self.send(packet_outs, &mut connections.requests)?;
         }
     }
@@ -246,18 +251,27 @@ impl Task {
         self.resolver.flooding_port(self.clock.now().at)
     }
 
-    fn packet_in(&mut self, packet_in: PacketIn) -> Vec<PacketOut> {
+    fn handle(&mut self, input: Input) -> Vec<PacketOut> {
         let (resolver, now) = (&mut self.resolver, self.clock.now().at);
-        match packet_in {
-            PacketIn::Request(port, frame) => Vec::from_iter(resolver.request(port, frame, now)),
-            PacketIn::Copy(port, frame) => Vec::from_iter(resolver.request_copy(port, &frame, now)),
-            PacketIn::Ingress(FrameCopy { in_port, bytes }) => {
+        match input {
+            Input::Request(port, frame) => Vec::from_iter(resolver.request(port, frame, now)),
+            Input::Copy(port, frame) => Vec::from_iter(resolver.request_copy(port, &frame, now)),
+            Input::Ingress(FrameCopy { in_port, bytes }) => {
                 // The program has seen this frame before ovs-vswitchd, and its reports decide the order.
                 let changes = self.mac_changes.take();
                 self.take_mac_changes(&changes);
                 self.resolver.ingress(in_port, bytes.into(), now)
             }
+            Input::BarrierReply => {
+                self.end_probes();
+                Vec::new()
+            }
         }
+    }
+
+    fn end_probes(&self) {
+        self.status
+            .send_modify(|status| status.has_unsent_probes = false);
     }
 
     fn take_mac_changes(&mut self, changes: &[MacChange]) {
@@ -293,26 +307,31 @@ impl Task {
     }
 }
 
-/// A packet-in, by the connection that it came on.
-enum PacketIn {
+/// A packet-in, by the connection that it came on, or the reply to a barrier request.
+enum Input {
     Request(OfPort, Arc<[u8]>),
     Copy(OfPort, Arc<[u8]>),
     Ingress(FrameCopy),
+    /// ovs-vswitchd has sent the probes.
+    BarrierReply,
 }
 
 impl Connections {
-    /// The next packet-in. Cancel-safe.
-    async fn next(&mut self) -> Result<PacketIn, SwitchError> {
+    /// The next input. Cancel-safe.
+    async fn next(&mut self) -> Result<Input, SwitchError> {
         loop {
             let (FrameCopy { in_port, bytes }, is_copy) = tokio::select! {
-                request = self.requests.next() => (request?, false),
+                request = self.requests.next_or_barrier() => match request? {
+                    Some(request) => (request, false),
+                    None => return Ok(Input::BarrierReply),
+                },
                 copy = self.copies.next() => (copy?, true),
-                frame = self.ingress.next() => return Ok(PacketIn::Ingress(frame?)),
+                frame = self.ingress.next() => return Ok(Input::Ingress(frame?)),
             };
             // The flows exempt the bridge's own port.
             match in_port {
-                Port::Number(port) if is_copy => return Ok(PacketIn::Copy(port, bytes.into())),
-                Port::Number(port) => return Ok(PacketIn::Request(port, bytes.into())),
+                Port::Number(port) if is_copy => return Ok(Input::Copy(port, bytes.into())),
+                Port::Number(port) => return Ok(Input::Request(port, bytes.into())),
                 Port::Local => {}
             }
         }

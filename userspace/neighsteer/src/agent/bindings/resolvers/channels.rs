@@ -35,7 +35,7 @@ pub(super) struct Setup {
 #[derive(Debug)]
 pub(super) enum FromMirror {
     Row(RowEvent),
-    Probe(PacketOut),
+    Probes(Vec<PacketOut>),
 }
 
 #[derive(Debug)]

@@ -135,24 +135,30 @@ impl Resolvers {
         }
     }
 
-    /// Sends a unicast ARP request or NS for `ip` to `mac`, as the source would. A full queue drops and counts it.
-    pub(crate) fn probe(&self, bridge: &str, ip: IpAddr, mac: Mac) -> Option<()> {
-        let bridge = self.bridges.get(bridge)?;
+    /// Sends a unicast ARP request or NS for each address to its MAC, as the source would. A full queue drops and counts them.
+    pub(crate) fn probe(&self, bridge: &str, neighbours: &[(IpAddr, Mac)]) {
+        let Some(bridge) = self.bridges.get(bridge) else {
+            return;
+        };
         let group = Arc::clone(&bridge.setup.borrow().group);
-        let probe = PacketOut::Request(
-            group.source.ofport,
-            Neighbour::probe(&group, ip, mac)?.into(),
-        );
-        if bridge
-            .from_mirror
-            .try_send(FromMirror::Probe(probe))
-            .is_err()
-        {
-            bridge
-                .status
-                .send_modify(|status| status.dropped_packet_outs += 1);
-        }
-        Some(())
+        let probes: Vec<_> = neighbours
+            .iter()
+            .filter_map(|&(ip, mac)| Neighbour::probe(&group, ip, mac))
+            .map(|frame| PacketOut::Request(group.source.ofport, frame.into()))
+            .collect();
+        let count = probes.len() as u64;
+        bridge.status.send_modify(|status| {
+            match bridge.from_mirror.try_send(FromMirror::Probes(probes)) {
+                Ok(()) => status.has_unsent_probes = true,
+                Err(_) => status.dropped_packet_outs += count,
+            }
+        });
+    }
+
+    /// Whether ovs-vswitchd has yet to send the bridge's last probes.
+    pub(crate) fn has_unsent_probes(&self, bridge: &str) -> bool {
+        let bridge = self.bridges.get(bridge);
+        bridge.is_some_and(|bridge| bridge.status.borrow().has_unsent_probes)
     }
 
     /// Updates which requests would reach the followers without steering.

@@ -68,6 +68,12 @@ impl Mirror {
         probes
     }
 
+    /// Replaces [`Self::take_probes`] while earlier probes have not left the node: no probe times out.
+    #[doc(hidden)]
+    pub fn delay_probes(&mut self, now: Now) {
+        self.macs.delay_timers(now.at);
+    }
+
     /// Whether a probe keeps the sender's MAC out of the rows. Such a frame must start no redirect.
     #[doc(hidden)]
     #[must_use]

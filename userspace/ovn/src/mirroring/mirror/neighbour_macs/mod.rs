@@ -21,6 +21,8 @@ use crate::{base::time::Millis, ids::Mac, mirroring::writer::Wakes};
 const KEPT_MS: u64 = 30_000;
 /// The interval of probes while the followers keep another MAC than the source, ms.
 const SPLIT_MS: u64 = 150_000;
+/// How soon a postponed timer is due again, ms.
+const RECHECK_MS: u64 = 20;
 /// The most addresses that keep their old MAC. Further addresses follow a stray frame at once.
 const MAX_KEPT: usize = 4_096;
 
@@ -98,6 +100,13 @@ impl NeighbourMacs {
             _ => self.states.insert(ip, (next, now)),
         };
         true
+    }
+
+    /// Postpones the timers that are due.
+    pub(super) fn delay_timers(&mut self, now: Millis) {
+        while let Some(ip) = self.timers.pop(now) {
+            self.timers.no_later(ip, now.after(RECHECK_MS));
+        }
     }
 
     /// Records a request that a follower sends only because of steering.

@@ -168,6 +168,19 @@ fn the_followers_move_after_three_unanswered_probes_and_the_source_does_not_wait
 }
 
 #[test]
+fn a_probe_that_has_not_left_the_node_does_not_time_out() {
+    let mut bench = doubted(Stray::UnicastNs);
+    for _ in 0..20 {
+        bench.pass(80);
+        bench.mirror.delay_probes(bench.now);
+        assert!(bench.mirror.next_deadline() > Some(bench.now.at));
+        assert_eq!(bench.settle(), []);
+    }
+    bench.pass(80);
+    assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
+}
+
+#[test]
 fn an_announcement_waits_for_no_probe() {
     for has_old_mac_answered in [false, true] {
         let mut bench = doubted(Stray::UnicastNs);
