@@ -10,10 +10,10 @@ use std::{
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
-    frames::{arp_announcement, arp_reply},
+    frames::{arp_announcement, arp_reply, hex, neighbor_solicitation},
     lab::{
-        AgentProcess, BRIDGE_MAC, Daemon, FlowSet, Lab, NODE_IPV4, Network, OvnVersion, TCP_RETRY,
-        wait_until,
+        AgentProcess, BRIDGE, BRIDGE_MAC, Daemon, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network,
+        OvnVersion, TCP_RETRY, wait_until,
     },
 };
 use nix::{sys::signal::Signal, unistd::Pid};
@@ -99,6 +99,21 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     assert!(caused < u32::from(ADDRESSES) / 8, "{caused}");
 }
 
+/// Sends NS from a router's port in one bundle, as a fast ovn-controller would.
+fn send_ns_burst(rig: &Rig, network: Network) {
+    let port = rig.lab.ofport(&network.patch_port()).unwrap();
+    let line = |host| {
+        let packet = hex(&neighbor_solicitation(BRIDGE_MAC, NODE_IPV6, ipv6(host)));
+        format!("packet-out in_port={port} packet={packet} actions=table\n")
+    };
+    let file = rig.lab.directory().join("burst");
+    fs::write(&file, (1_000..2_000).map(line).collect::<String>()).unwrap();
+    let file = file.display().to_string();
+    rig.lab
+        .ofctl_on(BRIDGE, &["-OOpenFlow14", "bundle"], &[&file])
+        .unwrap();
+}
+
 pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1, 2]);
     let agent = rig.steering_agent_with(&ASKED);
@@ -108,6 +123,12 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
     rig.lab.add_external_host(host).unwrap();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
+    // On a busy machine, ovn-controller turns a scan into fewer than 500 NS a second, which is no flood.
+    eventually("the lease to go", || {
+        send_ns_burst(&rig, Network(1));
+        (!rig.has_lease()).then_some(()).ok_or("it is held")
+    });
+    let capture = rig.lab.capture_outside().unwrap();
     thread::scope(|scope| {
         let (_stop, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
@@ -118,7 +139,10 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
                 }
             }
         });
-        rig.wait_for_lease(false);
+        let is_scan = |frame: &[u8]| (1..=50).any(|host| is_request(frame, ipv6(host).into()));
+        eventually("the scan's NS", || {
+            (capture.count(is_scan) > 0).then_some(()).ok_or("none")
+        });
         // ovn-controller's own queue drops packets of all networks in a flood.
         eventually("another network's answer", || {
             let answer = rig.lab.ping(Network(2), host, TCP_RETRY).unwrap();
