@@ -116,6 +116,19 @@ fn the_node_sends_no_more_requests_than_without_the_agent() {
     }
 }
 
+/// Pings the hosts for two seconds.
+///
+/// OVN 26.03 refreshes a row only if its flow's `idle_age` and `duration` differ, and both count whole seconds. So a
+/// reply in the row's first second would decide by chance whether the row lives for one threshold or two.
+fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
+    for _ in 0..5 {
+        thread::sleep(Duration::from_millis(400));
+        for host in hosts {
+            rig.ping(Network(1), *host);
+        }
+    }
+}
+
 /// In each family, one host dies and one changes its MAC. Returns the times until no router has a row for the dead hosts,
 /// and until a pod that keeps sending reaches the others.
 fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
@@ -123,6 +136,7 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
     let hosts = [dead[0], dead[1], moved[0], moved[1]];
     wait_for_source(rig, &hosts);
     rig.lab.sync().unwrap();
+    use_rows(rig, &hosts);
     for host in dead {
         rig.lab.remove_external_host(host).unwrap();
     }
@@ -163,13 +177,23 @@ fn a_dead_neighbour_expires_and_a_silent_move_is_found_about_as_soon_as_without_
     println!("dead and moved hosts with {MODES:?}: {times:.1?}");
     // ovn-controller looks at rows every 3/16 of the threshold, and the labs do not share the phase.
     let tolerance = threshold() / 2;
-    for (version, [without, with @ ..]) in times {
-        let mut pairs = with.iter().flat_map(|with| with.iter().zip(without));
-        let is_in_time = pairs.all(|(with, without)| *with <= without + tolerance);
-        assert!(
-            is_in_time,
-            "OVN {version}: {with:.1?}, and {without:.1?} without the agent"
-        );
+    // For one threshold after the last reply, each look either refreshes a row or probes it, by a race of milliseconds.
+    // So only a probe two looks later is certain. Without any probe, the row would live for about two thresholds.
+    let latest_probe = threshold() * 13 / 8;
+    // `--mirror all` refreshes its copies up to half a threshold after the source's row.
+    let [dead, moved] = [threshold() / 2, Duration::ZERO];
+    for (version, [without, auto, all]) in times {
+        let limits = without.map(|time| (time + tolerance).max(latest_probe));
+        for (with, lags) in [
+            (auto, [Duration::ZERO; 4]),
+            (all, [dead, dead, moved, moved]),
+        ] {
+            let is_in_time = (0..4).all(|host| with[host] <= limits[host] + lags[host]);
+            assert!(
+                is_in_time,
+                "OVN {version}: {with:.1?}, and {without:.1?} without the agent"
+            );
+        }
     }
 }
 
