@@ -145,7 +145,8 @@ impl Play<'_> {
     /// The probe of `why` may heal a loss, and a ping makes the rows that `why` reads: they take turns at going first.
     fn ping(&mut self, address: Address, networks: &Networks) -> Result<()> {
         let mut lost = Networks::new();
-        if self.index.is_multiple_of(2) {
+        let pings_first = self.index.is_multiple_of(2);
+        if pings_first {
             lost = self.ping_until_named(address, networks)?;
         }
         let network = *lost.first().or(networks.last()).context("no network")?;
@@ -153,7 +154,11 @@ impl Play<'_> {
         let (answer, code) =
             self.node
                 .json(&["why", &Network(network.into()).name(), &destination])?;
-        let is_lost = self.ping_until_named(address, networks)?.contains(&network);
+        let lost_after = self.ping_until_named(address, networks)?;
+        if pings_first {
+            self.check_unharmed(address, lost_after.difference(&lost).copied().collect())?;
+        }
+        let is_lost = lost_after.contains(&network);
         *self
             .result
             .answers
@@ -214,6 +219,20 @@ impl Play<'_> {
             lost = self.step(&Step::Talk(address, lost, 1))?;
         }
         Ok(first)
+    }
+
+    /// These networks got a reply before `why`, and none right after it. Their loss must not last.
+    fn check_unharmed(&mut self, address: Address, networks: Networks) -> Result<()> {
+        if networks.is_empty() {
+            return Ok(());
+        }
+        let lost = self.step(&Step::Ping(address, networks, 1))?;
+        if !lost.is_empty() {
+            self.is_false(format!(
+                "networks {lost:?} reached {address} before why, and no longer do"
+            ));
+        }
+        Ok(())
     }
 
     /// While an incident names a loss, `why` must fail without a probe too.
