@@ -28,7 +28,7 @@ pub(crate) enum Verb {
     Test {
         #[command(flatten)]
         shape: Shape,
-        /// A folder with the agents to upgrade from, named a98ed01, 5ecc4e67 and 15b93395 [default: they are built from git]
+        /// A folder with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395 and cc9940c3 [default: they are built from git]
         #[arg(long, value_name = "FOLDER")]
         released: Option<PathBuf>,
         /// Run only these steps, by their numbers in the test's output

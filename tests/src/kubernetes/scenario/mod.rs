@@ -29,7 +29,7 @@ enum Then {
 
 type Step = (&'static str, fn(&Scene) -> Result<()>, Then);
 
-const STEPS: [Step; 26] = [
+const STEPS: [Step; 27] = [
     (
         "audit runs once from the image, and gives a verdict",
         one_off::audit,
@@ -129,6 +129,11 @@ const STEPS: [Step; 26] = [
     (
         "0.2.0 is upgraded, and rolled back",
         upgrades::from_0_2_0_and_back,
+        Then::Stop,
+    ),
+    (
+        "0.3.0 is upgraded, and rolled back",
+        upgrades::from_0_3_0_and_back,
         Then::Stop,
     ),
     (

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{
     docs, full_node, rollout,
-    scene::{KUBECTL, Scene},
+    scene::{KUBECTL, Scene, first_pings_arrive},
 };
 use crate::{
     kubernetes::{network::HOST_INTERFACE, shape::TENANT, wait::until},
@@ -144,4 +144,35 @@ pub(super) fn from_0_2_0_and_back(scene: &Scene) -> Result<()> {
         })?;
     }
     rollout::upgrade_and_remove(scene)
+}
+
+pub(super) fn from_0_3_0_and_back(scene: &Scene) -> Result<()> {
+    let image = "neighsteer:0.3.0-cc9940c3";
+    rollout::install_release(scene, image, "")?;
+    scene.expect_agents(true, image)?;
+    rollout::upgrade(scene)?;
+    expect_shared_lookup(scene, true)?;
+    scene.follow_docs(docs::ROLL_BACK)?;
+    scene.expect_agents(true, image)?;
+    // That release does not know our flows in br-int, so they must expire.
+    expect_shared_lookup(scene, false)?;
+    for node in &scene.cluster.nodes {
+        until("`audit` to find nothing", || {
+            scene.on_node(node, "audit")?.ending_with(0)
+        })?;
+        first_pings_arrive(node)?;
+    }
+    rollout::upgrade_and_remove(scene)
+}
+
+/// Waits until the shared lookup's flows are on every node, or on none.
+fn expect_shared_lookup(scene: &Scene, is_wanted: bool) -> Result<()> {
+    scene.cluster.nodes.iter().try_for_each(|node| {
+        until("the shared lookup's flows to come or go", || {
+            let cookie = ["cookie=0x6e6569676c6f6f6b/-1"];
+            let flows = node.lab.ofctl_on("br-int", &["dump-flows"], &cookie)?;
+            ensure!(flows.contains("actions=") == is_wanted, "{flows}");
+            Ok(())
+        })
+    })
 }
