@@ -1,6 +1,6 @@
 //! Parses IP packets other than NDP: their source, attempts (TCP SYNs and echo requests), and answers to attempts.
 
-use crate::{Frame, wire};
+use crate::{Frame, ethernet, wire};
 
 const PROTOCOL_ICMP: u8 = 1;
 const PROTOCOL_TCP: u8 = 6;
@@ -61,6 +61,21 @@ pub fn is_bulk<F: Frame>(frame: &F) -> bool {
     let next = bytes[wire::ETHERNET_HEADER + wire::IPV6_NEXT_HEADER];
     is_of(wire::ETHERTYPE_IPV6)
         && (frame.load::<{ IPV6_FLAGS + 1 }>(0)).is_some_and(|[.., flags]| is_bulk(next, flags))
+}
+
+/// Whether a frame's outermost tag, stripped or not, has this VLAN ID. 0 stands for no tag, or a priority tag.
+#[doc(hidden)]
+#[inline(always)]
+pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
+    let Some([type0, type1, tci0, tci1]) = frame.load(wire::ETHERNET_TYPE_OFFSET) else {
+        return false;
+    };
+    let in_frame = if wire::is_tag(u16::from_be_bytes([type0, type1])) {
+        u16::from_be_bytes([tci0, tci1]) & wire::VLAN_ID_MASK
+    } else {
+        0
+    };
+    ethernet::outer_vlan(frame, in_frame) == vlan
 }
 
 /// The source address of an IP packet; an IPv4 one as `::ffff:a.b.c.d`.

@@ -54,7 +54,7 @@ pub fn is_awaited(mac: [u8; 6]) -> bool {
     unsafe { samples(mac).read_volatile() != 0 }
 }
 
-/// Records an outgoing SYN or echo request; the caller checks the interface and source MAC. `None` for other
+/// Records an outgoing SYN or echo request; the caller checks the interface, source MAC and VLAN. `None` for other
 /// frames, or if the slot has another address's unanswered attempt within `ATTEMPT_PAUSE_NS`.
 #[inline(always)]
 pub fn sent<F: Frame>(frame: &F) -> Option<()> {

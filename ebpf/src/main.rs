@@ -157,7 +157,8 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     })
 }
 
-/// Passes an uplink's frame that is neither ARP nor NDP to [`attempts`]; an outgoing one only if from the bridge's MAC.
+/// Passes an uplink's frame that is neither ARP nor NDP to [`attempts`]; an outgoing one only if from the bridge's MAC
+/// and on the routers' VLAN.
 #[inline(always)]
 fn note_data(context: &TcContext) -> Option<()> {
     let (settings, frame) = (settings(), Packet(context));
@@ -168,6 +169,8 @@ fn note_data(context: &TcContext) -> Option<()> {
         return attempts::received(&frame);
     }
     (mac_number(frame.load(6)?) == mac_number(settings.bridge_mac)).then_some(())?;
+    // The host's VLAN interfaces on the uplink have that MAC too, and their packets bypass the bridge.
+    data::is_on_vlan(&frame, settings.gateway_vlan).then_some(())?;
     attempts::sent(&frame)
 }
 

@@ -1,6 +1,6 @@
 //! Which IP packets need an answer.
 
-use crate::{Bytes, data};
+use crate::{Bytes, OuterTag, data};
 
 /// An IP packet from host 1 to host 2.
 fn packet(is_ipv6: bool, is_tagged: bool, protocol: u8, body: &[u8]) -> Vec<u8> {
@@ -120,5 +120,24 @@ fn the_first_hosts_of_different_ipv6_networks_rarely_share_a_slot() {
         });
         let slots = std::collections::BTreeSet::from_iter(slots).len();
         assert!(slots >= 56, "{slots} slots for segment {segment}");
+    }
+}
+
+#[test]
+fn a_packet_is_on_the_vlan_of_its_outermost_tag() {
+    for (is_tagged, stripped, vlan) in [
+        (false, None, 0),
+        (false, Some(0xe000), 0),
+        (true, None, 7),
+        (false, Some(0x2000 | 300), 300),
+        (true, Some(300), 300),
+    ] {
+        let frame = Bytes {
+            frame: &packet(false, is_tagged, 1, &[8, 0]),
+            outer_tag: stripped.map(|tci| OuterTag { tpid: 0x8100, tci }),
+        };
+        for other in [0, 7, 300] {
+            assert_eq!(data::is_on_vlan(&frame, other), other == vlan, "{frame:?}");
+        }
     }
 }

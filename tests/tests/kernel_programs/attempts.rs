@@ -136,6 +136,27 @@ fn answers_that_no_attempt_waits_for_make_no_port_expected() {
 }
 
 #[test]
+fn attempts_on_another_vlan_than_the_routers_are_not_counted() {
+    let Some(pair) = VethPair::new() else { return };
+    let uplink = PacketSocket::open(UPLINK).unwrap();
+    for (gateway_vlan, [node, _, host, _]) in [None, Some(5)].into_iter().zip(FAMILIES) {
+        let mut options = pair.options(Hook::Tc);
+        options.policy.as_mut().unwrap().gateway_vlan = gateway_vlan;
+        datapath::attach(&options).unwrap();
+        for vlan in [None, Some(5), Some(300)] {
+            let mut frame = segment((BRIDGE_MAC, node, 40_000), (SENDER_MAC, host, 80), SYN);
+            let tag = vlan.map(|vlan: u16| [[0x81, 0], vlan.to_be_bytes()].concat());
+            frame.splice(12..12, tag.unwrap_or_default());
+            let before = counts(&pair, host).unwrap_or_default().0;
+            // The egress program has run when `send` returns.
+            uplink.send(&frame).unwrap();
+            let counted = counts(&pair, host).unwrap_or_default().0 - before;
+            assert_eq!(counted, u32::from(vlan == gateway_vlan), "{vlan:?}");
+        }
+    }
+}
+
+#[test]
 fn both_programs_are_verified_without_a_pin() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
