@@ -21,6 +21,9 @@ use crate::{
     },
 };
 
+/// The eBPF program runs before the kernel hands a frame to a VLAN interface or to the bridge.
+const DECISION_NOTE: &str = "note: a decision is what the steering flows would do; frames for the host's own VLAN interfaces count too, but bypass the bridge";
+
 /// The flags of `neighsteer attach`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
@@ -262,6 +265,9 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         });
         let header = "direction|kind|decision|packets|bytes|last seen";
         output.table(header, rows, 3..6)?;
+        if (stats.counters.iter()).any(|counter| counter.decision != Decision::Undecided) {
+            writeln!(output, "{DECISION_NOTE}")?;
+        }
     }
     let Checks { failed, dropped } = &stats.checks;
     if failed.is_empty() {
@@ -456,6 +462,7 @@ mod tests {
                 "eth0: tc (TCX)",
                 "direction kind decision packets bytes last seen",
                 "ingress arp-reply steer-arp 12 720 3 s ago",
+                DECISION_NOTE,
                 "failed check verdict packets",
                 "hop-limit-not-255 invalid 5",
                 "invalid frames dropped: 4",
