@@ -33,8 +33,8 @@ pub struct FollowerReply {
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReplies {
     lost: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
-    /// The followers that were traced since the first of these losses.
-    traced: BTreeSet<Arc<str>>,
+    /// The replies that were traced since the first of these losses, or else in the last check.
+    traced: BTreeMap<Arc<str>, BTreeSet<TrafficKind>>,
     /// The index of the follower whose turn is next.
     next: usize,
 }
@@ -49,7 +49,7 @@ impl FollowerReplies {
             self.traced.clear();
         } else {
             let present = BTreeSet::from_iter(followers.iter().map(|router| &router.name));
-            self.traced.retain(|router| present.contains(router));
+            self.traced.retain(|router, _| present.contains(router));
         }
         let turns = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
         let in_turn = self.next..self.next + turns;
@@ -74,8 +74,6 @@ impl FollowerReplies {
                 })
             })
             .collect();
-        self.traced
-            .extend(replies.iter().map(|reply| Arc::clone(&reply.router)));
         // A trace can fail, so a reply stays lost until a trace shows the repair, or it is no longer traced.
         self.lost.retain(|router, kinds| {
             kinds.retain(|kind| frames.iter().any(|(traced, _)| traced == kind));
@@ -90,6 +88,8 @@ impl FollowerReplies {
         kind: TrafficKind,
         translation: &Translation,
     ) -> bool {
+        let traced = self.traced.entry(Arc::clone(&reply.router));
+        traced.or_default().insert(kind);
         // After conntrack, a trace only guesses the state.
         let is_certain = translation.datapath_actions.len() == 1 && translation.failures.is_empty();
         let is_lost = is_certain
@@ -116,9 +116,17 @@ impl FollowerReplies {
         !self.lost.is_empty()
     }
 
-    /// Whether no follower but those that are known can have lost its reply.
-    pub(super) fn has_traced_all(&self, group: &BridgeGroup) -> bool {
-        (group.followers.iter()).all(|router| self.traced.contains(&router.name))
+    /// Whether no follower but those that are known can have lost this kind of reply.
+    pub(super) fn has_traced_all(&self, group: &BridgeGroup, kind: TrafficKind) -> bool {
+        group.followers.iter().all(|router| {
+            let kinds = self.traced.get(&router.name);
+            kinds.is_some_and(|kinds| kinds.contains(&kind))
+        })
+    }
+
+    /// The number of followers for which a reply was traced.
+    pub(super) fn count_traced(&self) -> usize {
+        self.traced.len()
     }
 
     pub(super) fn is_lost(&self, router: &GatewayRouter, kind: TrafficKind) -> bool {
@@ -131,7 +139,9 @@ impl FollowerReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{diagnosis::node_checks::Traces, fixtures::Recorded};
+    use crate::{
+        diagnosis::node_checks::Traces, fixtures::Recorded, steering::plan::STEERING_PRIORITY,
+    };
 
     /// A recorded node, whose first follower is repeated under 20 names.
     fn subject() -> Subject {
@@ -169,6 +179,47 @@ mod tests {
                 expected
             );
         }
+    }
+
+    /// The traces of one check, if a steering flow outputs ARP replies to the source, and br-int drops all of them.
+    fn with_all_replies_dropped(subject: &Subject) -> Traces {
+        let (bridge, port) = (&subject.group.bridge, &subject.group.source.patch_port);
+        let steered = Translation::parse(&format!(
+            "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority {STEERING_PRIORITY}\n    output:{port}\n\n\
+             Datapath actions: drop\n"
+        ));
+        let mut probes = subject.probes(&[], &[].into()).into_iter();
+        let probe = probes.find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp);
+        let mut traces = Traces::default();
+        traces.insert(subject, probe.unwrap().0, &steered, &[]);
+        let dropped = Translation::parse("Datapath actions: drop\n");
+        for reply in traces.follower_replies(subject) {
+            traces.insert_follower(&reply, TrafficKind::UnicastArp, &dropped);
+        }
+        traces
+    }
+
+    #[test]
+    fn a_loss_at_the_source_also_names_the_followers_that_have_it() {
+        for (followers, expected) in [(3, (4, false)), (20, (9, true))] {
+            let (mut subject, mut faults) = (subject(), Vec::new());
+            subject.group.followers.truncate(followers);
+            with_all_replies_dropped(&subject).add_faults(&subject, None, &mut faults);
+            let [fault] = faults.try_into().unwrap();
+            let found = (fault.networks.len(), fault.what.contains("at least"));
+            assert_eq!(found, expected, "{fault}");
+        }
+    }
+
+    #[test]
+    fn one_check_says_how_many_followers_it_has_left_out() {
+        let mut subject = subject();
+        let note = with_all_replies_dropped(&subject).untraced_followers(&subject.group);
+        assert!(note.unwrap().contains("only 8 of 20 followers"));
+        assert_eq!(Traces::default().untraced_followers(&subject.group), None);
+        subject.group.followers.truncate(8);
+        let note = with_all_replies_dropped(&subject).untraced_followers(&subject.group);
+        assert_eq!(note, None);
     }
 
     #[test]

@@ -47,8 +47,6 @@ struct Traced {
     missed_localnets: Vec<String>,
     /// Whether the bridge outputs the frame to a router that does not get it.
     is_lost_behind_patch: bool,
-    /// Whether routers that were not traced may lose the frame too.
-    is_partial: bool,
     /// Whether the last flow is one that ovnkube-node has only while it starts.
     is_startup: bool,
     /// The flow that outputs or drops the frame.
@@ -185,7 +183,6 @@ impl Traces {
                 .filter(|(port, (_, vlan))| *vlan == probe.vlan && !reached.contains(port))
                 .map(|(_, (network, _))| network.clone())
                 .collect(),
-            is_partial: false,
             is_startup: last.is_some_and(|step| step.cookie == STARTUP_COOKIE),
             flow: output.or(last).and_then(|step| flow_text(step)),
         };
@@ -214,6 +211,18 @@ impl Traces {
         translation: &Translation,
     ) -> bool {
         self.followers.insert(reply, kind, translation)
+    }
+
+    /// After a single check of a steered bridge: a note if that check has left followers out.
+    #[must_use]
+    pub fn untraced_followers(&self, group: &BridgeGroup) -> Option<String> {
+        let (traced, all) = (self.followers.count_traced(), group.followers.len());
+        (self.is_steered() && traced < all).then(|| {
+            format!(
+                "replies were traced inside the integration bridge for only {traced} of {all} followers; a running agent \
+                 traces all in turn, and `neighsteer incidents` shows a loss"
+            )
+        })
     }
 
     /// The routers that need a probe's frame and lose it. On a steered bridge, followers need no frame from the uplink.
@@ -331,7 +340,6 @@ impl Traces {
         let of_ports = faults.len();
         let behind_patch = Traced {
             is_lost_behind_patch: true,
-            is_partial: !self.followers.has_traced_all(group),
             ..Traced::default()
         };
         let of_followers = [TrafficKind::UnicastArp, TrafficKind::UnicastNa].map(|kind| {
@@ -340,10 +348,7 @@ impl Traces {
                 kind,
                 vlan: group.gateway_vlan,
             };
-            let losers = group
-                .routers()
-                .filter(|router| self.followers.is_lost(router, kind));
-            (probe, &behind_patch, losers.collect())
+            (probe, &behind_patch, Vec::new())
         });
         let all = (self.traced.iter())
             .map(|(&probe, traced)| (probe, traced, self.losers(group, probe, traced)));
@@ -351,6 +356,19 @@ impl Traces {
             let fault = if traced.is_over_limit {
                 localnet_flood(subject, probe, traced, losers)
             } else {
+                // A steering flow takes a reply to the source alone, so the followers have traces of their own.
+                let mut is_partial = false;
+                if traced.is_lost_behind_patch && probe.router.is_none() {
+                    let followers = group.followers.iter();
+                    let others = followers.filter(|router| {
+                        self.followers.is_lost(router, probe.kind)
+                            && losers.iter().all(|loser| loser.name != router.name)
+                    });
+                    losers.extend(Vec::from_iter(others));
+                    is_partial = losers.len() < group.routers().count()
+                        && (self.is_steered() || self.followers.has_losses())
+                        && !self.followers.has_traced_all(group, probe.kind);
+                }
                 let flags = flags
                     .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
                 losers.retain(|router| {
@@ -360,7 +378,7 @@ impl Traces {
                             .take(of_ports)
                             .any(|fault| fault.affects(router))
                 });
-                dropped(group, probe, traced, losers)
+                dropped(group, probe, traced, losers, is_partial)
             };
             let is_new = |new: &Fault| {
                 faults
@@ -374,11 +392,13 @@ impl Traces {
     }
 }
 
+/// `is_partial`: routers that were not traced may lose the frame too.
 fn dropped(
     group: &BridgeGroup,
     probe: Probe,
     traced: &Traced,
     routers: Vec<&GatewayRouter>,
+    is_partial: bool,
 ) -> Option<Fault> {
     let (frames, family) = match (probe.router, probe.kind) {
         _ if routers.is_empty() => return None,
@@ -407,7 +427,7 @@ fn dropped(
     }
     Some(Fault {
         what: match probe.router {
-            None if traced.is_partial => format!("{frames} from the uplink of {bridge} do not reach at least the {}; not all followers were checked", listed(&networks)),
+            None if is_partial => format!("{frames} from the uplink of {bridge} do not reach at least the {}; not all followers were checked", listed(&networks)),
             None => format!("{frames} from the uplink of {bridge} do not reach {}", listed(&networks)),
             Some(_) => format!("{bridge} drops the {frames} of {}, and possibly of others", listed(&networks)),
         },

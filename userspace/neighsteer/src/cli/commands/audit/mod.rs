@@ -72,6 +72,8 @@ struct Report {
     resolver_lease: Option<bool>,
     no_flood: Option<FollowerNoFlood>,
     node_faults: Vec<Fault>,
+    /// A note if not all followers were traced.
+    untraced: Option<String>,
     /// Whether the bridge is steered, and followers rightly lack no-flood.
     keeps_floods: bool,
     /// Whether another program steers, and all findings are ARP bypasses of services within the resubmit limit.
@@ -99,6 +101,7 @@ impl From<BridgeAudit> for Report {
             resolver_lease: None,
             no_flood: None,
             node_faults: Vec::new(),
+            untraced: None,
             keeps_floods: false,
             has_only_bypasses: false,
         }
@@ -332,6 +335,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             no_flood,
             has_only_bypasses: has_only_bypasses && node_faults.is_empty(),
             node_faults,
+            untraced: traces.untraced_followers(group),
             keeps_floods,
         });
     }
@@ -390,6 +394,7 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             count => writeln!(output, "bridge {bridge}: {count} findings")?,
         }
         output.lines("  ", &findings)?;
+        output.lines("  note: ", &report.untraced)?;
         if report.has_only_bypasses {
             writeln!(
                 output,

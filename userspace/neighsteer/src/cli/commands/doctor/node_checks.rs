@@ -70,6 +70,9 @@ pub(super) async fn check_bridge(
             report.error(&check, found, &fault.advice);
         }
     }
+    if let Some(note) = traces.untraced_followers(&subject.group) {
+        report.ok(format!("traces on {bridge}"), note);
+    }
     if let Some(resubmits) = traces.resubmits(subject) {
         let check = format!("resubmits on {bridge}");
         match &resubmits.advice {
