@@ -116,7 +116,7 @@ impl Mode {
             },
             why: match (recipients, self.setting) {
                 (Recipients::Askers, MirrorTo::Auto) => {
-                    "followers get copies of next hops and the neighbours in use"
+                    "followers get copies of next hops and, if the shared lookup is in use, of the neighbours that they keep using"
                 }
                 (Recipients::Askers, _) => {
                     "followers get copies of next hops, and resolve other neighbours"
@@ -157,5 +157,24 @@ mod tests {
             assert!(auto(version).untested().unwrap().contains("is untested"));
         }
         assert_eq!(auto("26.09.1").untested(), None);
+    }
+
+    #[test]
+    fn each_mode_says_which_copies_followers_get() {
+        for (setting, copies) in [
+            (MirrorTo::All, "all neighbours"),
+            (MirrorTo::Asked, "next hops, and resolve other neighbours"),
+            (
+                MirrorTo::Auto,
+                "next hops and, if the shared lookup is in use, of the neighbours that they keep using",
+            ),
+        ] {
+            let mode = Mode {
+                setting,
+                ..auto("26.03.1")
+            };
+            let status = mode.status(setting.recipients(true), 0, 0);
+            assert_eq!(status.why, format!("followers get copies of {copies}"));
+        }
     }
 }
