@@ -1,6 +1,10 @@
 //! Commands without flags describe the running agent, and a healthy node reads as healthy.
 
-use neighsteer_tests::lab::{Daemon, GATEWAY_IPV4, Network};
+use neighsteer::{
+    openflow::Cookie,
+    plan::{COOKIE, FALLBACK_COOKIE, OVERRIDE_COOKIE},
+};
+use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Network};
 
 use crate::rig::{PING, Rig, eventually};
 
@@ -55,6 +59,33 @@ fn commands_take_the_agents_settings_unless_a_flag_overrides_them() {
             text.contains(has) && !text.contains(lacks),
             "{line}: {text}"
         );
+    }
+}
+
+#[test]
+fn status_and_cleanup_count_the_flows_that_they_say() {
+    let rig = Rig::start(2, &[]);
+    let _agent = rig.steering_agent();
+    let listed = |cookie: Cookie| {
+        let flows = rig.lab.flows(BRIDGE).unwrap().into_iter();
+        flows
+            .filter(|flow| flow.contains(&cookie.to_string()))
+            .count()
+    };
+    let steering = listed(COOKIE) / 2;
+    let status = plain(&rig, "status");
+    let words = format!(
+        " {steering} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl lists a lasting flow twice)"
+    );
+    assert!(status.contains(&words), "{status}");
+
+    let mut fallback = rig.lab.whole_flows(BRIDGE).unwrap();
+    let cookies = [FALLBACK_COOKIE, OVERRIDE_COOKIE].map(|cookie| cookie.to_string());
+    fallback.retain(|flow| cookies.iter().any(|cookie| flow.contains(cookie)));
+    let cleanup = plain(&rig, "cleanup --dry-run");
+    let all = format!("{BRIDGE}: {} flows deleted", steering + fallback.len());
+    for words in [&*all, "unlike `status`, this counts fallback"] {
+        assert!(cleanup.contains(words), "{words}: {cleanup}");
     }
 }
 

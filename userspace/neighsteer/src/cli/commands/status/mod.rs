@@ -185,7 +185,7 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     let mut lines = vec![match (steering.flows, steering.no_flood_ports) {
         (0, 0) => "the agent has no flows on this bridge".to_owned(),
         (flows, ports) => format!(
-            "{} with the cookie {COOKIE} (fallback flows have others), {}",
+            "{} with the cookie {COOKIE} (without fallback flows; ovs-ofctl lists a lasting flow twice), {}",
             count(flows, "steering flow"),
             count(ports, "no-flood port")
         ),
@@ -322,7 +322,7 @@ mod tests {
             "\
 agent 1.0.0 on a (pid 7) is steering and mirroring
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
-steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (fallback flows have others), 1 no-flood port
+steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (without fallback flows; ovs-ofctl lists a lasting flow twice), 1 no-flood port
 steering br-ex: no other program has removed these flows in the past minute
 mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Binding rows
 "
