@@ -1,17 +1,21 @@
 //! The agent's page in a real browser.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
 use neighsteer_tests::{
     browser::Browser,
-    frames::{Mac, arp_announcement, unsolicited_advertisement},
+    frames::{Mac, arp_announcement, neighbor_solicitation, unsolicited_advertisement},
     lab::{Daemon, Lab, Network, wait_until},
+    monitoring::http_get,
 };
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, STEER, TIMEOUT};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
-const HTTP: &str = "127.0.0.1:9477";
+pub(crate) const HTTP: &str = "127.0.0.1:9477";
 const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
 const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -29,7 +33,7 @@ fn name_network(lab: &Lab, network: u16, name: &str) {
     renamed.unwrap();
 }
 
-fn texts(browser: &mut Browser, selector: &str) -> Value {
+pub(crate) fn texts(browser: &mut Browser, selector: &str) -> Value {
     let texts =
         format!("[...document.querySelectorAll('{selector}')].map(it => it.textContent).sort()");
     browser.evaluate(&texts).unwrap_or_default()
@@ -51,6 +55,8 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
         arp_announcement(macs[0], SHARED),
         arp_announcement(macs[1], SHARED),
         unsolicited_advertisement(macs[2], longest),
+        // Duplicate address detection.
+        neighbor_solicitation(macs[2], Ipv6Addr::UNSPECIFIED, longest),
     ];
     let expected = json!([[NOBODY, SHARED], [NOBODY, SHARED], ["team-a/blue"]]);
     wait_until(TIMEOUT * 2, format_args!("marks on {expected}"), || {
@@ -69,7 +75,20 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
     let networks = json!([MARKUP, "default", "team-a/blue", "u\\u202edn"]);
     assert_eq!(texts(&mut browser, ".networks li"), networks);
     let hosts = texts(&mut browser, ".hosts li").to_string();
-    assert!(!hosts.contains("169.254."), "{hosts}");
+    assert!(
+        !hosts.contains("169.254.") && !hosts.contains("\"::\""),
+        "{hosts}"
+    );
+    eventually("as many neighbours as the metric has", || {
+        let metrics = http_get(lab.node_netns(), HTTP, "/metrics").unwrap();
+        let mut lines = metrics.lines();
+        let count =
+            lines.find_map(|line| line.strip_prefix("neighsteer_neighbours{bridge=\"br-ex\"} "));
+        let count: f64 = count.unwrap().parse().unwrap();
+        let state = texts(&mut browser, "#state").to_string();
+        let agrees = state.contains(&format!("Neighbours seen: {count}."));
+        agrees.then_some(()).ok_or(format!("{count}: {state}"))
+    });
     let rows = texts(&mut browser, "tbody tr").to_string();
     assert!(!rows.contains("this node"), "{rows}");
     let links = texts(&mut browser, "a[href*=troubleshooting]").to_string();

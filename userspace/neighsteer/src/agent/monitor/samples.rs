@@ -54,7 +54,9 @@ impl Neighbours {
                     Role::Node | Role::Host | Role::Masquerade
                 )
             };
+            // Duplicate address detection sends from the unspecified address.
             let seen = neighbors.neighbours().map(|(at, _)| at);
+            let seen = seen.filter(|at| !at.address.is_unspecified());
             let neighbours =
                 (seen.filter(|at| at.vlan != gateway.vlan() || !is_own(at.address))).count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
