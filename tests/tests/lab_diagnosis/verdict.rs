@@ -3,6 +3,7 @@
 use std::{net::IpAddr, ops::Range, time::Duration};
 
 use neighsteer_tests::{
+    browser::Browser,
     control_plane,
     frames::{Mac, arp_announcement, neighbor_solicitation, who_has},
     lab::{
@@ -12,7 +13,10 @@ use neighsteer_tests::{
 };
 use serde_json::Value;
 
-use crate::rig::{Rig, eventually, now_ms};
+use crate::{
+    page::{HTTP, texts},
+    rig::{Rig, eventually, now_ms},
+};
 
 const LOGGED: &str = "over 4096 resubmit actions";
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
@@ -168,7 +172,7 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     let words = verdict["description"].as_str().unwrap();
     assert!(words.contains("only 4 of 6 gateway routers"), "{words}");
 
-    let _agent = rig.agent(&[]);
+    let _agent = rig.agent(&["--http", HTTP]);
     rig.wait_for_status("the verdict of audit", |status| {
         (status["need"][BRIDGE] == verdict["need"]).then_some(())
     });
@@ -179,4 +183,35 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
         let advice = format!("{reasons}; to do: start the agent with --steer");
         assert!(text.contains(&advice), "{text}");
     }
+    let mut browser = Browser::open(rig.lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
+    let mut reasons = verdict["need"]["reasons"].as_array().unwrap().clone();
+    reasons.sort_by_key(ToString::to_string);
+    let expected = serde_json::json!([["br-ex needs steering."], reasons]);
+    eventually("the verdict on the page", || {
+        let shown = ["#need .marked", "#need li"].map(|selector| texts(&mut browser, selector));
+        let shown = serde_json::json!(shown);
+        (shown == expected).then_some(()).ok_or(shown)
+    });
+}
+
+#[test]
+fn status_shows_no_verdict_or_resubmits_from_before_steering_began() {
+    let rig = node(Release::V1_3, 5);
+    let _agent = rig.steering_agent();
+    let is_steered = |status: &Value| {
+        let answer = status["need"][BRIDGE]["answer"].as_str()?;
+        Some(answer == "steered")
+    };
+    assert!(rig.wait_for_status("the first verdict", is_steered));
+    assert!(rig.query(&["pause"]).status().unwrap().success());
+    rig.wait_for_status("a bridge that is not steered", |status| {
+        (!is_steered(status)?).then_some(())
+    });
+    assert!(rig.query(&["resume"]).status().unwrap().success());
+    let used = rig.wait_for_status("the next verdict", |status| {
+        assert!(is_steered(status)?, "{status}");
+        Some(status["resubmits"][BRIDGE]["used"].clone())
+    });
+    let (audits, _) = rig.json_and_code(&["audit"]);
+    assert_eq!(used, audits[0]["verdict"]["resubmits"]);
 }

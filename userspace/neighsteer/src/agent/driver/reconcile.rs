@@ -76,6 +76,11 @@ impl Driver {
         }
         self.check_node_macs();
         let groups = &self.model.topology().groups;
+        for bridge in groups.iter().map(|group| &group.bridge) {
+            if duties.mirrors(bridge) != self.duties.mirrors(bridge) {
+                self.neighbours.node_checks.note_steering(bridge);
+            }
+        }
         let mirrored = || groups.iter().filter(|group| duties.mirrors(&group.bridge));
         self.resolvers.serve(mirrored());
         let followers = mirrored().flat_map(|group| &group.followers);

@@ -56,6 +56,8 @@ pub(crate) struct NodeChecks {
     /// Until when a new incident makes the checks urgent.
     urgent_until: Millis,
     traces: BTreeMap<Arc<str>, Traces>,
+    /// When the agent has begun or ceased to steer each bridge whose frames were not traced since.
+    untraced: BTreeMap<Arc<str>, Millis>,
     ports: KnownPorts,
     pub(super) history: FaultHistory,
     pub(super) unchecked: Unchecked,
@@ -88,6 +90,7 @@ impl NodeChecks {
             has_changed: false,
             urgent_until: Millis::default(),
             traces: BTreeMap::new(),
+            untraced: BTreeMap::new(),
             ports: KnownPorts::default(),
             history: FaultHistory::default(),
             unchecked: Unchecked::default(),
@@ -99,6 +102,22 @@ impl NodeChecks {
     /// Has all frames traced again, as soon as the budget allows.
     pub(super) const fn note_change(&mut self) {
         self.has_changed = true;
+    }
+
+    /// Withholds a bridge's resubmits and verdict until its frames are traced again, because the agent has begun or
+    /// ceased to steer it.
+    pub(crate) fn note_steering(&mut self, bridge: &Arc<str>) {
+        let now = self.clock.now().at;
+        self.untraced.insert(Arc::clone(bridge), now);
+        self.withhold_untraced();
+        (self.has_changed, self.flows_due) = (true, now);
+    }
+
+    fn withhold_untraced(&mut self) {
+        for bridge in self.untraced.keys() {
+            self.resubmits.remove(bridge);
+            self.needs.loads.remove(bridge);
+        }
     }
 
     /// Brings the checks forward, because a fault of the node may explain a new incident.
@@ -156,9 +175,16 @@ impl NodeChecks {
         };
         self.history
             .update_partly(&Check::Flows, results.faults, has_failed, [began, ended]);
-        self.flows_due = ended.after(PAUSE_MS);
+        if self.untraced.values().all(|changed| *changed <= began) {
+            self.flows_due = ended.after(PAUSE_MS);
+        }
         (self.traces, self.resubmits) = (results.traces, results.resubmits);
         self.needs.loads = results.loads;
+        self.untraced.retain(|bridge, changed| {
+            let traces = self.traces.get(bridge);
+            began < *changed || traces.is_some_and(|traces| traces.are_outdated)
+        });
+        self.withhold_untraced();
         Some(results.missed)
     }
 
