@@ -318,6 +318,24 @@ fn frames_from_a_multicast_mac_move_no_neighbour() {
 }
 
 #[test]
+fn only_an_observer_is_advised_to_steer_if_the_meter_drops_replies() {
+    for (mode, advice) in [
+        (AgentMode::Observing, "steer this node (--steer): "),
+        (AgentMode::Paused, "run `neighsteer resume`: "),
+        (AgentMode::StandingDown, "`neighsteer top` "),
+    ] {
+        let mut history = MeterHistory::default();
+        let drops = MeterDrops {
+            meter: "arp-rate-limiter".to_owned(),
+            packets: 100,
+        };
+        history.read(&[drops], &[].into(), Millis(1_000));
+        let finding = history.take_findings(mode, None).remove(0);
+        assert!(finding.diagnosis.advice.starts_with(advice), "{finding:?}");
+    }
+}
+
+#[test]
 fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
     let mut history = MeterHistory::default();
     let drops = ["arp-rate-limiter", "nd-ns", "acl-logging", "standard"].map(|meter| MeterDrops {
