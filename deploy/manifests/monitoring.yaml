@@ -30,13 +30,26 @@ data:
             "query": "prometheus"
           },
           {
+            "name": "node",
+            "type": "query",
+            "datasource": {
+              "type": "prometheus",
+              "uid": "${datasource}"
+            },
+            "query": "label_values(neighsteer_build_info, node)",
+            "multi": true,
+            "includeAll": true,
+            "allValue": ".*",
+            "refresh": 2
+          },
+          {
             "name": "instance",
             "type": "query",
             "datasource": {
               "type": "prometheus",
               "uid": "${datasource}"
             },
-            "query": "label_values(neighsteer_build_info, instance)",
+            "query": "label_values(neighsteer_build_info{node=~\"$node\"}, instance)",
             "multi": true,
             "includeAll": true,
             "refresh": 2
@@ -869,7 +882,7 @@ spec:
         description: '`neighsteer incidents` on the node names the address and the hosts.'
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{
           $labels.cause }}
-        summary: '{{ $labels.instance }}: several hosts claim one address'
+        summary: '{{ or $labels.node $labels.instance }}: several hosts claim one address'
       expr: neighsteer_incidents{cause="address-disputed"} > 0
       for: 3m
       labels:

@@ -67,3 +67,20 @@ fn each_alert_links_to_a_section_of_the_troubleshooting_page() {
         assert!(alert.contains(&link), "{alert}");
     }
 }
+
+#[test]
+fn each_alert_names_its_node_and_the_dashboard_selects_by_node() {
+    let rules = std::fs::read_to_string(folder().join("rules.yaml")).unwrap();
+    for alert in rules.split("- alert: ").skip(1) {
+        let summary = "summary: \"{{ or $labels.node $labels.instance }}: ";
+        assert!(alert.contains(summary), "{alert}");
+    }
+    let dashboard = std::fs::read(folder().join("dashboard.json")).unwrap();
+    let dashboard: serde_json::Value = serde_json::from_slice(&dashboard).unwrap();
+    let [node, instance] = [1, 2].map(|index| &dashboard["templating"]["list"][index]);
+    assert_eq!(node["query"], "label_values(neighsteer_build_info, node)");
+    // This pattern also matches the series of a Prometheus that adds no such label.
+    assert_eq!(node["allValue"], ".*");
+    let instances = instance["query"].as_str().unwrap();
+    assert!(instances.contains("{node=~\"$node\"}"), "{instances}");
+}

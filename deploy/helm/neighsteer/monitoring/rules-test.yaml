@@ -101,13 +101,13 @@ tests:
   # Two quiet hosts have replied to one request.
   - interval: 1m
     input_series:
-      - series: 'neighsteer_incidents{instance="a", cause="address-disputed"}'
+      - series: 'neighsteer_incidents{instance="10.0.0.1:9477", node="a", cause="address-disputed"}'
         values: 0 1x4 0x10
     alert_rule_test:
       - eval_time: 4m
         alertname: NeighsteerAddressDisputed
         exp_alerts:
-          - exp_labels: { severity: warning, instance: a, cause: address-disputed }
+          - exp_labels: { severity: warning, instance: "10.0.0.1:9477", node: a, cause: address-disputed }
             exp_annotations:
               summary: "a: several hosts claim one address"
               description: "`neighsteer incidents` on the node names the address and the hosts."

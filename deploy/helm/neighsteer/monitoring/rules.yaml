@@ -27,7 +27,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: several hosts claim one address"
+          summary: "{{ or $labels.node $labels.instance }}: several hosts claim one address"
           description: "`neighsteer incidents` on the node names the address and the hosts."
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#{{ $labels.cause }}"
       - alert: NeighsteerIncident
