@@ -48,6 +48,13 @@ fn sentence(incident: &Incident) -> String {
     on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
 }
 
+/// What to say of an incident whose end need not be a repair. The evidence of a dispute also expires.
+fn open_end(incident: &Incident) -> Option<&'static str> {
+    (incident.cause() == Cause::AddressDisputed).then_some(
+        "no conflict is seen any more, but quiet hosts show none; `neighsteer why` checks how many hosts answer",
+    )
+}
+
 /// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
 pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
     let (issue, is_warning) = (&incident.issue, !incident.is_over);
@@ -64,7 +71,8 @@ pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
         message: if is_warning {
             sentence(incident)
         } else {
-            on_one_line(&format!("{}: it is over", issue.subject)).into_owned()
+            let end = open_end(incident).unwrap_or("it is over");
+            on_one_line(&format!("{}: {end}", issue.subject)).into_owned()
         },
         is_warning,
     }
@@ -76,8 +84,24 @@ fn write(incident: &Incident) {
     if incident.is_over {
         let subject = &*issue.subject;
         let seconds = (incident.last_ms - incident.since_ms) / 1_000;
-        tracing::info!(bridge, cause, subject, seconds, "incident is over");
+        let end = open_end(incident).unwrap_or("incident is over");
+        tracing::info!(bridge, cause, subject, seconds, "{end}");
     } else {
         tracing::warn!(bridge, cause, "{}", sentence(incident));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_dispute_claims_no_repair() {
+        for (cause, is_repaired) in [(Cause::AddressDisputed, false), (Cause::OldMac, true)] {
+            let mut incident = Incident::default();
+            (incident.issue.cause, incident.is_over) = (cause, true);
+            let message = node_event(&incident, "a").message;
+            assert_eq!(message.ends_with("it is over"), is_repaired, "{message}");
+        }
     }
 }
