@@ -6,6 +6,7 @@ use neighsteer_tests::{
     control_plane::wait_for_refill,
     lab::{FlowSet, Lab, Network},
     responder::with_responders,
+    tools::stdout,
 };
 
 use super::{OTHER, node, ping, run_why, succeed, why};
@@ -52,6 +53,26 @@ fn steered_routers_keep_a_mac_that_answers_although_a_firewall_answers_later() {
     let rig = node();
     let _agent = rig.steering_agent();
     a_late_firewall_takes_no_traffic(&rig);
+}
+
+#[test]
+fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let (mac, ip) = (server.mac(), || rig.lab.node_netns().command("ip"));
+    for address in server.addresses() {
+        let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
+        succeed(ip(), &entry);
+        let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(600));
+        with_responders(&rig.lab, &firewall, delay, || {
+            let output = run_why(&rig, &format!("tenant-1 {address}"));
+            let text = String::from_utf8(output.stdout).unwrap();
+            let known = stdout(ip().args(["neigh", "show", &address.to_string()]));
+            assert!(known.contains(&mac.to_string()), "{known}{text}");
+            assert!(text.contains(&format!("went to {mac} alone")), "{text}");
+        })
+        .unwrap();
+    }
 }
 
 #[test]

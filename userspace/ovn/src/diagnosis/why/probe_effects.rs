@@ -76,7 +76,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
 #[must_use]
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
-        "routers may have learnt another MAC from the probe for a moment, so its last request went to {mac} alone, \
+        "routers or the host may have learnt another MAC from the probe for a moment, so its last request went to {mac} alone, \
          which they had for {ip} and which answers"
     ))
 }

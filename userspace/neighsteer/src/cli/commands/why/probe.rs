@@ -123,6 +123,14 @@ impl<'a> Prober<'a> {
         Ok(claims.find(|claim| is_reply(&claim.received)))
     }
 
+    /// Sends the request for all hosts to one MAC. A reply to a unicast NS need not name the MAC, and then does not
+    /// correct the host's neighbour table (RFC 4861, 7.2.4).
+    pub(super) fn solicit_from(&self, mac: Mac) -> io::Result<()> {
+        let mut frame = self.request()?;
+        frame.splice(..mac.0.len(), mac.0);
+        PacketSocket::open(&self.group.bridge)?.send(&frame)
+    }
+
     /// Sends up to ten requests to all hosts, and blocks for up to 6 s. `bound` is the MAC of the router in question, and
     /// `usual` that of most routers.
     pub(super) fn broadcast(&self, bound: Option<Mac>, usual: Option<Mac>) -> io::Result<Replies> {

@@ -1,4 +1,4 @@
-//! Probes a neighbour, and leaves the routers with the MAC that they had, if that MAC answers.
+//! Probes a neighbour, and leaves the routers, or else the host, with the MAC that they had, if that MAC answers.
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
     agent::messages::Probe,
     audit::Fields,
     cli::client::{live, source::Source},
-    datapath::read::now_ns,
+    datapath::{netlink, read::now_ns},
     diagnosis::{
         incidents::BindingTable,
         why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
@@ -39,6 +39,8 @@ pub(super) struct Probed {
     neighbor: IpAddr,
     /// The rows before the probe.
     before: RouterMacs,
+    /// The MAC in the host's neighbour table before the probe.
+    of_host: Option<Mac>,
     /// The MACs that routers may have learnt from the probe.
     macs: Vec<Mac>,
     kept: Option<Kept>,
@@ -59,6 +61,7 @@ impl Probed {
             reply: None,
             neighbor,
             before: RouterMacs::default(),
+            of_host: None,
             macs: Vec::new(),
             kept: None,
         }
@@ -162,7 +165,11 @@ impl Examiner<'_> {
         bound: Option<Mac>,
         before: RouterMacs,
     ) -> io::Result<Probed> {
-        let in_use = before.by_use(bound);
+        // In local gateway mode the host routes the pods' packets, so no router may have the MAC.
+        let (mut in_use, of_host) = (before.by_use(bound), self.host_mac(neighbor));
+        if in_use.is_empty() {
+            in_use.extend(of_host);
+        }
         let replies = prober.broadcast(bound, in_use.first().copied())?;
         let (mut claims, mut macs, mut kept) = (replies.claims, replies.macs, None);
         for mac in in_use.into_iter().take(MAX_MACS) {
@@ -188,12 +195,14 @@ impl Examiner<'_> {
             reply: (claims.iter().find(is_reply)).and_then(|claim| claim.frame.clone()),
             neighbor,
             before,
+            of_host,
             macs,
             kept,
         })
     }
 
-    /// Repeats the request to the routers' former MAC while a row has the MAC of another reply.
+    /// Repeats the request to the routers' former MAC while a row or the host has the MAC of another reply. Linux
+    /// ignores a correction within a second of the change.
     async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<()> {
         let Some(Kept { mac, .. }) = probed.kept.filter(|kept| kept.has_rival) else {
             return Ok(());
@@ -202,10 +211,18 @@ impl Examiner<'_> {
             sleep(RESTORE_PAUSE).await;
             let rows = self.router_macs(probed.neighbor).await?;
             let changes = rows.changes_since(&probed.before, &probed.macs);
-            if changes.iter().all(|change| change.new == mac) {
+            let has_host_moved = probed.of_host == Some(mac)
+                && (self.host_mac(probed.neighbor)).is_some_and(|now| now != mac);
+            let are_rows_restored = changes.iter().all(|change| change.new == mac);
+            if are_rows_restored && !has_host_moved {
                 break;
             }
-            prober.unicast(mac)?;
+            if has_host_moved {
+                prober.solicit_from(mac)?;
+            }
+            if !are_rows_restored {
+                prober.unicast(mac)?;
+            }
         }
         Ok(())
     }
@@ -224,6 +241,12 @@ impl Examiner<'_> {
             sleep(POLL_INTERVAL).await;
         }
         Ok(rows.changes_since(&probed.before, &probed.macs))
+    }
+
+    /// The MAC in the host's neighbour table; `None` also if the bridge has no interface here.
+    fn host_mac(&self, neighbor: IpAddr) -> Option<Mac> {
+        let neighbours = netlink::all_neighbours(&self.group.bridge).ok()?;
+        neighbours.get(&neighbor).copied()
     }
 
     async fn router_macs(&self, neighbor: IpAddr) -> anyhow::Result<RouterMacs> {
