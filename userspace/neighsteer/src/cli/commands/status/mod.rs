@@ -267,7 +267,7 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
         [50, 99].map(|percent| mirror.counters.answer.percentile(percent))
     {
         lines.push(format!(
-            "from a request to its row: median {median} ms, p99 {p99} ms"
+            "from a request to its row: median at most {median} ms, p99 at most {p99} ms"
         ));
     }
     for moving in &mirror.moving {
