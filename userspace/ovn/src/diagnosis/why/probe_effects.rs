@@ -98,7 +98,7 @@ pub fn unicast_only(ip: IpAddr, mac: Mac) -> Check {
     Part::Wire.wrong(
         format!(
             "{ip} answers unicast only, from {mac}, and no {requests}: routers that have this MAC reach it, but no router \
-             can resolve it anew"
+             can resolve it again"
         ),
         advice,
     )
