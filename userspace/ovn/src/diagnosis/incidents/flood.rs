@@ -1,6 +1,6 @@
 //! `flood`: hosts, or the replies to this node's requests, bring too many ARP and NDP frames.
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::diagnosis::evidence::Rate;
 
 /// ARP and NDP frames a second from which `flood` is reported. Busy networks have a few hundred.
@@ -30,7 +30,7 @@ impl Inspection<'_> {
                 advice:
                     "find each sender's switch port, and limit the rate of ARP and NDP frames there"
                         .to_owned(),
-                ..self.about(Cause::Flood, "uplink")
+                ..self.about(Cause::Flood, Scope::Uplink)
             };
             return Some(diagnosis.with(Figures {
                 macs: Vec::from_iter(sender.map(|(mac, _)| mac)),
@@ -46,7 +46,7 @@ impl Inspection<'_> {
                 ),
                 effect,
                 advice: "the hosts only answer: `neighsteer top` shows which addresses this node requests most".to_owned(),
-                ..self.about(Cause::Flood, "this node")
+                ..self.about(Cause::Flood, Scope::ThisNode)
             };
             diagnosis.with(figures(replies))
         })

@@ -1,6 +1,6 @@
 //! `lookup-limit`: a fanned-out frame misses gateway routers, because Open vSwitch stops at its resubmit limit.
 
-use super::{AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection};
+use super::{AgentMode, Cause, Diagnosis, Evidence, Figures, Finding, Inspection, Scope};
 use crate::base::text::names;
 
 impl Inspection<'_> {
@@ -29,7 +29,7 @@ impl Inspection<'_> {
             ),
             effect: "these networks cannot reach new neighbours".to_owned(),
             advice: advice.to_owned(),
-            ..self.about(Cause::LookupLimit, "uplink")
+            ..self.about(Cause::LookupLimit, Scope::Uplink)
         };
         Some(diagnosis.with(Figures {
             limit: Some(all as u64),

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Affected, Diagnosis, Figures, Finding, finding::MAX_LISTED};
+use super::{Affected, Diagnosis, Figures, Finding, Scope, finding::MAX_LISTED};
 use crate::base::text::names;
 
 /// More findings than this with the same cause are merged into one incident.
@@ -40,7 +40,7 @@ fn merged(findings: &[Finding]) -> Vec<Finding> {
     let count = findings.len();
     let subjects = names(findings.iter().map(|finding| &finding.diagnosis.subject));
     let diagnosis = Diagnosis {
-        subject: "many".into(),
+        subject: Scope::Many.into(),
         what: format!(
             "{count} at the same time: {subjects}. The first: {}",
             first.diagnosis.what

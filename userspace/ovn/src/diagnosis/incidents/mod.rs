@@ -33,7 +33,7 @@ mod tests;
 mod tracker;
 mod unrepaired;
 
-pub(super) use self::rate_limit::limits_family_of;
+pub(super) use self::{affected::Scope, rate_limit::limits_family_of};
 
 pub use self::{
     affected::Affected,

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use super::{Cause, Diagnosis, Figures, Finding, Inspection};
+use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::{
     base::text::names,
     diagnosis::evidence::{Claim, disagreements},
@@ -144,7 +144,7 @@ impl Inspection<'_> {
             ),
             effect: first.effect.to_owned(),
             advice: (group.mac_trouble()).map_or_else(|| restart.to_owned(), |(_, advice)| advice),
-            ..self.about(Cause::OldMac, "this node")
+            ..self.about(Cause::OldMac, Scope::ThisNode)
         };
         let others = BTreeSet::from_iter(all.iter().filter_map(|difference| difference.mac));
         Some(diagnosis.with(Figures {

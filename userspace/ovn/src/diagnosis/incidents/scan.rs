@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    AgentMode, Cause, Diagnosis, Figures, Finding, Inspection,
+    Affected, AgentMode, Cause, Diagnosis, Figures, Finding, Inspection, Scope,
     finding::MAX_LISTED,
     no_answer::{REPLY_TIMEOUT_MS, Waiting},
 };
@@ -15,8 +15,6 @@ use crate::{base::text::names, diagnosis::evidence::Series, model::constants::BU
 
 /// A sender with more unanswered addresses than this is reported as a scan.
 const MAX_UNANSWERED: usize = 8;
-/// The subject of a scan whose network is not known.
-const THIS_NODE: &str = "this node";
 
 impl Inspection<'_> {
     /// Adds a finding for each sender of requests for many addresses without a host, and returns these addresses.
@@ -91,7 +89,7 @@ impl Inspection<'_> {
         let sender = match (port, self.mode) {
             (Some(port), _) => self.evidence.network(port),
             (None, AgentMode::Steering { .. }) => "the default network or the host".into(),
-            (None, _) => THIS_NODE.into(),
+            (None, _) => "this node".into(),
         };
         let advice = match (self.mode, port) {
             // A scan limit is a meter for ARP only.
@@ -119,11 +117,15 @@ impl Inspection<'_> {
             1 => "1 address that does not answer".to_owned(),
             count => format!("{count} addresses that do not answer"),
         };
+        let subject = match port {
+            Some(port) => Affected::from(&**port),
+            None => Scope::ThisNode.into(),
+        };
         let diagnosis = Diagnosis {
             what: format!("{sender} sends requests for {targets}: {}", names(addresses)),
             effect: "its packets to these addresses are lost; if its requests exceed a meter of OVN, other networks lose first packets too".to_owned(),
             advice: advice.to_owned(),
-            ..self.about(Cause::Scan, port.map_or(THIS_NODE, |port| port))
+            ..self.about(Cause::Scan, subject)
         };
         diagnosis.with(Figures {
             networks: self.network_names(port),

@@ -8,7 +8,7 @@ use std::{
 use super::{Daemon, Fault, Urgency, fault::Nature};
 use crate::{
     base::time::{Millis, Now},
-    diagnosis::incidents::{Cause, Finding, Incidents},
+    diagnosis::incidents::{Cause, Finding, Incidents, Scope},
 };
 
 /// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
@@ -72,7 +72,7 @@ impl Entry {
         let (fault, other) = (&self.fault, &finding.diagnosis);
         let is_elsewhere =
             fault.bridge.is_some() && other.bridge.is_some() && fault.bridge != other.bridge;
-        if is_elsewhere || fault.is(Cause::LookupLimit) || other.subject == "this node" {
+        if is_elsewhere || fault.is(Cause::LookupLimit) || other.subject.is(Scope::ThisNode) {
             return false;
         }
         if !fault.networks.is_empty() {

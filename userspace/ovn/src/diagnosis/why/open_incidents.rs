@@ -4,7 +4,7 @@ use std::{cmp::Reverse, net::IpAddr};
 
 use super::{Check, Part, Route};
 use crate::{
-    diagnosis::incidents::{Cause, Figures, Incident, limits_family_of},
+    diagnosis::incidents::{Cause, Figures, Incident, Scope, limits_family_of},
     ids::Mac,
     model::{
         gateway::{Gateway, Role, network_name},
@@ -67,7 +67,7 @@ impl CheckedPath<'_> {
         };
         let is_about_mac = |mac| {
             issue.subject.mac() == Some(mac)
-                || issue.subject == "many" && figures.macs.contains(&mac)
+                || issue.subject.is(Scope::Many) && figures.macs.contains(&mac)
         };
         let hop = self
             .hops
@@ -121,7 +121,9 @@ impl CheckedPath<'_> {
             ),
             // A localnet flood loses broadcasts, and no reply.
             Cause::LookupLimit => (
-                has_network && issue.subject == "uplink" && unresolved.any(|hop| !hop.has_replied),
+                has_network
+                    && issue.subject.is(Scope::Uplink)
+                    && unresolved.any(|hop| !hop.has_replied),
                 has_network,
             ),
             Cause::KernelTableFull => {
@@ -130,7 +132,7 @@ impl CheckedPath<'_> {
             }
             // The checks of the binding and of the FDB judge these, from newer evidence.
             Cause::ForwardingTableFull => (false, true),
-            Cause::OldMac => (false, issue.subject == "this node"),
+            Cause::OldMac => (false, issue.subject.is(Scope::ThisNode)),
             _ => (false, false),
         };
         let what = &issue.what;
