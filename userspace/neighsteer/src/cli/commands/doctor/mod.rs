@@ -148,7 +148,7 @@ async fn check_ovs_and_ovn(
     let advice = "start Open vSwitch, or correct --ovs-rundir";
     match control {
         Ok(version) => report.ok("ovs-vswitchd", format!("answers: {}", version.trim())),
-        Err(error) => report.unreached("ovs-vswitchd", &chain(&error), advice),
+        Err(error) => report.unreached("ovs-vswitchd", &error, advice),
     }
     let model = check_databases(report, connection).await?;
     northd::check(report, connection, &model).await;
@@ -186,7 +186,7 @@ async fn check_databases(report: &mut Report, connection: &Connection) -> Option
                         "check that this zone's southbound database runs and answers, or correct --ovn-sb"
                     }
                 };
-                report.unreached(name, &chain(error.as_ref()), advice);
+                report.unreached(name, error.as_ref(), advice);
                 for other in live::DATABASES
                     .into_iter()
                     .filter(|other| *other > database)

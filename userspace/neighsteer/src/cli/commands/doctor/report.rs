@@ -1,11 +1,11 @@
 //! The output of `doctor`: one line for each check.
 
-use std::{fmt::Display, io};
+use std::{error::Error, fmt::Display, io, iter::successors};
 
 pub(super) use neighsteer_contract::doctor::Verdict;
 use serde::Serialize;
 
-use crate::cli::output::print::Output;
+use crate::{agent::chain, cli::output::print::Output};
 
 type Check = neighsteer_contract::doctor::Check<String>;
 
@@ -29,15 +29,22 @@ impl Report {
         self.add(check, Verdict::Error, found, Some(advice.to_string()));
     }
 
-    /// Reports an unreachable daemon as an error. If `found` contains "Permission denied", the advice is to run as root
-    /// instead.
-    pub(super) fn unreached(&mut self, check: impl Display, found: &str, advice: &str) {
-        let advice = if found.contains("Permission denied") {
+    /// Reports an unreachable daemon as an error. If a permission is missing, the advice is to run as root instead.
+    pub(super) fn unreached(
+        &mut self,
+        check: impl Display,
+        error: &(dyn Error + 'static),
+        advice: &str,
+    ) {
+        let lacks_permission = successors(Some(error), |&error| error.source())
+            .filter_map(|cause| cause.downcast_ref::<io::Error>())
+            .any(|cause| cause.kind() == io::ErrorKind::PermissionDenied);
+        let advice = if lacks_permission {
             "run this as root, or as a user with access"
         } else {
             advice
         };
-        self.error(check, found, advice);
+        self.error(check, chain(error), advice);
     }
 
     fn add(
@@ -77,5 +84,30 @@ impl Report {
             }
             Ok(())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::openflow::unixctl::UnixCtlError;
+
+    #[test]
+    fn only_a_missing_permission_gets_the_advice_to_run_as_root() {
+        let advice = |socket: &str, kind: io::ErrorKind| {
+            let (socket, source) = (socket.into(), kind.into());
+            let error = UnixCtlError::Connection { socket, source };
+            let mut report = Report::default();
+            report.unreached("ovs-vswitchd", &error, "start it");
+            report.checks.remove(0).advice.unwrap()
+        };
+        assert_eq!(
+            advice("a.ctl", io::ErrorKind::PermissionDenied),
+            "run this as root, or as a user with access"
+        );
+        assert_eq!(
+            advice("Permission denied", io::ErrorKind::ConnectionRefused),
+            "start it"
+        );
     }
 }
