@@ -16,9 +16,6 @@ const VID_AND_PRESENT: u16 = 0x1fff;
 const LOWEST_PCP_BIT: u16 = 0x2000;
 const PCP: u16 = 0xe000;
 
-/// The priority of [`pcp_flow`], by which the encoder recognises it.
-const PCP_FLOW_PRIORITY: u16 = u16::MAX;
-
 /// The hard timeout of a lasting flow in seconds; 0 for none.
 #[doc(hidden)]
 pub type HardTimeout = fn(&Flow) -> u16;
@@ -49,7 +46,7 @@ impl Tci {
 
     /// The matches with which a flow lasts.
     pub(crate) fn of(flow: &Flow) -> Vec<Self> {
-        if flow.priority == PCP_FLOW_PRIORITY {
+        if is_pcp_flow(flow) {
             let (value, mask) = (PCP, PCP);
             return vec![Self { value, mask }];
         }
@@ -67,7 +64,7 @@ pub fn pcp_flow(cookie: Cookie) -> Flow {
     Flow {
         cookie,
         table: 0,
-        priority: PCP_FLOW_PRIORITY,
+        priority: u16::MAX,
         matches: Match {
             protocol: Some(Protocol::Arp),
             arp_op: Some(255),
@@ -75,6 +72,11 @@ pub fn pcp_flow(cookie: Cookie) -> Flow {
         },
         actions: Vec::new(),
     }
+}
+
+/// Whether a flow has the table, priority and match of [`pcp_flow`]. [`Match`] has no field for its PCP.
+fn is_pcp_flow(flow: &Flow) -> bool {
+    flow.key() == pcp_flow(flow.cookie).key()
 }
 
 /// The flow of which a decoded flow is a half. Other programs' flows are unchanged.
@@ -109,4 +111,21 @@ pub(crate) fn merge(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledF
         }
     }
     merged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_flow_with_the_priority_of_the_pcp_flow_has_two_halves() {
+        let masks = |flow| Tci::of(flow).iter().map(|tci| tci.mask).collect::<Vec<_>>();
+        let pcp = pcp_flow(Cookie(7));
+        let other = Flow {
+            matches: Match::default(),
+            ..pcp.clone()
+        };
+        assert_eq!(masks(&pcp), [PCP]);
+        assert_eq!(masks(&other), [LOWEST_PCP_BIT; 2]);
+    }
 }
