@@ -4,7 +4,9 @@ use std::fmt;
 
 use crate::Action;
 
-/// An action that an [`Action::Other`] holds as text.
+/// An action without a variant in [`Action`], which cannot get one without breaking its users' `match`.
+///
+/// [`Action::Other`] carries it in the syntax of ovs-ofctl. Convert with `into` and [`of`](Self::of).
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExtraAction {
@@ -27,9 +29,17 @@ impl ExtraAction {
         [Self::PushVlan, Self::SetVlanVid(0x1000 | vlan)].map(Action::from)
     }
 
-    /// Parses the text that [`Display`](fmt::Display) writes; `None` for any other.
+    /// The extra action that an action carries, if any.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    pub fn of(action: &Action) -> Option<Self> {
+        match action {
+            Action::Other(text) => Self::parse(text),
+            _ => None,
+        }
+    }
+
+    /// Parses the text that [`Display`](fmt::Display) writes; `None` for any other.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let between = |start, end| text.strip_prefix::<&str>(start)?.strip_suffix::<&str>(end);
         if let Some(vid) = between("set_field:", "->vlan_vid") {
             return vid.parse().ok().map(Self::SetVlanVid);
@@ -64,5 +74,25 @@ impl fmt::Display for ExtraAction {
 impl From<ExtraAction> for Action {
     fn from(action: ExtraAction) -> Self {
         Self::Other(action.to_string().into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_action_gives_back_the_extra_action_that_it_carries() {
+        for extra in [
+            ExtraAction::All,
+            ExtraAction::Exit,
+            ExtraAction::PushVlan,
+            ExtraAction::SetVlanVid(0x1fff),
+            ExtraAction::CloneResubmits([0, 254]),
+        ] {
+            assert_eq!(ExtraAction::of(&extra.into()), Some(extra));
+        }
+        assert_eq!(ExtraAction::of(&Action::Flood), None);
+        assert_eq!(ExtraAction::of(&Action::Other("group:1".into())), None);
     }
 }

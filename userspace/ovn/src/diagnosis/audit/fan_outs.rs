@@ -16,7 +16,7 @@ use crate::{
     ids::OfPort,
     model::topology::BridgeGroup,
     model::topology::host_endpoint::host_port,
-    openflow::{Action, Flow, Port, Protocol},
+    openflow::{Action, ExtraAction, Flow, Port, Protocol},
     steering::plan::{FAN_OUT_TABLE, STEERING_LEASE},
 };
 
@@ -139,8 +139,7 @@ pub(super) fn floods(flow: &Flow, kind: TrafficKind) -> bool {
 
 /// Whether a flow has the action `ALL`, which ignores no-flood flags.
 pub(super) fn outputs_to_all(flow: &Flow) -> bool {
-    let is_all = |action: &Action| matches!(action, Action::Other(text) if &**text == "ALL");
-    flow.actions.iter().any(is_all)
+    flow.actions.contains(&ExtraAction::All.into())
 }
 
 /// A flow, with its number of output ports, and the routers and tables that it sends frames to.

@@ -9,7 +9,7 @@ pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
     let mut tables = BTreeSet::new();
     for action in &flow.actions {
         match action {
-            Action::Other(text) => match ExtraAction::parse(text) {
+            Action::Other(text) => match ExtraAction::of(action) {
                 Some(ExtraAction::CloneResubmits(both)) => tables.extend(both),
                 _ => tables.extend(read(text, flow.table)?),
             },

@@ -113,8 +113,8 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
 /// A planned flow as 0.2.0 wrote it: the resubmits of a clone come after `NORMAL` instead.
 fn without_clone(planned: &Flow) -> Flow {
     let mut flow = planned.clone();
-    if let [Action::Other(text), Action::Normal] = planned.actions.as_slice()
-        && let Some(ExtraAction::CloneResubmits(tables)) = ExtraAction::parse(text)
+    if let [first, Action::Normal] = planned.actions.as_slice()
+        && let Some(ExtraAction::CloneResubmits(tables)) = ExtraAction::of(first)
     {
         flow.actions = vec![Action::Normal];
         flow.actions.extend(tables.map(Action::Resubmit));
