@@ -14,6 +14,18 @@ use serde::Serialize;
 use super::{Coverage, Report, cell, grouped, section, table, without_agent};
 use crate::text::{Text, count};
 
+/// The columns that the table of `check --from` has too.
+pub(super) const COLUMNS: [&str; 9] = [
+    "NODE",
+    "BRIDGE",
+    "NETWORKS",
+    "STEER",
+    "RESUBMITS",
+    "LIMIT",
+    "ROOM",
+    "ERRORS",
+    "WARNINGS",
+];
 const LIMIT: u64 = RESUBMIT_LIMIT as u64;
 /// The percentage of the resubmit limit from which a bridge counts as near the limit.
 const NEAR: u64 = 80;
@@ -222,19 +234,7 @@ impl CheckReport {
 
 impl Report for CheckReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
-        let header = [
-            "NODE",
-            "BRIDGE",
-            "NETWORKS",
-            "STEER",
-            "RESUBMITS",
-            "LIMIT",
-            "ROOM",
-            "ERRORS",
-            "WARNINGS",
-            "FLOWS",
-            "ROWS",
-        ];
+        let header = [&COLUMNS[..], &["FLOWS", "ROWS"]].concat();
         let rows = self.nodes.iter().flat_map(|(node, check)| {
             let none = check.bridges.is_empty().then_some(None);
             let bridges = check.bridges.iter().map(Some).chain(none);

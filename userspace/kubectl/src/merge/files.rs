@@ -16,7 +16,7 @@ use neighsteer_contract::{
 };
 use serde::Serialize;
 
-use super::{Coverage, Report, cell, grouped, section, table};
+use super::{Coverage, Report, cell, check::COLUMNS, grouped, section, table};
 use crate::{
     files::{
         Found, Node,
@@ -390,17 +390,6 @@ impl FilesReport {
 
 impl Report for FilesReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let header = [
-            "NODE",
-            "BRIDGE",
-            "NETWORKS",
-            "STEER",
-            "RESUBMITS",
-            "LIMIT",
-            "ROOM",
-            "ERRORS",
-            "WARNINGS",
-        ];
         let rows = self.nodes.iter().flat_map(|(name, node)| {
             node.bridges.iter().map(move |bridge| {
                 vec![
@@ -419,7 +408,7 @@ impl Report for FilesReport {
                 ]
             })
         });
-        let mut lines = table(&header, header.len(), rows);
+        let mut lines = table(&COLUMNS, COLUMNS.len(), rows);
         let number = |answer| self.nodes.values().filter(|node| node.has(answer)).count();
         let (now, soon) = (number(Answer::Yes), number(Answer::Soon));
         let all = count(self.nodes.len(), "node");
