@@ -21,7 +21,11 @@ use hyper_util::{
 use tokio::time::timeout;
 use tower::Service as _;
 
-use crate::{proxy::Proxy, tls::Tls, warning::Warn};
+use crate::{
+    proxy::Proxy,
+    tls::{Tls, TlsRefusal},
+    warning::Warn,
+};
 
 /// How long a connection is idle before its first TCP keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -121,7 +125,10 @@ impl Connector {
     /// An error with the innermost cause and the advice: hyper's outer errors say nothing of use.
     fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
         let causes = std::iter::successors(Some(error), |&error| error.source());
-        let cause = causes.last().unwrap_or(error);
+        let cause = match TlsRefusal::of(error) {
+            Some(refusal) => refusal.to_string(),
+            None => causes.last().unwrap_or(error).to_string(),
+        };
         io::Error::other(format!("{what} fails: {cause}{}", self.advice))
     }
 

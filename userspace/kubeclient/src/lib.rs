@@ -32,7 +32,7 @@ pub use self::{
     error::Error,
     parse::parse,
     redact::{describe, redacted},
-    tls::Verifier,
+    tls::{TlsRefusal, Verifier},
     warning::Warn,
 };
 use self::{

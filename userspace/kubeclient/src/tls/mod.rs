@@ -1,6 +1,7 @@
 //! TLS settings: the trusted certificate authorities, and the client certificate.
 
 mod certificate;
+mod refusal;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -24,7 +25,7 @@ use tokio_rustls::{
     },
 };
 
-pub use self::verify::Verifier;
+pub use self::{refusal::TlsRefusal, verify::Verifier};
 use crate::{error::Error, proxy::host};
 
 pub(crate) struct Tls {

@@ -1,17 +1,19 @@
 //! The verifier's reasons. The suite `kubectl` has whole connections, and compares them with a real kubectl.
 
+use std::io;
+
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DnType, GeneralSubtree, IsCa, Issuer, KeyPair,
     NameConstraints, SanType, date_time_ymd,
 };
 use tokio_rustls::rustls::{
-    CertificateError, Error,
+    AlertDescription, CertificateError, Error,
     client::danger::ServerCertVerifier as _,
     crypto::ring::default_provider,
     pki_types::{CertificateDer, UnixTime},
 };
 
-use super::Verifier;
+use super::{TlsRefusal, Verifier};
 
 type Change = fn(&mut CertificateParams);
 
@@ -106,6 +108,41 @@ fn a_chain_through_an_ordinary_leaf_is_refused() {
         assert!(refusal(&chain(&[CA, leaf, LEAF]), HOST).is_some());
         assert!(refusal(&chain(&[leaf, LEAF]), HOST).is_some());
     }
+}
+
+#[test]
+fn a_refusal_is_explained_in_a_sentence() {
+    let sentence = |error: Error| {
+        let wrapped = io::Error::other(io::Error::other(error));
+        TlsRefusal::of(&wrapped).unwrap().to_string()
+    };
+    let last_ca: Change = |params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let unrelated = [&chain(&[CA, CA, CA])[2..], &chain(&[LEAF])].concat();
+    for (chain, reason) in [
+        (
+            chain(&[CA, LEAF, LEAF]),
+            "an issuer in its chain lacks CA:TRUE",
+        ),
+        (chain(&[CA, last_ca, CA, LEAF]), "its chain is longer than"),
+        (
+            chain(&[LEAF, LEAF]),
+            "the certificate authority lacks CA:TRUE",
+        ),
+        (chain(&[CA, EXPIRED]), "certificate expired"),
+        (unrelated, "no trusted certificate authority"),
+    ] {
+        let sentence = sentence(refusal(&chain, HOST).unwrap().into());
+        let start = format!("the server's certificate is refused: {reason}");
+        assert!(sentence.starts_with(&start), "{sentence}");
+    }
+    assert_eq!(
+        sentence(Error::AlertReceived(AlertDescription::CertificateRequired)),
+        "the server refuses the TLS connection: it requires a client certificate"
+    );
+    assert_eq!(
+        TlsRefusal::of(&io::Error::other("invalid peer certificate")),
+        None
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::{error::Error as _, time::Duration};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use kube::{Client, client::Body};
+use neighsteer_kubeclient::{TlsRefusal, redacted};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 
@@ -229,20 +230,18 @@ impl Api {
 
 /// The error for a request that got no response. It names only the innermost cause, which is the specific one.
 fn no_response(error: &kube::Error) -> Error {
-    let cause = neighsteer_kubeclient::redacted(error).unwrap_or_else(|| {
-        let causes = std::iter::successors(error.source(), |&cause| cause.source());
-        let innermost = causes.last().unwrap_or(error);
-        let innermost = innermost.to_string();
-        // rustls' error is inside an `io::Error`, which does not give it as a source.
-        if innermost.starts_with("invalid peer certificate") {
-            return format!(
-                "the API server's certificate is refused ({innermost}): check the kubeconfig's server and certificate-authority"
-            );
+    let cause = redacted(error).unwrap_or_else(|| match TlsRefusal::of(error) {
+        Some(TlsRefusal::ByClient(reason)) => format!(
+            "the API server's certificate is refused ({reason}): check the kubeconfig's server and certificate-authority"
+        ),
+        Some(TlsRefusal::ByServer(reason)) => {
+            format!("the API server refuses the TLS connection ({reason})")
         }
-        if innermost.starts_with("received fatal alert") {
-            return format!("the API server refuses the TLS connection ({innermost})");
+        None => {
+            let causes = std::iter::successors(error.source(), |&cause| cause.source());
+            let innermost = causes.last().unwrap_or(error);
+            format!("the API server does not answer: {innermost}")
         }
-        format!("the API server does not answer: {innermost}")
     });
     Error::other(cause)
 }

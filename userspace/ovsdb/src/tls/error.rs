@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use tokio_rustls::rustls::{self, CertificateError};
+use tokio_rustls::rustls::{self, CertificateError, OtherError};
 
 use super::paths::TlsFiles;
 
@@ -56,7 +56,7 @@ pub enum TlsError {
     )]
     Dropped(#[source] Option<io::Error>),
     /// The handshake failed otherwise; a server that speaks no TLS is the usual reason.
-    #[error("TLS failed; does the server speak TLS on this port?")]
+    #[error("{}", describe(.0))]
     Handshake(#[source] rustls::Error),
     /// An I/O error interrupted the handshake.
     #[error("the connection broke during the TLS handshake")]
@@ -126,5 +126,46 @@ impl TlsError {
             _ => return Self::Handshake(error),
         };
         Self::Refused { reason }
+    }
+}
+
+/// The message of [`TlsError::Handshake`].
+fn describe(error: &rustls::Error) -> &'static str {
+    let fault = match error {
+        rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(other))) => {
+            other.downcast_ref()
+        }
+        rustls::Error::InvalidCertificate(_) => None,
+        _ => return "TLS failed; does the server speak TLS on this port?",
+    };
+    match fault {
+        Some(webpki::Error::EndEntityUsedAsCa) => {
+            "an issuer of the server's certificate lacks CA:TRUE: have a CA sign that certificate"
+        }
+        Some(webpki::Error::CaUsedAsEndEntity) => {
+            "the server's certificate has CA:TRUE: issue it again with CA:FALSE"
+        }
+        Some(webpki::Error::UnsupportedCertVersion) => {
+            "the server's certificate is not of X.509 version 3: issue it again"
+        }
+        _ => "the server's certificate is refused",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_certificate_is_not_reported_as_a_server_without_tls() {
+        let message = |fault: CertificateError| TlsError::Handshake(fault.into()).to_string();
+        let fault = OtherError(Arc::new(webpki::Error::EndEntityUsedAsCa));
+        assert!(message(CertificateError::Other(fault)).contains("lacks CA:TRUE"));
+        assert_eq!(
+            message(CertificateError::BadEncoding),
+            "the server's certificate is refused"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use std::{error::Error, time::Duration};
 
 use crate::{error::with_causes, feed::NoNodes};
-use neighsteer_kubeclient::redacted;
+use neighsteer_kubeclient::{TlsRefusal, redacted};
 
 /// Why a list, a watch or the creation of an event has failed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,9 @@ pub(super) enum Failure {
 
 impl Failure {
     pub(super) fn lost(what: &str, error: &(dyn Error + 'static)) -> Self {
-        let cause = redacted(error).unwrap_or_else(|| with_causes(error));
+        let cause = redacted(error)
+            .or_else(|| TlsRefusal::of(error).map(|refusal| refusal.to_string()))
+            .unwrap_or_else(|| with_causes(error));
         Self::Lost(format!("{what}: {cause}"))
     }
 
