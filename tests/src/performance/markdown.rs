@@ -1,14 +1,14 @@
-//! The report as Markdown for the repository, and the same as one HTML page.
+//! The report as Markdown for the manual, and with all tables as one HTML page.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use pulldown_cmark::{Options, Parser, html::push_html};
 
 use super::{
-    SCENARIOS, Scenario, chart,
+    Chart, SCENARIOS, Scenario, chart,
     figure::number,
     run::{FOLDER, Run},
-    scenarios::{README, SUMMARY},
+    scenarios::{MANUAL, README, SUMMARY},
     table::{LEGEND, Table, tables},
     variant,
 };
@@ -17,6 +17,17 @@ const ORIGIN: &str = "\
 `cargo xtask bench --report --docs` generates this page from [its data](performance/run.json).
 [Benchmarks](../contributing/benchmarks.md) explains how to measure on your own machine.
 
+";
+
+const MORE: &str = "\
+## More figures
+
+The full report also covers the cost of mirroring, the eBPF programs, startup, static bindings and large clusters.
+This command writes it to `target/performance/index.html`, without measuring:
+
+```console
+cargo xtask bench --report --from docs/reference/performance/run.json
+```
 ";
 
 const VARIANTS: &str = "\
@@ -43,10 +54,24 @@ th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
 </style>
 "#;
 
+/// Which tables a report has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Edition {
+    /// Those of [`MANUAL`].
+    Manual,
+    Complete,
+}
+
+impl Edition {
+    fn has(self, chart: &Chart) -> bool {
+        self == Self::Complete || MANUAL.contains(&chart.name)
+    }
+}
+
 /// docs/reference/performance.md and its pictures, by path.
 pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     let mut documents = BTreeMap::new();
-    let text = report(run, ORIGIN, |Scenario { name, title, .. }, svg| {
+    let text = report(run, Edition::Manual, |Scenario { name, title, .. }, svg| {
         documents.insert(format!("{FOLDER}/{name}.svg"), svg);
         format!("![{title}: charts of the tables below](performance/{name}.svg)")
     })?;
@@ -61,7 +86,9 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
 
 /// One page that needs no other file.
 pub(super) fn html(run: &Run) -> anyhow::Result<String> {
-    let text = report(run, "", |_, svg| format!("<div>{}</div>", svg.trim_end()))?;
+    let text = report(run, Edition::Complete, |_, svg| {
+        format!("<div>{}</div>", svg.trim_end())
+    })?;
     let mut page = HEAD.to_owned();
     push_html(&mut page, Parser::new_ext(&text, Options::ENABLE_TABLES));
     Ok(page + "</html>\n")
@@ -70,7 +97,7 @@ pub(super) fn html(run: &Run) -> anyhow::Result<String> {
 /// `picture` returns the Markdown that shows a scenario's SVG.
 fn report(
     run: &Run,
-    origin: &str,
+    edition: Edition,
     mut picture: impl FnMut(&Scenario, String) -> String,
 ) -> anyhow::Result<String> {
     let mut text = "# Performance\n\n".to_owned();
@@ -79,27 +106,31 @@ fn report(
     }
     write_version(&mut text, run)?;
     write_summary(&mut text, run)?;
+    let origin = match edition {
+        Edition::Manual => ORIGIN,
+        Edition::Complete => "",
+    };
     write!(text, "## Method\n\n{origin}| | |\n| --- | --- |\n")?;
     for (name, value) in run.facts() {
         writeln!(text, "| {name} | {} |", escape(&value))?;
     }
     write!(text, "\n{LEGEND}\n\n{VARIANTS}")?;
-    for scenario in run.scenarios() {
+    let (shown, others): (Vec<_>, Vec<_>) = run
+        .scenarios()
+        .partition(|scenario| scenario.charts.iter().any(|chart| edition.has(chart)));
+    for scenario in shown {
         let Scenario { name, title, .. } = scenario;
         writeln!(text, "\n## {title}\n\n{}", scenario.text)?;
+        if edition == Edition::Complete && !scenario.details.is_empty() {
+            writeln!(text, "\n{}", scenario.details)?;
+        }
         writeln!(text, "\n`cargo xtask bench {name}` runs this scenario.")?;
         if let Some(origin) = run.origin(scenario) {
             writeln!(text, "\n**{}**", escape(&origin))?;
         }
-        for failure in run
-            .failures
-            .iter()
-            .filter(|failure| failure.section == *name)
-        {
-            let (what, error) = (escape(&failure.what), escape(&failure.error));
-            writeln!(text, "\n**Not measured** ({what}): {error}")?;
-        }
-        let tables = tables(run, scenario);
+        write_failures(&mut text, run, scenario)?;
+        let mut tables = tables(run, scenario);
+        tables.retain(|table| edition.has(table.chart));
         if !tables.is_empty() {
             writeln!(text, "\n{}", picture(scenario, chart::svg(&tables)?))?;
         }
@@ -107,7 +138,26 @@ fn report(
             write_table(&mut text, table)?;
         }
     }
+    if edition == Edition::Manual {
+        write!(text, "\n{MORE}")?;
+    }
+    for scenario in others {
+        write_failures(&mut text, run, scenario)?;
+    }
     Ok(text)
+}
+
+fn write_failures(text: &mut String, run: &Run, scenario: &Scenario) -> std::fmt::Result {
+    let name = scenario.name;
+    for failure in run
+        .failures
+        .iter()
+        .filter(|failure| failure.section == name)
+    {
+        let (what, error) = (escape(&failure.what), escape(&failure.error));
+        writeln!(text, "\n**Not measured** (`{name}`, {what}): {error}")?;
+    }
+    Ok(())
 }
 
 fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {

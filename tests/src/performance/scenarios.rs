@@ -13,6 +13,8 @@ pub struct Scenario {
     pub title: &'static str,
     /// What is done and compared, in Markdown.
     pub text: &'static str,
+    /// Like `text`, for the charts that only the HTML report has. It may be empty.
+    pub(super) details: &'static str,
     /// Its charts.
     pub charts: &'static [Chart],
 }
@@ -74,6 +76,25 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
     ),
 ];
 
+/// The charts and tables of docs/reference/performance.md: those that help a user decide. The HTML report has all.
+pub(super) const MANUAL: [&str; 15] = [
+    "lookups",
+    "vswitchd-cpu",
+    "vswitchd-cpu-new",
+    "ping-new-nothing",
+    "ping-together-nothing",
+    "ping-new-burst",
+    "hosts-retries",
+    "hosts-rows",
+    "rest-vswitchd",
+    "rest-stall",
+    "rest-agent-cpu",
+    "rest-agent-memory",
+    "failover",
+    "gateway",
+    "ping-churn",
+];
+
 /// The charts of README.md.
 pub(super) const README: [&str; 5] = [
     "lookups",
@@ -91,14 +112,12 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &["steering", "wire"],
         title: "Cost of an ARP reply",
         text: "External hosts send unicast ARP replies to the node. Open vSwitch stops a frame after 4,096 resubmits, and the \
-               remaining gateway routers do not learn the host. CPU times are measured over 50 replies, and scaled to 1,000. No \
-               row ages or is renewed meanwhile.\n\n\
-               A new neighbour costs more than its frame, because OVN adds flows for each router that gets the binding. \
-               On a large node, legacy does only a part of this work.\n\n\
-               Known neighbours send the same replies a second time. With legacy, OVN's meter has kept most routers from \
-               learning the first replies, so the figure for known neighbours still includes new bindings.\n\n\
-               An ARP request for a service's external address matches a separate flow. The measured service belongs to a UDN, \
-               so the source also gets the request.",
+               remaining gateway routers do not learn the host. CPU times are measured over 50 replies, and scaled to 1,000.\n\n\
+               A new neighbour also costs flows for each router that gets the binding. On a large node, legacy does only a part of \
+               this work. Known neighbours send the same replies again. With legacy, OVN's meter has kept most routers from \
+               learning the first replies, so that figure still includes new bindings.",
+        details: "No row ages or is renewed during the measurement. An ARP request for a service's external address matches a \
+               separate flow. The measured service belongs to a UDN, so the source also gets the request.",
         charts: &[
             lines("lookups", "Resubmits for one ARP reply", UDNS),
             bars("routers", "Routers that get a row (the agent needs one)", UDNS),
@@ -111,14 +130,13 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "pings",
         aliases: &["asking", "versions"],
         title: "First ping to a neighbour",
-        text: "A pod pings a host for the first time. The variants differ only in the program that writes the routers' MAC \
-               bindings, and take turns in each round.\n\n\
-               Simultaneous connections use TCP, and come from the first seven UDNs, which the fan-out reaches at any size. The \
-               connection during a burst uses TCP too, and the burst exceeds OVN's meter. The time of a connection runs until \
-               the host's reset, and includes retries.\n\n\
-               OVN releases a buffered packet at the end of an iteration of ovn-controller. A reply that misses an iteration \
-               waits for the next iterations. So single pings differ by a factor of two or more, especially during a burst. If \
-               the ranges of two variants overlap, their ratio can be very different in the next run.",
+        text: "A pod pings a host for the first time. The variants take turns in each round. Simultaneous connections use TCP, and \
+               come from the first seven UDNs, which the fan-out reaches at any size. The connection during a burst uses TCP too, \
+               and the burst exceeds OVN's meter. Times include retries.\n\n\
+               A reply that misses an iteration of ovn-controller waits for the next one, so single pings differ by a factor of \
+               two or more. If the ranges of two variants overlap, their ratio can be very different in the next run.",
+        details: "The variants differ only in the program that writes the routers' MAC bindings. The time of a connection runs until \
+               the host's reset.",
         charts: &[
             lines("ping-new-nothing", "New neighbour", UDNS),
             lines("ping-together-nothing", "New neighbour, 7 UDNs × 2 connections at once", UDNS),
@@ -141,6 +159,7 @@ pub const SCENARIOS: &[Scenario] = &[
                The measurement begins half an age threshold after the first packet. \
                OVN 26.03 probes the reference mirror's unused rows, which adds to that \
                mirror's cost.",
+        details: "",
         charts: &[
             bars("rows", "Size of MAC_Binding", PAIRS),
             bars("writes", "Writes of the mirror", PAIRS),
@@ -161,12 +180,12 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "hosts",
         aliases: &["budget"],
         title: "Many networks and many hosts",
-        text: "On the run's largest node, the source learns as many hosts as there are UDNs, and at least 30. Half of them \
-               have IPv6. The pods of five UDNs then open 20 pools of 20 simultaneous TCP connections, each to a host that \
-               its network has never used. These 20 pairs stay in use for another 8 s. CPU time covers all of this. \
-               The table should have a row for each host, for each of the two next hops on each router, and for each pair.\n\n\
-               At the end, the pods ping ten other known hosts once. The reference mirror learns only these ten, because it \
-               copies every host to every router.",
+        text: "On the run's largest node, the source learns as many hosts as there are UDNs, and at least 30. Half of them have \
+               IPv6. The pods of five UDNs then open 20 pools of 20 simultaneous TCP connections, each to a host that its network \
+               has never used. `MAC_Binding` should have a row for each host, for each of the two next hops on each router, and \
+               for each of these 20 pairs.",
+        details: "The pairs stay in use for another 8 s. CPU time covers all of this. At the end, the pods ping ten other known hosts \
+               once. The reference mirror learns only these ten, because it copies every host to every router.",
         charts: &[
             bars("hosts-retries", "Connections of 200 that take a second or more", "family"),
             bars("hosts-connect", "Time of a connection", "family"),
@@ -181,15 +200,15 @@ pub const SCENARIOS: &[Scenario] = &[
         aliases: &[],
         title: "Cost at rest",
         text: "No pod sends, and the bridge's manager syncs unchanged flows every 15 s. The lab with services has 1,000 service \
-               addresses. Each agent is measured for a minute, or 30 s with `--quick`. On a large node, some checks are rarer \
-               than that, so a run may have one of them or none.\n\n\
-               The main thread of ovs-vswitchd also serves OVN's packet-ins and flow changes. Its longest stall is the most \
-               CPU time that it uses without a pause of 10 ms. That can be several requests in a row, between which the thread \
-               serves others, and it includes the manager's syncs.",
+               addresses. Each agent is measured for a minute, or 30 s with `--quick`. On a large node, some checks are rarer than \
+               that, so a run may miss them.\n\n\
+               The longest stall is the most CPU time that the main thread of ovs-vswitchd uses without a pause of 10 ms. It \
+               includes the manager's syncs, and can be several requests, between which the thread serves OVN.",
+        details: "",
         charts: &[
             bars("rest-vswitchd", "CPU: ovs-vswitchd", UDNS),
             bars("rest-main", "CPU: main thread of ovs-vswitchd", UDNS),
-            bars("rest-stall", "Longest stall of that thread", UDNS),
+            bars("rest-stall", "Longest stall of ovs-vswitchd", UDNS),
             bars("rest-agent-cpu", "CPU: the agent", UDNS),
             bars("rest-agent-memory", "Memory: the agent", UDNS),
         ],
@@ -202,6 +221,7 @@ pub const SCENARIOS: &[Scenario] = &[
                with a C program that classifies and counts in the same way. The fastest round counts. Only neighsteer's tc \
                program also tracks TCP SYNs and pings, for the incident `silent-host`. To measure throughput, one core sends \
                and receives through a veth pair, with the program at the receiving end. No agent runs.",
+        details: "",
         charts: &[
             bars("program-tc", "tc program, time per frame", "frame"),
             bars("program-xdp", "XDP program, time per frame", "frame"),
@@ -212,15 +232,13 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "gateway",
         aliases: &[],
         title: "Gateway failover",
-        text: "Every router has a row for the gateway. The last UDN's pod sends a datagram through the gateway about every \
-               millisecond, and the gateway announces a new MAC by gratuitous ARP. The time runs until the pod's packets on the \
-               wire have the new MAC and keep that MAC.\n\n\
-               The baseline is the reference mirror, which only writes rows, like OVN-Kubernetes' own steering. The pod's \
-               packets change when ovn-controller has applied the router's row. Until then, the agent also redirects the \
-               packets on the bridge. \
-               With legacy, OVN's meter and the resubmit limit keep the announcement from most routers of a large node. The \
-               order of the ports decides whether the pod's router is one of them. Each variant has three failovers, or stops \
-               at the first one that the pod does not follow.",
+        text: "The last UDN's pod sends a datagram through the gateway about every millisecond, and the gateway announces a new \
+               MAC by gratuitous ARP. The time runs until the pod's packets on the wire have the new MAC and keep it.\n\n\
+               The reference mirror only writes rows. The agent also redirects packets on the bridge until ovn-controller has \
+               applied the row. With legacy, OVN's meter and the resubmit limit keep the announcement from most routers of a large \
+               node, depending on the order of the ports.",
+        details: "Every router has a row for the gateway. Each variant has three failovers, or stops at the first one that the pod \
+               does not follow.",
         charts: &[
             lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
             // Of runs that were made before `failover` replaced it.
@@ -233,6 +251,7 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Agent startup",
         text: "The agent starts on the run's largest node. `MAC_Binding` is either empty, or already has \
                rows of every router for the same neighbours.",
+        details: "",
         charts: &[bars("start", "Time since the process started", "phase")],
     },
     Scenario {
@@ -242,6 +261,7 @@ pub const SCENARIOS: &[Scenario] = &[
         text: "With `--node-bindings static`, every follower gets a `Static_MAC_Binding` row for each IP address of the other \
                nodes. The agent's memory is measured after a restart. A run with `--ovn 23.03` \
                shows why the agent limits these rows on that release.",
+        details: "",
         charts: &[
             lines("static-written", "Until all rows are committed", STATIC),
             lines("static-followed", "Until OVN has applied all rows", STATIC),
@@ -253,9 +273,10 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "churn",
         aliases: &[],
         title: "First ping while services change",
-        text: "The bridge's manager replaces all flows up to ten times a second, as ovnkube-node does while services or \
-               endpoints change. Meanwhile the last UDN's pod pings new IPv4 neighbours, one at a time. The baseline is a \
-               manager that steers by itself, with the reference mirror. Its steering flows are part of every replacement.",
+        text: "The bridge's manager replaces all flows up to ten times a second, as ovnkube-node does while services change. The \
+               last UDN's pod pings new IPv4 neighbours, one at a time. The baseline is a manager that steers by itself, with the \
+               reference mirror.",
+        details: "The baseline's steering flows are part of every replacement.",
         charts: &[
             lines("ping-churn", "New neighbour, while the flows are replaced", UDNS),
             bars("churn-rate", "Replacements a second", UDNS),
@@ -269,6 +290,7 @@ pub const SCENARIOS: &[Scenario] = &[
                transit switch for each network of a large cluster, with a remote port for each node, and the measurement is \
                repeated. The figures include the agent's periodic work. ovn-northd is stopped, so the southbound database \
                stays small.",
+        details: "",
         charts: &[bars("pod-cpu", "CPU time of the agent", "event")],
     },
     Scenario {
@@ -277,6 +299,7 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Reading a database file",
         text: "The file of the lab's southbound database is copied while it is in use. The reader of `check --from` and \
                `ovsdb-tool query` then read its MAC bindings.",
+        details: "",
         charts: &[lines("file-read", "Time to read a southbound file", UDNS)],
     },
 ];

@@ -52,6 +52,15 @@ fn the_page_has_its_charts_inline_and_shows_a_runs_text_as_text() {
 }
 
 #[test]
+fn the_manual_leaves_some_tables_to_the_html_report_but_no_failure() {
+    let run = Run::parse(SMALL).unwrap();
+    let manual = &run.documents().unwrap()["docs/reference/performance.md"];
+    let table = "tc program, time per frame";
+    assert!(run.html().unwrap().contains(table) && !manual.contains(table));
+    assert!(manual.contains("**Not measured** (`rows`, 200 networks)"));
+}
+
+#[test]
 fn every_colour_of_a_chart_has_a_replacement_for_dark_themes() {
     let documents = Run::parse(SMALL).unwrap().documents().unwrap();
     for (file, svg) in documents.iter().filter(|(file, _)| file.ends_with(".svg")) {
@@ -113,7 +122,9 @@ fn a_scenario_that_is_kept_from_an_earlier_run_names_that_run() {
     let page = &run.documents().unwrap()["docs/reference/performance.md"];
     let versions = "commit third. Scenarios kept from commit abc1234: gateway, programs.";
     assert!(page.contains(versions), "{page}");
-    assert_eq!(page.matches("an earlier run: commit abc1234").count(), 2);
+    let origin = "an earlier run: commit abc1234";
+    assert_eq!(page.matches(origin).count(), 1);
+    assert_eq!(run.html().unwrap().matches(origin).count(), 2);
     assert!(page.contains("31.5") && !page.contains("91.2"), "{page}");
 }
 
