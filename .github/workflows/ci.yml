@@ -1,4 +1,5 @@
-# Runs .ci/run. `cargo xtask lint workflows` checks this file with actionlint, but it has not run on GitHub yet.
+# Runs the quick checks, and then .ci/run.
+# `cargo xtask lint workflows` checks this file with actionlint, but it has not run on GitHub yet.
 name: CI
 
 on:
@@ -14,7 +15,27 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  # The checks that need no privileges and no daemon, so that a pull request gets a first result soon.
+  quick:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Let root read the runner's clone
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      - run: cargo xtask lint fmt paths objects links clippy
+      - run: cargo test --workspace --locked --lib
+
   ci:
+    needs: quick
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # .ci/run needs Debian and root. The tests make namespaces and mounts, and load eBPF programs.
@@ -32,10 +53,16 @@ jobs:
       - name: Install the compiler's components
         # With rust-src, xtask would prefer this compiler to Debian's, and could not compare the committed eBPF objects.
         run: rustup component add clippy rustfmt
-      - name: Install micromamba, which fetches Helm and actionlint
-        run: |
-          curl --fail --location --output /tmp/micromamba.tar.bz2 https://conda.anaconda.org/conda-forge/linux-64/micromamba-2.9.0-0.tar.bz2
-          tar -xjf /tmp/micromamba.tar.bz2 -C /usr/local bin/micromamba
+      # The versions of Helm and actionlint are those of xtask/src/setup/conda.rs.
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - name: Install actionlint, which Go verifies against its checksum database
+        run: GOBIN=/usr/local/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - uses: actions/cache@v4
         with:
           path: |
