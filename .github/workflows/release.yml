@@ -1,10 +1,12 @@
 # A tag vVERSION publishes the image, the chart, the packages and the plugin: see docs/contributing/releases.md.
+# A manual run is a rehearsal: it builds the same files, and publishes nothing.
 # `cargo xtask lint workflows` checks this file with actionlint, but it has not run on GitHub yet.
 name: Release
 
 on:
   push:
     tags: ["v[0-9]*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -58,6 +60,7 @@ jobs:
       - name: Let root read the runner's clone
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Check that the tag is the workspace's version
+        if: github.event_name == 'push'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: azure/setup-helm@v4
         with:
@@ -78,6 +81,7 @@ jobs:
   # The only job that may write. It compiles nothing, so no dependency's build script gets the token.
   publish:
     needs: files
+    if: github.event_name == 'push'
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
