@@ -1,4 +1,7 @@
-//! The OVN lab and what the tests share.
+//! Shared code of the integration tests, the demo and the benchmarks.
+//!
+//! Start with [`lab`], which runs real Open vSwitch and OVN daemons in network namespaces. The tests themselves are in
+//! `tests/tests`, and docs/contributing/testing.md explains how to run them.
 #![forbid(unsafe_code)]
 
 pub mod apiserver;

@@ -1,4 +1,4 @@
-//! Every developer command of neighsteer: `cargo xtask --help`.
+//! The commands that build, test, package and release neighsteer. `cargo xtask --help` lists them.
 #![forbid(unsafe_code)]
 
 mod api;

@@ -1,5 +1,6 @@
-//! What the fuzz targets do with arbitrary bytes. Each body panics where something does not hold; the
-//! targets in `fuzz/fuzz_targets` and the replay of their corpus (`fuzz_corpus`) call the same ones.
+//! The checks that the fuzz targets run on arbitrary bytes. A check panics if it finds a bug.
+//!
+//! The targets in `fuzz/fuzz_targets` and the test `fuzz_corpus`, which replays their corpus, call the same checks.
 
 mod capture;
 mod certificate;

@@ -1,4 +1,4 @@
-//! Finds bundles in a folder or an archive, however they were packed again, and reads them into memory. Nothing is written.
+//! Finds support bundles in folders and nested archives, and reads them into memory. It writes nothing.
 //!
 //! A bundle is a folder with our `manifest.json`. An archive counts as a folder, so each bundle has a path, such as
 //! `case.zip/worker-1.tar.gz/neighsteer-worker-1-20260101T000000Z`.

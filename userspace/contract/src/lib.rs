@@ -1,11 +1,11 @@
 //! The JSON that the agent and its commands print, and that `neighsteer` and `kubectl neighsteer` read.
 //!
-//! A reader may be older or newer than the agent. So unknown fields and words are no error, and a field that some release
-//! lacks has a default. A field that every release has is required if a node could look healthy without it.
+//! A reader may be older or newer than the agent. So readers accept unknown fields and values, and a field that some
+//! release lacks has a default. Other fields are required if their absence could make a broken node look healthy.
 //!
-//! The type parameters default to what the plugin needs, which reads from many nodes and prints to a terminal: [`Text`]
-//! escapes control characters, [`First`] keeps the start of a list, and [`Count`] only its length. On the node the
-//! parameters are plain strings and whole lists.
+//! The plugin reads from many nodes and prints to a terminal, and the type parameters default to its needs: [`Text`]
+//! escapes control characters, [`First`] keeps the start of a list, and [`Count`] keeps only its length. The agent
+//! uses plain strings and whole lists.
 //!
 //! This crate is for `neighsteer` and `kubectl neighsteer` only. The JSON is a released interface; the types are not.
 #![doc(hidden)]

@@ -1,35 +1,33 @@
-//! The eBPF datapath: loads the embedded object, attaches it to an interface, and reads what it
-//! counted.
+//! Loads the embedded eBPF programs, attaches them to an interface, and reads their counters and events.
 //!
-//! Everything that must outlive the process is pinned in `<bpffs>/neighsteer/v<ABI>/<interface>/`:
+//! Objects that must outlive the process are pinned in `<bpffs>/neighsteer/v<ABI>/<interface>/`:
 //!
-//! | pin | what |
+//! | Pin | Content |
 //! | --- | --- |
-//! | `counters` | the per-CPU counters, kept over every re-attach |
-//! | `checks` | how many frames failed which check, kept likewise |
-//! | `neighbours` | who has sent how much, kept likewise |
-//! | `events` | ARP/NDP events that the agent has not read yet |
-//! | `requests` | the addresses that this node has sent ARP requests or NS for |
-//! | `attempts`, `expected`, `silent` | this node's TCP SYNs and echo requests that have no answer |
-//! | `answered` | the ports and hosts that have answered one |
-//! | `mac_changes` | frames whose sender is new or has another MAC, and which the agent has not read yet |
-//! | `mac_losses` | how many such frames found that ring buffer full |
-//! | `last_macs` | each address's last reported MAC, and whether it was announced; empty after every re-attach |
-//! | `program` | the program that is attached |
-//! | `link` | the TCX or XDP link: the program stays attached while this file exists |
+//! | `counters` | Per-CPU frame counters, which survive a re-attach |
+//! | `checks` | The number of frames that failed each check, which survives a re-attach |
+//! | `neighbours` | Counters for each sender, which survive a re-attach |
+//! | `events` | ARP and NDP events that the agent has not read yet |
+//! | `requests` | The addresses for which this node has sent ARP requests or neighbour solicitations |
+//! | `attempts`, `expected`, `silent` | This node's TCP SYNs and echo requests without a reply |
+//! | `answered` | The ports and hosts that have replied to a SYN or an echo request |
+//! | `mac_changes` | Unread frames whose sender is new or has changed its MAC |
+//! | `mac_losses` | The number of such frames that did not fit into `mac_changes` |
+//! | `last_macs` | Each address's last reported MAC, and whether it was announced. A re-attach clears it |
+//! | `program` | The attached program |
+//! | `link` | The TCX or XDP link. The program stays attached while this file exists |
 //!
-//! The members of a bond share `mac_changes`, `mac_losses` and `last_macs`. These three are not taken over from
-//! another ABI version.
+//! The members of a bond share `mac_changes`, `mac_losses` and `last_macs`.
 //!
-//! The next attachment takes over the pins of another ABI version, older or newer. Its link gets our program,
-//! and a map with the same shape goes on counting. So a version that changes the meaning of a key or a number
-//! must change the map's shape or pin.
+//! Attaching takes over the pins of an older or newer ABI version, except these three. The existing link gets the new
+//! program, and a map with the same definition keeps its counts. So a version that changes the meaning of a key or a
+//! value must change the map's definition or the name of its pin.
 //!
-//! A renamed interface keeps its pins: the next attachment moves them to a directory with the new name. If
-//! interfaces have swapped names, one directory is called `%aside-<interface>` in the meantime.
+//! If an interface is renamed, the next attach moves its pins to a directory with the new name. If two interfaces have
+//! swapped names, one directory is temporarily called `%aside-<interface>`.
 //!
-//! Kernels before 6.6 have no TCX: there the program is a filter of the interface's clsact qdisc
-//! and there is no link to pin.
+//! Kernels before 6.6 have no TCX. On these, the program is a filter on the interface's clsact qdisc, and no link is
+//! pinned.
 #![forbid(unsafe_code)]
 
 pub mod attach;

@@ -1,5 +1,5 @@
-//! A client that reaches the API server wherever kubectl does, by the same route. kube's own rules for proxies,
-//! certificates and credential plugins differ from those of Go.
+//! A Kubernetes API client that connects as kubectl does. The crate `kube` alone has other rules for proxies,
+//! certificates and credential plugins.
 //!
 //! This crate is for the agent and `kubectl neighsteer` only, and promises no stable interface.
 #![doc(hidden)]

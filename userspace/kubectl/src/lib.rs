@@ -1,7 +1,8 @@
-//! `kubectl neighsteer`: runs the agent's commands in the pods of all nodes, and merges their answers.
+//! `kubectl neighsteer`: runs the agent's commands in the pods of all nodes, and merges their output.
 //!
-//! `api` talks to the API server, `fleet` queries many agents at once, `files` reads a must-gather, `merge` decides
-//! without any I/O, and `commands` connects them. The agents' JSON is declared in the crate `neighsteer-contract`.
+//! `api` sends requests to the API server, `fleet` queries many agents at once, and `files` reads a must-gather.
+//! `merge` builds the reports without any I/O, and `commands` connects these modules. The crate `neighsteer-contract`
+//! declares the agents' JSON.
 
 mod api;
 mod args;

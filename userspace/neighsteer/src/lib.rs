@@ -1,4 +1,8 @@
-//! neighsteer: steers ARP and NDP to one OVN gateway router and mirrors its bindings to the others.
+//! A node agent for OVN-Kubernetes. It steers ARP and NDP to one gateway router, and mirrors that router's MAC bindings
+//! to the others.
+//!
+//! [`agent`] has the tasks that do the agent's I/O, and [`cli`] has the commands. The logic without I/O is in the crate
+//! `neighsteer-ovn`. docs/contributing/architecture.md has an overview.
 #![forbid(unsafe_code)]
 
 pub mod agent;

@@ -1,4 +1,4 @@
-//! The `neighsteer` binary.
+//! The entry point of `neighsteer`. The library of this package has the agent and the commands.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

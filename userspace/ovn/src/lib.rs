@@ -1,7 +1,8 @@
-//! The agent's decisions. Rows, frames, objects and time go in; flows, port flags and rows to write come out.
+//! The agent's logic. It takes database rows, frames, Kubernetes objects and the time, and returns the flows, port
+//! flags and rows to write.
 //!
-//! Nothing here has a socket, a clock, an environment or a task. The source has one folder for each part of the product,
-//! and a folder uses only those below it in this table:
+//! This crate does no I/O, reads no clock and starts no task. It has one folder for each part of the product, and a
+//! folder uses only those below it in this table:
 //!
 //! | folder | modules |
 //! | --- | --- |

@@ -1,8 +1,7 @@
-//! Where Node and `UplinkState` objects come from.
+//! Reads and watches Node and `UplinkState` objects, from the Kubernetes API or from files.
 //!
-//! [`start`] gives a [`NodeFeed`]: the newest inventory, and the state of its source. A feed has no
-//! inventory until its source has given every node once. An empty list of nodes is never accepted: the
-//! former inventory stays.
+//! [`start`] returns a [`NodeFeed`], which has the newest inventory of nodes and the status of the source. The feed has
+//! no inventory until the source has listed all nodes once. An empty list is rejected, and the previous inventory stays.
 #![forbid(unsafe_code)]
 
 mod error;
