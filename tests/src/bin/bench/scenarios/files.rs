@@ -16,7 +16,7 @@ const COLUMNS: [&str; 4] = ["logical_port", "ip", "mac", "timestamp"];
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let copy = tempfile::NamedTempFile::new()?;
-    let megabytes = fs::copy(lab.directory().join("sb.db"), &copy)? / 1_000_000;
+    let bytes = fs::copy(lab.directory().join("sb.db"), &copy)?;
     let select = json!({"op": "select", "table": "MAC_Binding", "where": [], "columns": COLUMNS});
     let request = MonitorRequest::new()
         .table(TableRequest::new("MAC_Binding", COLUMNS))
@@ -39,7 +39,8 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
     }
     for (variant, samples) in [(variant::OVSDB_TOOL, tool), ("neighsteer's reader", reader)] {
         let figure = Figure::new("file-read", variant, lab.state().udns, "ms", samples);
-        let size = (variant == variant::OVSDB_TOOL).then(|| format!("the file has {megabytes} MB"));
+        let size =
+            (variant == variant::OVSDB_TOOL).then(|| format!("the file has {} kB", bytes / 1_000));
         figures.push(figure.note(size));
     }
     Ok(())
