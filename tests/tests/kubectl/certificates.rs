@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 
-use crate::network::{Network, SERVED};
+use crate::network::{Network, SERVED, plugin};
 
 type Change<'a> = &'a dyn Fn(&mut CertificateParams);
 
@@ -148,6 +148,17 @@ fn a_certificate_that_is_trusted_itself_needs_only_its_time_name_and_purpose() {
         "",
         false,
     );
+}
+
+#[test]
+fn the_plugin_and_the_agent_say_why_they_refuse_a_certificate() {
+    let chain = Chain::new(&[&[CA], &[NO_CA], &[PLAIN]]);
+    let network = serve(&chain, &chain.pem(0), "");
+    for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
+        let errors = network.run(client, &[], &[]);
+        let reason = "an issuer in its chain lacks CA:TRUE";
+        assert!(errors.contains(reason), "{errors}");
+    }
 }
 
 #[test]
