@@ -87,7 +87,7 @@ impl From<Mac> for Affected {
 }
 
 impl From<String> for Affected {
-    /// Text from JSON or from a released type may be an address, a MAC or a [`Scope`].
+    /// Text from JSON or from a released type may be an address, a MAC or a scope.
     fn from(name: String) -> Self {
         Self {
             address: name.parse().ok(),
