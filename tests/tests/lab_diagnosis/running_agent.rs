@@ -126,3 +126,21 @@ fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
     assert!(!error.contains("never"), "{error}");
     assert!(line.contains(&used) && !line.contains("never"), "{line}");
 }
+
+#[test]
+fn audit_and_doctor_say_that_they_trace_only_eight_followers() {
+    let rig = Rig::start(12, &[]);
+    let _agent = rig.steering_agent();
+    for command in ["audit", "doctor"] {
+        let text = plain(&rig, command);
+        assert!(text.contains("only 8 of 12 followers"), "{text}");
+    }
+    let flow = "table=9,priority=999,arp,arp_op=2,actions=drop";
+    rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
+    let text = String::from_utf8(rig.run(&["audit"]).stdout).unwrap();
+    assert!(text.contains("at least the networks default, "), "{text}");
+    rig.wait_for_status("an incident for all networks", |status| {
+        let networks = status["incidents"][0]["figures"]["networks"].as_array()?;
+        (networks.len() == 13).then_some(())
+    });
+}
