@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use neighsteer_tests::performance::{DATA, FOLDER, Figure, Run, SCENARIOS, select, variant};
+use neighsteer_tests::performance::{DATA, FOLDER, Figure, Run, SCENARIOS, X, select, variant};
 
 /// A small run with everything that a report can show, and the labels of an earlier commit.
 const SMALL: &str = r#"{
@@ -207,20 +207,46 @@ fn the_readme_has_the_figures_of_the_committed_run() {
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
     let run = Run::parse(&read(&format!("{FOLDER}/{DATA}"))).unwrap();
     let readme = read("README.md");
-    for (chart, variant, unit) in [
-        ("lookups", variant::DEFAULT, ""),
-        ("failover", variant::LEGACY, " ms"),
-        ("failover", variant::DEFAULT, " ms"),
-        ("vswitchd-cpu", variant::LEGACY, " s"),
-        ("vswitchd-cpu", variant::DEFAULT, " s"),
-    ] {
+    let median = |chart: &str, variant: &str, x: &X| {
         let is_shown = |figure: &&Figure| {
-            figure.scenario == chart && figure.variant == variant && figure.x == 500_u16.into()
+            figure.scenario == chart && figure.variant == variant && figure.x == *x
         };
-        let median = run.figures.iter().find(is_shown).unwrap().median;
-        let cell = median.map_or("| over 10 s |".to_owned(), |median| {
-            format!("| {median:.0}{unit} |")
-        });
-        assert!(readme.contains(&cell), "the README lacks {cell} of {chart}");
+        run.figures.iter().find(is_shown).unwrap().median
+    };
+    let large = X::Size(500);
+    let with_fan_out = [variant::LEGACY, variant::REFERENCE, variant::DEFAULT];
+    let with_ovn_alone = [variant::OVN_ALONE, variant::REFERENCE, variant::DEFAULT];
+    let mut missing = Vec::new();
+    let mut expect = |chart: &str, cells: &[String]| {
+        let row = format!("| {} |", cells.join(" | "));
+        if !readme.contains(&row) {
+            missing.push(format!("{chart}: {row}"));
+        }
+    };
+    for (chart, variants, unit) in [
+        ("failover", &with_fan_out[..], " ms"),
+        ("ping-new-nothing", &with_ovn_alone[..], " ms"),
+        ("ping-together-nothing", &with_ovn_alone[..], " ms"),
+        ("lookups", &[variant::DEFAULT][..], ""),
+        ("vswitchd-cpu", &[variant::LEGACY][..], " s"),
+        ("vswitchd-cpu", &[variant::DEFAULT][..], " s"),
+    ] {
+        let cell = |variant: &&str| match median(chart, variant, &large) {
+            Some(value) => format!("{value:.0}{unit}"),
+            None => "over 10 s".to_owned(),
+        };
+        let cells: Vec<String> = variants.iter().map(cell).collect();
+        expect(chart, &cells);
     }
+    let sizes = [X::Size(50), X::Size(500), X::from("50 with services")];
+    for (chart, variant, digits) in [
+        ("rest-agent-memory", variant::DEFAULT, 0_usize),
+        ("rest-agent-cpu", variant::DEFAULT, 1),
+        ("rest-vswitchd", variant::DEFAULT, 1),
+        ("rest-vswitchd", variant::LEGACY, 1),
+    ] {
+        let cell = |x: &X| format!("{:.digits$}", median(chart, variant, x).unwrap());
+        expect(chart, &sizes.each_ref().map(cell));
+    }
+    assert!(missing.is_empty(), "the README lacks {missing:#?}");
 }
