@@ -21,7 +21,7 @@ pub(super) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer_ovn::node_checks::{Budget, Daemon, Input, Read, Urgency, not_mirrored};
+use neighsteer_ovn::node_checks::{Budget, Daemon, Input, Read, Unchecked, Urgency, not_mirrored};
 
 use self::{
     bridge::{Bridge, Rates},
@@ -446,7 +446,10 @@ impl Neighbours {
         }
         let unchecked = &mut self.node_checks.unchecked;
         unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);
-        let is_unchecked = |incident: &Incident| unchecked.keeps_open(incident);
+        let is_unchecked = |incident: &Incident| {
+            unchecked.keeps_open(incident)
+                || Unchecked::follows_stall(incident, self.stalled, now.at)
+        };
         let mut changes = self.incidents.update_partly(findings, is_unchecked, now);
         for incident in changes.iter().filter(|incident| !incident.is_over) {
             self.node_checks.note_incident(incident.cause(), now.at);

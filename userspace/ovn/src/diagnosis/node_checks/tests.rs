@@ -298,3 +298,18 @@ fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovere
         assert_eq!((incidents.open().count(), &*text), (open, said), "{second}");
     }
 }
+
+#[test]
+fn a_stall_ends_no_incident_whose_evidence_it_resets() {
+    let mut incidents = Incidents::default();
+    incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
+    for (second, stalled, open) in [(8, 8, 2), (60, 60, 1), (74, 60, 1), (76, 60, 0)] {
+        let (stalled, now) = (at(stalled).at, at(second));
+        incidents.update_partly(
+            [],
+            |open| Unchecked::follows_stall(open, stalled, now.at),
+            now,
+        );
+        assert_eq!(incidents.open().count(), open, "{second}");
+    }
+}

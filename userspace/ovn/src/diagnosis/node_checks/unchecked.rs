@@ -11,6 +11,9 @@ use crate::{
 /// How long an input must be readable again until a missing finding shows a repair, in ms.
 const RECOVERY_MS: u64 = 10_000;
 
+/// The same after a stall: the longest time that a finding needs, and a few readings.
+const STALL_RECOVERY_MS: u64 = 15_000;
+
 /// What the agent reads about a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Input {
@@ -122,6 +125,22 @@ impl Unchecked {
     pub fn keeps_open(&self, incident: &Incident) -> bool {
         let mut outages = self.0.iter();
         outages.any(|(key, outage)| incident.seen < outage.since && needs(incident, key))
+    }
+
+    /// Whether an incident must stay open after a stall of the agent or of ovs-vswitchd. Routers send and learn nothing
+    /// meanwhile, so the evidence for these causes starts again.
+    #[must_use]
+    pub fn follows_stall(incident: &Incident, stalled: Millis, now: Millis) -> bool {
+        let causes = [
+            Cause::OldMac,
+            Cause::NoAnswer,
+            Cause::AnswerLost,
+            Cause::SilentHost,
+            Cause::Scan,
+            Cause::NotLearnt,
+            Cause::BfdDown,
+        ];
+        causes.contains(&incident.cause()) && now.since(stalled) < STALL_RECOVERY_MS
     }
 
     /// A sentence for each read that fails for longer than a restart, or that an open incident needs.
