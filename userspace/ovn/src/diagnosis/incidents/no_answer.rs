@@ -124,7 +124,14 @@ impl Inspection<'_> {
             let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
             self.bindings.is_some() && series.requests - series.untimed > probes
         };
+        // Routers that kept their rows send no new request after a repair, so only their traffic shows it.
+        let is_repaired = || {
+            let mac = self.neighbour(address).and_then(Neighbour::mac);
+            self.now.at.since(series.last) >= BUFFER_TIMEOUT_MS
+                && mac.is_some_and(|mac| self.working_macs(address, series.last).contains(&mac))
+        };
         is_lasting
+            && !is_repaired()
             && !self.gateway.is_service(address)
             && (self.is_next_hop(address) || waiting.is_repeated() || is_more_than_probes())
     }

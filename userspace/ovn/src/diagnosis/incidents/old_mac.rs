@@ -8,7 +8,7 @@ use crate::{
     diagnosis::evidence::{BindingIndex, Neighbour, are_forwarders},
     ids::Mac,
     mirroring::{mirror::Skip, statics::Failover},
-    model::gateway::Role,
+    model::{constants::METER_RATE, gateway::Role},
 };
 
 /// Routers have this long to learn a neighbour's new MAC, ms.
@@ -48,19 +48,25 @@ impl Inspection<'_> {
         .into_iter();
         let beside = beside.filter_map(|(known, name)| Some((known?, name)));
         let beside: Vec<_> = beside.filter(|(known, _)| is_old(*known)).collect();
-        // The source also receives frames from ports that no eBPF program counts, so a later row overrides the claim.
-        let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
-        if learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000) {
-            return None;
-        }
         let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
         let mut routers = routers.unwrap_or_default();
+        // The source also receives frames from ports that no eBPF program counts, so a later row with an unknown MAC
+        // overrides the claim. A later timestamp alone does not: OVN renews a row that is in use, even a wrong one.
+        let source = &self.evidence.group.source.external_port;
+        let is_counted = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
+        let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
+        if learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000)
+            && !routers
+                .iter()
+                .any(|(port, known)| *port == source && is_counted(*known))
+        {
+            return None;
+        }
         if routers.iter().any(|(_, known)| is_old(*known)) {
             self.add_shared(address, &mut routers);
         }
         let with_mac = routers.len();
         routers.retain(|(_, known)| is_old(*known));
-        let source = &self.evidence.group.source.external_port;
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
         let (effect, advice) = match (routers.is_empty(), beside.first()) {
             (false, _) if self.is_next_hop(address) => (
@@ -103,7 +109,7 @@ impl Inspection<'_> {
 
     /// The MACs that have answered a TCP SYN or a ping after `since`, for a neighbour or for an address behind it. One
     /// stray ARP request gives an address another MAC, but a router that keeps a working MAC loses nothing.
-    fn working_macs(&self, address: IpAddr, since: Millis) -> BTreeSet<Mac> {
+    pub(super) fn working_macs(&self, address: IpAddr, since: Millis) -> BTreeSet<Mac> {
         let is_routed = |destination: IpAddr| {
             destination.is_ipv4() == address.is_ipv4()
                 && self.gateway.role(destination) == Role::Remote
@@ -142,6 +148,10 @@ impl Inspection<'_> {
             AgentMode::Paused => {
                 format!("{manual}; after `neighsteer resume` the mirror corrects followers' rows")
             }
+            AgentMode::Observing if self.evidence.group.routers().count() > METER_RATE => format!(
+                "{manual}; on a bridge with this many networks, OVN's meter can keep an announcement from some routers: \
+                 steer this node (--steer) if `neighsteer audit` says so"
+            ),
             AgentMode::Observing | AgentMode::StandingDown => manual,
         }
     }

@@ -410,7 +410,7 @@ fn dropped(
         (None, _) => return None,
     };
     let (bridge, networks) = (&group.bridge, networks_of(routers));
-    let effect = format!("their gateway routers resolve no new {family} neighbour");
+    let effect = format!("their gateway routers cannot resolve new {family} neighbours themselves");
     if traced.is_startup {
         return Some(Fault {
             what: format!(

@@ -104,3 +104,34 @@ fn stale_rows_are_no_incident_while_a_redirect_covers_all_packets_that_use_them(
     assert_eq!(incidents("172.18.0.1", A, &[A]), 0);
     assert_eq!(incidents("172.18.0.1", A, &[]), 1);
 }
+
+#[test]
+fn stale_rows_lead_to_steering_only_if_the_routers_can_exceed_the_meter() {
+    for (routers, is_advised) in [(25, false), (26, true)] {
+        let mut segment = Segment::new();
+        let follower = segment.group.followers[0].clone();
+        segment.group.followers.resize(routers - 1, follower);
+        segment.mode = AgentMode::Observing;
+        segment.learn("172.18.0.9", A, 2);
+        segment.answer("172.18.0.9", B, 1);
+        let [incident] = segment.pass(5).try_into().unwrap();
+        let advice = incident.issue.advice;
+        assert_eq!(advice.contains("--steer"), is_advised, "{advice}");
+    }
+}
+
+#[test]
+fn a_later_row_of_the_source_ends_old_mac_only_if_its_mac_is_from_an_uncounted_port() {
+    for (of_source, open) in [(A, 1), (B, 1), (Mac([0x52, 0, 0, 0, 0, 0xc]), 0)] {
+        let mut segment = Segment::new();
+        segment.learn("172.18.0.9", A, 3);
+        segment.answer("172.18.0.9", A, 1);
+        segment.pass(4);
+        segment.answer("172.18.0.9", B, 1);
+        segment.pass(5);
+        assert_eq!(segment.open()[0].0, Cause::OldMac);
+        segment.learn("172.18.0.9", of_source, 1);
+        segment.pass(10);
+        assert_eq!(segment.open().len(), open, "{of_source}");
+    }
+}

@@ -238,3 +238,30 @@ fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_r
         );
     }
 }
+
+#[test]
+fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
+    let (mut segment, gateway) = (Segment::new(), "172.18.0.1");
+    let networks = ["172.18.0.0/16".parse().unwrap()];
+    segment.group.on_link = Arc::new(OnLink::new(networks, [ip(gateway)]));
+    segment.learn(gateway, A, 3);
+    segment.answer(gateway, A, 1);
+    for _ in 0..4 {
+        segment.pass(1);
+        segment.request(ip(gateway), 2);
+    }
+    segment.pass(1);
+    for (forwarder, open) in [(B, 1), (A, 0)] {
+        segment.attempts = vec![Attempts {
+            address: ip("198.51.100.1"),
+            mac: forwarder,
+            count: 0,
+            first: segment.now.at,
+            last: segment.now.at,
+            has_answered: true,
+            silent_since: None,
+        }];
+        segment.pass(12);
+        assert_eq!(segment.open().len(), open, "{:?}", segment.open());
+    }
+}
