@@ -1,16 +1,25 @@
 //! What the probe does to the routers' rows, and what requests to the routers' MAC show.
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::IpAddr,
+    process::Stdio,
+    time::{Duration, Instant},
+};
 
+use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     control_plane::wait_for_refill,
-    lab::{FlowSet, Lab, Network},
-    responder::with_responders,
+    lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network},
+    responder::{reply, with_responders},
     tools::stdout,
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
 };
 
 use super::{OTHER, node, ping, run_why, succeed, why};
-use crate::rig::{Rig, eventually};
+use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// The routers' rows for an address whose MAC is not `mac`.
 fn others(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
@@ -73,6 +82,89 @@ fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
         })
         .unwrap();
     }
+}
+
+#[test]
+fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let (mac, ip) = (server.mac(), || rig.lab.node_netns().command("ip"));
+    let [address, _] = server.addresses();
+    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(20));
+    with_responders(&rig.lab, &firewall, delay, || {
+        eventually("the firewall's MAC on all routers", || {
+            let socket = rig
+                .lab
+                .external_netns()
+                .enter(|| PacketSocket::open(EXTERNAL_INTERFACE));
+            socket
+                .unwrap()
+                .unwrap()
+                .send(&reply(OTHER, address))
+                .unwrap();
+            let rows = rig.lab.mac_bindings(address).unwrap().len();
+            (rows == rig.lab.networks().count())
+                .then_some(())
+                .ok_or(rows)
+        });
+        let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
+        succeed(ip(), &entry);
+        let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
+        let known = stdout(ip().args(["neigh", "show", &address.to_string()]));
+        assert!(known.contains(&mac.to_string()), "{known}{text}");
+        assert!(text.contains(&format!("went to {OTHER} alone")), "{text}");
+    })
+    .unwrap();
+}
+
+#[test]
+fn two_commands_at_once_both_find_the_firewall_and_leave_the_routers_with_their_mac() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let [address, _] = server.addresses();
+    ping(&rig, 1, &address.to_string(), true);
+    rig.wait_for_bindings(address, &[0, 1, 2]);
+    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(300));
+    let outputs = with_responders(&rig.lab, &firewall, delay, || {
+        let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
+        let both = [(); 2].map(|()| command.stdout(Stdio::piped()).spawn().unwrap());
+        both.map(|why| why.wait_with_output().unwrap())
+    });
+    let mac = server.mac().to_string();
+    for output in outputs.unwrap() {
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("2 hosts answer"), "{text}");
+        assert!(text.contains(&format!("went to {mac} alone")), "{text}");
+    }
+    assert_eq!(others(&rig, address, &mac), [""; 0]);
+}
+
+#[test]
+fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let [address, _] = server.addresses();
+    ping(&rig, 1, &address.to_string(), true);
+    rig.wait_for_bindings(address, &[0, 1, 2]);
+    let listener = rig.lab.external_netns().enter(NeighborSocket::open);
+    let listener = listener.unwrap().unwrap();
+    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(600));
+    let output = with_responders(&rig.lab, &firewall, delay, || {
+        let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
+        let why = command.stderr(Stdio::piped()).spawn().unwrap();
+        let deadline = Instant::now() + TIMEOUT;
+        while !is_request(
+            &listener.next_either_way(deadline).unwrap().unwrap().2,
+            address,
+        ) {}
+        kill(Pid::from_raw(why.id().cast_signed()), Signal::SIGINT).unwrap();
+        why.wait_with_output().unwrap()
+    })
+    .unwrap();
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert!(errors.contains("a signal has ended the checks"), "{errors}");
+    assert_eq!(output.status.code(), Some(2));
+    assert_eq!(others(&rig, address, &server.mac().to_string()), [""; 0]);
 }
 
 #[test]

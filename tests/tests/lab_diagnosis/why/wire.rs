@@ -236,3 +236,14 @@ fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
         );
     });
 }
+
+#[test]
+fn a_reply_that_is_dropped_inside_br_int_does_not_lead_to_steering() {
+    let rig = node();
+    let peer = rig.lab.add_peer_node(1).unwrap();
+    let address = peer.ipv4();
+    let flow = "priority=60000,arp,arp_op=2,actions=drop";
+    rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
+    let texts = ["do not reach", "lost behind the patch port"];
+    why(&rig, &format!("tenant-1 {address}"), 1, &texts);
+}

@@ -6,6 +6,8 @@ use std::io;
 const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
 /// `NLM_F_ROOT | NLM_F_MATCH`.
 const DUMP: u16 = 0x100 | 0x200;
+/// `NLM_F_REPLACE`.
+const REPLACE: u16 = 0x100;
 const HEADER: usize = 16;
 const ATTRIBUTE_HEADER: usize = 4;
 /// `NLMSG_NOOP`.
@@ -38,6 +40,12 @@ impl Request {
     /// Requests every object that matches.
     pub(super) fn dump(mut self) -> Self {
         self.flags |= DUMP;
+        self
+    }
+
+    /// Overwrites an existing object, and creates none.
+    pub(super) fn replace(mut self) -> Self {
+        self.flags |= REPLACE;
         self
     }
 

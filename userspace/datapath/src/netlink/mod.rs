@@ -21,7 +21,7 @@ pub(crate) use link::xdp;
 pub use link::{Link, LinkTable};
 #[doc(hidden)]
 pub use link::{carrier, vlans};
-#[doc(hidden)]
-pub use neighbour::all_neighbours;
 pub use neighbour::neighbours;
+#[doc(hidden)]
+pub use neighbour::{all_neighbours, replace_neighbour};
 pub use watch::{LinkWatch, LinkWatchEnded};

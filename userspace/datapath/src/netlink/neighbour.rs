@@ -10,10 +10,15 @@ use super::{
     socket::query,
 };
 
+/// `RTM_NEWNEIGH`.
+const NEW_NEIGHBOUR: u16 = 28;
 /// `RTM_GETNEIGH`.
 const GET_NEIGHBOUR: u16 = 30;
 /// Length of `struct ndmsg`.
 const HEADER: usize = 12;
+/// `AF_INET` and `AF_INET6`.
+const IPV4: u8 = 2;
+const IPV6: u8 = 10;
 /// `NDA_DST`.
 const DESTINATION: u16 = 1;
 /// `NDA_LLADDR`.
@@ -41,6 +46,24 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
 /// If there is no such interface, or the kernel gives no list.
 pub fn all_neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
     in_states(interface, IN_USE | STALE)
+}
+
+/// Gives an existing entry another MAC. The entry becomes STALE, so the kernel confirms the MAC when it uses it.
+///
+/// # Errors
+/// If there is no such interface or entry, or the process lacks the capability `NET_ADMIN`.
+pub fn replace_neighbour(interface: &str, address: IpAddr, mac: Mac) -> io::Result<()> {
+    let (family, address) = match address {
+        IpAddr::V4(address) => (IPV4, address.octets().to_vec()),
+        IpAddr::V6(address) => (IPV6, address.octets().to_vec()),
+    };
+    let index = if_nametoindex(interface)?.to_ne_bytes();
+    let request = Request::new(NEW_NEIGHBOUR)
+        .replace()
+        .header(&[&[family, 0, 0, 0], &index, &STALE.to_ne_bytes(), &[0; 2]])
+        .attribute(DESTINATION, &address)
+        .attribute(LINK_ADDRESS, &mac.0);
+    query(SockProtocol::NetlinkRoute, &request).map(drop)
 }
 
 fn in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> {

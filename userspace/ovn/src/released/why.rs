@@ -93,6 +93,7 @@ impl Evidence<'_> {
             is_behind_uplink: false,
             is_standing_down: false,
             reply_flow: None,
+            is_reply_output: false,
             lacks_lease: false,
             no_flood: None,
         }

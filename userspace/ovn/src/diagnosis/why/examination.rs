@@ -236,6 +236,8 @@ if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP req
             _ => {
                 let advice = if reply.is_over_limit {
                     self.steer_advice("the bridge has too many routers for a fan-out")
+                } else if self.is_reply_output {
+                    "they are lost behind the patch port: look for a foreign flow on br-int and for a disabled router port".to_owned()
                 } else if is_steered {
                     self.steer_advice("the flow for replies leaves this router out")
                 } else if let Some(flow) = &self.reply_flow {

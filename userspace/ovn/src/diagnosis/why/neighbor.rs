@@ -56,6 +56,8 @@ pub struct Evidence<'a> {
     /// The first flow that outputs the neighbour's traced reply, or else the last flow that matches the reply. In `ovs-
     /// ofctl` syntax, with a long action list cut short.
     pub reply_flow: Option<String>,
+    /// Whether a flow of the bridge outputs the traced reply to the router's patch port.
+    pub is_reply_output: bool,
     /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
     pub lacks_lease: bool,
     /// Whether the agent leaves the bridge to another program.

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::{
@@ -49,6 +50,8 @@ pub(super) struct Examiner<'a> {
     pub(super) group: &'a BridgeGroup,
     pub(super) gateway: &'a Gateway,
     pub(super) router: &'a GatewayRouter,
+    /// Locked from a probe's first request until the routers have their MAC again.
+    pub(super) probing: &'a Mutex<()>,
 }
 
 impl<'a> Examiner<'a> {
@@ -105,6 +108,7 @@ impl<'a> Examiner<'a> {
             is_behind_uplink: reply.is_some(),
             is_standing_down,
             reply_flow: None,
+            is_reply_output: false,
             lacks_lease: false,
             no_flood: None,
         };
@@ -158,6 +162,8 @@ impl<'a> Examiner<'a> {
             steering: steering(&reply, request.as_ref()),
         };
         evidence.reply_flow = reply.deciding_flow();
+        evidence.is_reply_output =
+            reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
         evidence.no_flood = self.no_flood(evidence.reply).await;
         let deadline = Instant::now() + LEARNING_TIMEOUT;

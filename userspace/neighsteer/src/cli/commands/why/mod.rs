@@ -2,6 +2,8 @@
 
 mod examiner;
 mod frames;
+mod host_entry;
+mod lock;
 mod node_checks;
 mod probe;
 mod question;
@@ -20,6 +22,7 @@ use std::{
 
 use anyhow::{bail, ensure};
 use neighsteer_contract::why::Why;
+use tokio::sync::Mutex;
 
 use self::{examiner::Examiner, question::Question};
 use crate::{
@@ -31,6 +34,7 @@ use crate::{
         args::connection::{ConnectionArgs, StateArgs},
         client::source::{FromArgs, Source},
         output::{Finding, print::Output},
+        signals,
     },
     diagnosis::why::{
         Check, CheckedPath, Hop, OnWire, Outcome, Part, changes_note, check_route,
@@ -42,12 +46,12 @@ use crate::{
 /// The flags of `neighsteer why`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-This command probes the neighbour as arping and ndisc6 do: up to three requests from the node's address, which
-needs the capability NET_RAW. If the reply has another MAC than the router, up to seven more show whether routers
-share load. If the MAC that the routers have still answers, it gets the last request, so they keep it. The output
-names each row that the probe has changed. --passive sends nothing, and --from implies it.
+This command probes the neighbour as arping and ndisc6 do: up to three requests from the node's \
+address, which needs the capability NET_RAW. If the reply has another MAC than the router, up to seven more show \
+whether routers share load. If the MAC that the routers have still answers, it gets the last request, so they keep \
+it. The output names each row that the probe has changed. --passive sends nothing, and --from implies it.
 
-Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the
+Exit code 0 if every check passed, 1 if one failed, 2 if one could not be made. With --passive the \
 wire is unknown, which alone does not change the exit code.
 
 Examples:
@@ -84,7 +88,16 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     let limit =
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, (&args.connection, &args.state), limit, output)?;
-    let (report, neighbors) = examine(&args.question, &source).await?;
+    let (ended, probing) = (signals::ended()?, Mutex::new(()));
+    // A probe that is cut short could leave the routers with the MAC of a second host.
+    let interrupted = async {
+        ended.await;
+        probing.lock().await
+    };
+    let (report, neighbors) = tokio::select! {
+        examined = examine(&args.question, &source, &probing) => examined?,
+        _ = interrupted => bail!("a signal has ended the checks"),
+    };
     output.report(&report.json(), |output| report.print(&neighbors, output))?;
     // With `--passive` the wire is unknown by choice, which is no error.
     let is_passive = args.question.passive || source.bundle().is_some();
@@ -115,14 +128,18 @@ pub(crate) fn passive(
         is_by_http: true,
     };
     Box::pin(async move {
-        let (report, _) = examine(&question, &source).await?;
+        let (report, _) = examine(&question, &source, &Mutex::new(())).await?;
         Ok(serde_json::to_value(report.json())?)
     })
 }
 
 /// Runs the checks up to the first failure. Returns the report, and the route's neighbours: its next hops, or the
 /// address itself if it is on-link.
-async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Vec<IpAddr>)> {
+async fn examine(
+    args: &Question,
+    source: &Source,
+    probing: &Mutex<()>,
+) -> anyhow::Result<(Report, Vec<IpAddr>)> {
     let address = args.address;
     let is_of_no_host = address.is_loopback() || address.is_multicast() || address.is_unspecified();
     ensure!(
@@ -155,6 +172,7 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
         group,
         gateway,
         router,
+        probing,
     };
 
     let route = check_route(
@@ -172,6 +190,11 @@ async fn examine(args: &Question, source: &Source) -> anyhow::Result<(Report, Ve
     }
     let mut hops = Vec::new();
     for &neighbor in &route.neighbors {
+        let _lock = if args.passive || source.bundle().is_some() {
+            None
+        } else {
+            Some(lock::acquire(neighbor).await?)
+        };
         let wire = if route.is_by_host {
             let probed = examiner.wire(neighbor, None).await?;
             let mut checks = vec![probed.wire.check(group, gateway, neighbor)];

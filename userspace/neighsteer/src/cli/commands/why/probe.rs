@@ -10,6 +10,7 @@ use std::{
 use neighsteer_common::{Bytes, Recognised};
 use nix::net::if_::if_nametoindex;
 
+use super::host_entry::HostEntry;
 use crate::{
     datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket},
     diagnosis::incidents::ProbeReplies,
@@ -32,6 +33,8 @@ const MORE_REQUESTS: usize = 7;
 const MORE_IF_SAME: usize = 3;
 /// How long each extra request waits for replies, in ms. At this pace OVN's control-plane rate limit drops no reply.
 const MORE_TIMEOUT_MS: u64 = 150;
+/// About how long ovn-controller takes to turn a reply into flows on a small node, in ms.
+const LEARNING_MS: u64 = 100;
 /// The number of requests that show whether multicast frames are replies, and the wait for each in ms.
 const CONFIRMATIONS: u64 = 3;
 const CONFIRMATION_MS: u64 = 250;
@@ -75,6 +78,7 @@ pub(super) struct Prober<'a> {
     message: Neighbour,
     /// The VLAN of the bridge's own port, if that is an access port.
     access_vlan: Option<u16>,
+    pub(super) host: HostEntry,
 }
 
 /// The frames that claim the neighbour's address after requests to all hosts.
@@ -99,6 +103,7 @@ impl<'a> Prober<'a> {
             gateway,
             message: message(group, neighbor, tag)?,
             access_vlan,
+            host: HostEntry::read(&group.bridge, neighbor),
         })
     }
 
@@ -121,14 +126,6 @@ impl<'a> Prober<'a> {
         };
         let mut claims = session.claims.into_iter();
         Ok(claims.find(|claim| is_reply(&claim.received)))
-    }
-
-    /// Sends the request for all hosts to one MAC. A reply to a unicast NS need not name the MAC, and then does not
-    /// correct the host's neighbour table (RFC 4861, 7.2.4).
-    pub(super) fn solicit_from(&self, mac: Mac) -> io::Result<()> {
-        let mut frame = self.request()?;
-        frame.splice(..mac.0.len(), mac.0);
-        PacketSocket::open(&self.group.bridge)?.send(&frame)
     }
 
     /// Sends up to ten requests to all hosts, and blocks for up to 6 s. `bound` is the MAC of the router in question, and
@@ -198,7 +195,7 @@ struct Session<'a> {
     ports: Vec<usize>,
     /// The MAC that most routers have.
     usual: Option<Mac>,
-    /// How many more requests may go to `usual` alone: one for each request to all hosts.
+    /// How many more pairs of requests may go to `usual` alone: one for each request to all hosts.
     corrections: usize,
     last_request: Instant,
     claims: Vec<Claim>,
@@ -282,6 +279,10 @@ impl<'a> Session<'a> {
                 if !is_own || self.uplink.is_empty() {
                     self.correct(received.mac)?;
                 }
+                let repliers = Vec::from_iter(self.tally.repliers());
+                if repliers.len() > 1 {
+                    self.prober.host.restore(&repliers);
+                }
             }
             let is_new = self.claims.iter().all(|claim| claim.received != received);
             if is_new && self.claims.len() < MAX_FRAMES {
@@ -300,6 +301,9 @@ impl<'a> Session<'a> {
         match displaced {
             Some(usual) if self.corrections > 0 && self.tally.surplus() > 0 => {
                 self.corrections -= 1;
+                self.send_to(usual)?;
+                // OVN ignores that reply if its flows still have the usual MAC, and then installs the second host's.
+                self.listen(LEARNING_MS)?;
                 self.send_to(usual)
             }
             _ => Ok(()),

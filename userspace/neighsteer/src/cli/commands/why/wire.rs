@@ -1,4 +1,4 @@
-//! Probes a neighbour, and leaves the routers, or else the host, with the MAC that they had, if that MAC answers.
+//! Probes a neighbour, and leaves the routers and the host with the MAC that they had, if that MAC answers.
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
     agent::messages::Probe,
     audit::Fields,
     cli::client::{live, source::Source},
-    datapath::{netlink, read::now_ns},
+    datapath::read::now_ns,
     diagnosis::{
         incidents::BindingTable,
         why::{Check, OnWire, Part, RouterMacs, RowChange, restored_note, unicast_only},
@@ -39,8 +39,8 @@ pub(super) struct Probed {
     neighbor: IpAddr,
     /// The rows before the probe.
     before: RouterMacs,
-    /// The MAC in the host's neighbour table before the probe.
-    of_host: Option<Mac>,
+    /// A note if the probe has changed the host's neighbour entry.
+    host_change: Option<Check>,
     /// The MACs that routers may have learnt from the probe.
     macs: Vec<Mac>,
     kept: Option<Kept>,
@@ -61,7 +61,7 @@ impl Probed {
             reply: None,
             neighbor,
             before: RouterMacs::default(),
-            of_host: None,
+            host_change: None,
             macs: Vec::new(),
             kept: None,
         }
@@ -69,6 +69,7 @@ impl Probed {
 
     /// Adds to a neighbour's checks what the requests to the routers' MAC have shown.
     pub(super) fn amend(&self, mut checks: Vec<Check>) -> Vec<Check> {
+        checks.extend(self.host_change.clone());
         match self.kept {
             Some(kept) if kept.has_rival => checks.push(restored_note(self.neighbor, kept.mac)),
             Some(kept) => {
@@ -128,7 +129,8 @@ impl Examiner<'_> {
             address: neighbor,
             began_ns: now_ns(),
         };
-        let probed = match self.probe(&prober, neighbor, bound, before) {
+        let _probing = self.probing.lock().await;
+        let mut probed = match self.probe(&prober, neighbor, bound, before) {
             Ok(probed) => probed,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let reason = "this process lacks the capability NET_RAW".to_owned();
@@ -154,6 +156,7 @@ impl Examiner<'_> {
         }
         running::report_probe(self.source, probe).await;
         self.restore_rows(&prober, &probed).await?;
+        probed.host_change = prober.host.note(&probed.macs);
         Ok(probed)
     }
 
@@ -166,9 +169,9 @@ impl Examiner<'_> {
         before: RouterMacs,
     ) -> io::Result<Probed> {
         // In local gateway mode the host routes the pods' packets, so no router may have the MAC.
-        let (mut in_use, of_host) = (before.by_use(bound), self.host_mac(neighbor));
+        let mut in_use = before.by_use(bound);
         if in_use.is_empty() {
-            in_use.extend(of_host);
+            in_use.extend(prober.host.former);
         }
         let replies = prober.broadcast(bound, in_use.first().copied())?;
         let (mut claims, mut macs, mut kept) = (replies.claims, replies.macs, None);
@@ -195,34 +198,28 @@ impl Examiner<'_> {
             reply: (claims.iter().find(is_reply)).and_then(|claim| claim.frame.clone()),
             neighbor,
             before,
-            of_host,
+            host_change: None,
             macs,
             kept,
         })
     }
 
-    /// Repeats the request to the routers' former MAC while a row or the host has the MAC of another reply. Linux
-    /// ignores a correction within a second of the change.
+    /// Repeats the request to the routers' former MAC while a row has the MAC of another reply.
     async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<()> {
         let Some(Kept { mac, .. }) = probed.kept.filter(|kept| kept.has_rival) else {
             return Ok(());
         };
+        // The host may have had another MAC than the routers, and it learns from the replies that restore their rows.
+        prober.host.restore(&probed.macs);
         for _ in 0..MAX_READS {
             sleep(RESTORE_PAUSE).await;
             let rows = self.router_macs(probed.neighbor).await?;
             let changes = rows.changes_since(&probed.before, &probed.macs);
-            let has_host_moved = probed.of_host == Some(mac)
-                && (self.host_mac(probed.neighbor)).is_some_and(|now| now != mac);
-            let are_rows_restored = changes.iter().all(|change| change.new == mac);
-            if are_rows_restored && !has_host_moved {
+            if changes.iter().all(|change| change.new == mac) {
                 break;
             }
-            if has_host_moved {
-                prober.solicit_from(mac)?;
-            }
-            if !are_rows_restored {
-                prober.unicast(mac)?;
-            }
+            prober.unicast(mac)?;
+            prober.host.restore(&probed.macs);
         }
         Ok(())
     }
@@ -241,12 +238,6 @@ impl Examiner<'_> {
             sleep(POLL_INTERVAL).await;
         }
         Ok(rows.changes_since(&probed.before, &probed.macs))
-    }
-
-    /// The MAC in the host's neighbour table; `None` also if the bridge has no interface here.
-    fn host_mac(&self, neighbor: IpAddr) -> Option<Mac> {
-        let neighbours = netlink::all_neighbours(&self.group.bridge).ok()?;
-        neighbours.get(&neighbor).copied()
     }
 
     async fn router_macs(&self, neighbor: IpAddr) -> anyhow::Result<RouterMacs> {

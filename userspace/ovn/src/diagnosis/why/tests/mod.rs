@@ -55,6 +55,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         is_behind_uplink: false,
         is_standing_down: false,
         reply_flow: None,
+        is_reply_output: false,
         lacks_lease: false,
         no_flood: None,
     };
