@@ -185,6 +185,21 @@ fn why_runs_on_the_pods_node_and_tells_its_fault_from_that_of_the_segment() {
 }
 
 #[test]
+fn audit_prints_the_verdict_of_a_bridge_that_is_not_steered() {
+    let plugin = Plugin::new(cluster(1, |_, words| match words[0] {
+        "audit" => {
+            let need = json!({"answer": "yes", "summary": "needs steering"});
+            let verdict = json!({"limit": "below", "description": "", "need": need});
+            let audit =
+                json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
+            prints(&json!([audit]), 0)
+        }
+        _ => older(words),
+    }));
+    (plugin.run("audit")).expect(0, &["node-000: br-ex needs steering"]);
+}
+
+#[test]
 fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way() {
     let audit = |lookups: u32, routers: u32| {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});

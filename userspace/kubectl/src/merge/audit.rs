@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use neighsteer_contract::audit::Audit;
+use neighsteer_contract::{
+    audit::Audit,
+    need::{Answer, Need},
+};
 use serde::Serialize;
 
 use super::{Coverage, Report, cell, grouped, section, table};
@@ -29,6 +32,8 @@ struct Bridge {
     /// The first findings; `findings_left_out` counts the rest.
     findings: Vec<Text>,
     findings_left_out: usize,
+    /// `None` from an agent of release 0.3.0 or before.
+    need: Option<Need>,
 }
 
 impl From<Audit> for Bridge {
@@ -39,6 +44,7 @@ impl From<Audit> for Bridge {
             steered: audit.steered,
             resubmits: audit.lookups.iter().map(|frame| frame.lookups).max(),
             findings_left_out: audit.findings.left_out,
+            need: audit.verdict.and_then(|verdict| verdict.need),
             // An older agent has only a finding's name in its JSON.
             findings: (audit.descriptions).map_or_else(|| names.collect(), |texts| texts.kept),
         }
@@ -75,6 +81,14 @@ impl Report for AuditReport {
             ]
         });
         let mut lines = table(&header, header.len(), rows);
+        let mut verdicts = Vec::new();
+        for (node, _, Bridge { bridge, need, .. }) in self.bridges() {
+            if let Some(need) = need.as_ref().filter(|need| need.answer != Answer::Steered) {
+                verdicts.push((node, Text::new(format!("{bridge} {}", need.summary))));
+            }
+        }
+        let verdicts = verdicts.iter().map(|(node, text)| (*node, text));
+        lines.extend(section("verdicts:", grouped(verdicts, is_wide)));
         for (heading, has_fault, is_steered) in [
             ("findings:", true, None),
             (
