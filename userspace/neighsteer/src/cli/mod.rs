@@ -40,14 +40,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 Examples:
   neighsteer agent                 observe: attach to the uplink and count
   neighsteer agent --steer         steer and mirror
-  neighsteer agent --steer --dry-run   print what that would write
   neighsteer stats                 what the eBPF program has counted
   neighsteer incidents             what is wrong on the external network
   neighsteer neighbors             the hosts there, with their MACs
   neighsteer events                ARP and NDP events, as they come
   neighsteer why blue 172.18.0.9   why a network cannot reach an address
   neighsteer bindings              which followers lack which binding
-  neighsteer audit                 where a bridge differs from the design
+  neighsteer audit                 whether this node needs steering
   neighsteer doctor                what the agent would lack here
   neighsteer bundle                record the node in one file, for a bug report
   neighsteer cleanup               remove neighsteer's changes from the node
@@ -122,7 +121,7 @@ enum Command {
     /// This command reads the databases once and writes nothing. A running agent adds how the followers resolve
     /// node IPs.
     Topology(commands::topology::TopologyArgs),
-    /// Check each bridge against the resubmit limit and the design
+    /// Say whether each bridge needs steering, and how it differs from the design
     ///
     /// The design is OKEP-6691 with steering on. This command reads flows (with any cookie), port flags, the
     /// forwarding table and addresses of every bridge that gateway routers share. It traces the fields of four
