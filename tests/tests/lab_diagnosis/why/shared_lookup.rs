@@ -88,10 +88,11 @@ fn a_mac_that_followers_keep_after_a_stray_frame_is_no_fault() {
     let (rig, _agent) = node(&[], "active");
     ping(&rig, 0, &GATEWAY_IPV4.to_string(), true);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
-    let stray = who_has(OTHER, GATEWAY_IPV4, NODE_IPV4);
-    rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
+    let stray = [who_has(OTHER, GATEWAY_IPV4, NODE_IPV4)];
     let state = rig.lab.state_directory().display().to_string();
     expect(0, &["several MACs answer"], || {
+        // The gateway's own next request, about 5 s after the ping, gives the source the right MAC again.
+        rig.lab.send_from_outside(&stray, Duration::ZERO).unwrap();
         rig.run(&["bindings", "--state-dir", &state])
     });
 }
