@@ -98,7 +98,7 @@ impl FollowerReplies {
                 .iter()
                 .all(|visit| visit.to_controller == 0);
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
-        // After a reply that arrives, no further one is traced.
+        // After a reply that arrives, a further one may not be traced.
         let earlier = reply.frames.iter().map(|(other, _)| *other);
         let earlier = Vec::from_iter(earlier.take_while(|other| *other != kind));
         if is_lost {

@@ -203,14 +203,15 @@ impl Traces {
         }
     }
 
-    /// Stores the trace of one of these replies, and returns whether the reply is lost.
+    /// Stores the trace of one of these replies, and returns whether to trace the follower's next kind of reply. That is
+    /// only worth its cost while some follower loses replies.
     pub fn insert_follower(
         &mut self,
         reply: &FollowerReply,
         kind: TrafficKind,
         translation: &Translation,
     ) -> bool {
-        self.followers.insert(reply, kind, translation)
+        self.followers.insert(reply, kind, translation) || self.followers.has_losses()
     }
 
     /// After a single check of a steered bridge: a note if that check has left followers out.
