@@ -139,6 +139,22 @@ fn load_sharing(mode: Mode) {
 }
 
 #[test]
+fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
+    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let macs = hosts(&rig, "lo").map(|host| host.mac());
+    // The first reply has the other MAC.
+    let entry = format!(
+        "neigh replace {SHARED} lladdr {} dev br-ex nud stale",
+        macs[1]
+    );
+    let mut ip = rig.lab.node_netns().command("ip");
+    assert!(ip.args(entry.split(' ')).status().unwrap().success());
+    with_replies_in_turn(&rig, (1, macs), || {
+        assert_eq!(wrong(&rig, &["tenant-1", &SHARED.to_string()]), None);
+    });
+}
+
+#[test]
 fn routers_that_reply_in_turn_are_healthy_for_an_observer_and_for_why() {
     load_sharing(Mode::Observing);
 }

@@ -173,7 +173,9 @@ impl Examiner<'_> {
         if in_use.is_empty() {
             in_use.extend(prober.host.former);
         }
-        let replies = prober.broadcast(bound, in_use.first().copied())?;
+        // Further requests for the usual MAC show load sharing, also if this router has no row.
+        let usual = in_use.first().copied();
+        let replies = prober.broadcast(bound.or(usual), usual)?;
         let (mut claims, mut macs, mut kept) = (replies.claims, replies.macs, None);
         for mac in in_use.into_iter().take(MAX_MACS) {
             let has_rival = macs.iter().any(|other| *other != mac);
