@@ -120,7 +120,13 @@ impl Inspection<'_> {
                 u64::try_from(age.as_millis() * u128::from(PROBE_INTERVAL_SIXTEENTHS) / 16)
                     .unwrap_or(u64::MAX)
             });
-            let rounds = period_ms.and_then(|period| series.span_ms().checked_div(period));
+            // A busy node sends a round late, which shortens the time to the next.
+            let rounds = period_ms.and_then(|period| {
+                series
+                    .span_ms()
+                    .saturating_add(period / 2)
+                    .checked_div(period)
+            });
             let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
             self.bindings.is_some() && series.requests - series.untimed > probes
         };

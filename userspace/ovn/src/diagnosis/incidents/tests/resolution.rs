@@ -65,6 +65,16 @@ fn probes_of_unused_rows_for_a_host_that_is_gone_are_no_incident_and_a_pods_requ
 }
 
 #[test]
+fn a_first_round_of_probes_that_is_late_and_spans_two_readings_is_no_incident() {
+    let mut segment = aging();
+    segment.learn(HOST, A, 3);
+    for requests in [1, 2, 3, 3, 3] {
+        segment.request(ip(HOST), requests);
+        assert_eq!(segment.pass(1), []);
+    }
+}
+
+#[test]
 fn probes_that_a_stall_has_put_into_one_reading_are_no_incident() {
     let mut segment = aging();
     segment.learn(HOST, A, 1);
