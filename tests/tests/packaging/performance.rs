@@ -238,7 +238,7 @@ fn the_readme_has_the_figures_of_the_committed_run() {
         let cells: Vec<String> = variants.iter().map(cell).collect();
         expect(chart, &cells);
     }
-    let sizes = [X::Size(50), X::Size(500), X::from("50 with services")];
+    let sizes = ["50", "500", "50 with services"].map(X::from);
     for (chart, variant, digits) in [
         ("rest-agent-memory", variant::DEFAULT, 0_usize),
         ("rest-agent-cpu", variant::DEFAULT, 1),
