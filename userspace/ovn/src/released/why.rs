@@ -94,6 +94,7 @@ impl Evidence<'_> {
             is_standing_down: false,
             reply_flow: None,
             is_reply_output: false,
+            is_managers_flow: false,
             lacks_lease: false,
             no_flood: None,
         }

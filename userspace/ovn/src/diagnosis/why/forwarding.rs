@@ -73,13 +73,15 @@ impl Evidence<'_> {
         let (bridge, reply) = (&self.group.bridge, self.reply);
         let is_delivered = reply.router || reply.source;
         let is_never_learnt = !reply.is_switched && !mac.is_multicast();
+        // Up to v1.3, ovnkube-node floods every NA. So a healthy bridge never learns a virtual router's MAC from one.
+        let is_usual = self.is_managers_flow && !reply.is_over_limit;
         let flow = self.reply_flow.as_ref().map(|flow| format!(" ({flow})"));
         let flow = flow.unwrap_or_default();
         let cause = format!(
             "the flow that takes its replies lacks NORMAL{flow}, so the bridge does not learn it"
         );
         match (self.egress.is_switched, is_never_learnt) {
-            (true, true) if is_delivered => Part::Forwarding.wrong(
+            (true, true) if is_delivered && !is_usual => Part::Forwarding.wrong(
                 format!("{bridge} floods every packet for {mac}: {cause}"),
                 self.steer_advice("the flow for replies must end with NORMAL"),
             ),

@@ -58,6 +58,8 @@ pub struct Evidence<'a> {
     pub reply_flow: Option<String>,
     /// Whether a flow of the bridge outputs the traced reply to the router's patch port.
     pub is_reply_output: bool,
+    /// Whether `reply_flow` is ovnkube-node's.
+    pub is_managers_flow: bool,
     /// Whether the trace of the router's request shows that no agent holds the resolver's lease.
     pub lacks_lease: bool,
     /// Whether the agent leaves the bridge to another program.

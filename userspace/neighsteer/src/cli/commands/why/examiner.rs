@@ -109,6 +109,7 @@ impl<'a> Examiner<'a> {
             is_standing_down,
             reply_flow: None,
             is_reply_output: false,
+            is_managers_flow: false,
             lacks_lease: false,
             no_flood: None,
         };
@@ -162,6 +163,7 @@ impl<'a> Examiner<'a> {
             steering: steering(&reply, request.as_ref()),
         };
         evidence.reply_flow = reply.deciding_flow();
+        evidence.is_managers_flow = reply.is_decided_by_manager();
         evidence.is_reply_output =
             reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);

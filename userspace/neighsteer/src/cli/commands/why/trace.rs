@@ -8,7 +8,7 @@ use crate::{
     audit::{DatapathPorts, Delivery, PortNames, Step, Translation},
     cli::client::source::Control,
     diagnosis::why::Steering,
-    plan::{COOKIE, RESOLVER_LEASE, STEERING_PRIORITY},
+    plan::{COOKIE, MANAGER_COOKIE, RESOLVER_LEASE, STEERING_PRIORITY},
     topology::{BridgeGroup, GatewayRouter},
 };
 
@@ -72,16 +72,23 @@ impl Trace {
                 .any(|step| step.table == RESOLVER_LEASE.table && step.priority.is_none())
     }
 
-    /// The text of the first matched flow that outputs the frame, or else of the last matched flow; `None` if none
-    /// matched.
-    pub(super) fn deciding_flow(&self) -> Option<String> {
+    /// The first matched flow that outputs the frame, or else the last matched flow; `None` if none matched.
+    fn deciding_step(&self) -> Option<&Step> {
         let is_output = |action: &String| {
             action.starts_with("output:")
                 || ["NORMAL", "FLOOD", "LOCAL", "ALL"].contains(&&**action)
         };
         let outputs = self.steps().find(|step| step.actions.iter().any(is_output));
-        let step =
-            outputs.or_else(|| self.steps().filter(|step| step.priority.is_some()).last())?;
+        outputs.or_else(|| self.steps().filter(|step| step.priority.is_some()).last())
+    }
+
+    pub(super) fn is_decided_by_manager(&self) -> bool {
+        (self.deciding_step()).is_some_and(|step| step.cookie == MANAGER_COOKIE)
+    }
+
+    /// The text of the deciding flow.
+    pub(super) fn deciding_flow(&self) -> Option<String> {
+        let step = self.deciding_step()?;
         let (table, priority, cookie) = (step.table, step.priority?, step.cookie.0);
         let matched = [format!("priority={priority}"), step.matched.clone()].join(",");
         let mut actions = Vec::from_iter(step.actions.iter().take(MAX_ACTIONS).map(String::as_str));

@@ -56,6 +56,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         is_standing_down: false,
         reply_flow: None,
         is_reply_output: false,
+        is_managers_flow: false,
         lacks_lease: false,
         no_flood: None,
     };
@@ -75,6 +76,26 @@ fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
             });
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
+    }
+}
+
+#[test]
+fn flooded_packets_are_no_fault_if_ovnkubes_own_flow_causes_that_within_the_limit() {
+    for (is_managers_flow, is_over_limit, expected) in [
+        (true, false, Outcome::Ok),
+        (true, true, Outcome::Wrong),
+        (false, false, Outcome::Wrong),
+    ] {
+        let checks = checks(|evidence| {
+            (evidence.port, evidence.egress.is_switched) = (None, true);
+            (evidence.reply.router, evidence.reply.is_switched) = (true, false);
+            evidence.reply.is_over_limit = is_over_limit;
+            evidence.after = [Some(A); 2];
+            evidence.is_managers_flow = is_managers_flow;
+        });
+        assert_eq!(verdict(&checks), expected, "{checks:?}");
+        let is_named = |check: &Check| check.found.contains("floods every packet");
+        assert!(checks.iter().any(is_named), "{checks:?}");
     }
 }
 
