@@ -122,6 +122,7 @@ fn the_node_sends_no_more_requests_than_without_the_agent() {
 /// reply in the row's first second would decide by chance whether the row lives for one threshold or two.
 fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
     for _ in 0..5 {
+        // The pace of the pings is the test's input: they must span two of OVN's whole seconds.
         thread::sleep(Duration::from_millis(400));
         for host in hosts {
             rig.ping(Network(1), *host);

@@ -296,6 +296,7 @@ pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_p
     for host in hosts {
         send_request(&rig, host, false);
     }
+    // The stall's length is the test's input. No condition marks a timeout that must not fire.
     thread::sleep(STALL);
     let has_moved = hosts.map(|host| has_mac(&rig, Network(1), host, OTHER));
     signal(Signal::SIGCONT);
