@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::ops::AddAssign;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::faults::{Fault, Faults};
-use super::history::{Address, AgentStep, History, Networks, Step, USUAL_UDNS};
+use super::history::{Address, AgentStep, History, Networks, Step, USUAL_THRESHOLD, USUAL_UDNS};
 use super::node::Node;
 use crate::lab::Network;
 
@@ -18,6 +19,9 @@ const INCIDENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LAST_LOOK: u8 = 5;
 /// Replacements of the flows a second, throughout each history.
 const CHURN: u8 = 8;
+/// How often a control is played at most. Which of two replies a router keeps is a race, so a loss may show in only half of
+/// the plays.
+const CONTROLS: usize = 6;
 const ALL: [Fault; 4] = [
     Fault::NoOwner,
     Fault::TwoOwners,
@@ -32,6 +36,8 @@ pub struct Diagnoses {
     pub answers: [usize; 3],
     /// Losses that an incident named in time.
     pub named_losses: usize,
+    /// Losses after `why` that a control without `why` had too.
+    pub losses_without_why: usize,
     /// Each statement that was false or missing, with its step's index.
     pub false_ones: Vec<(usize, String)>,
     /// False ones that a rerun did not show.
@@ -44,6 +50,7 @@ impl AddAssign for Diagnoses {
             *sum += count;
         }
         self.named_losses += other.named_losses;
+        self.losses_without_why += other.losses_without_why;
         self.unconfirmed.extend(other.unconfirmed);
         self.false_ones.extend(other.false_ones);
     }
@@ -55,10 +62,21 @@ impl fmt::Display for Diagnoses {
         let count = self.false_ones.len();
         write!(
             f,
-            "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; false: {count}, and {} not confirmed",
+            "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; losses also without why: {}; false: {count}, and {} not confirmed",
+            self.losses_without_why,
             self.unconfirmed.len()
         )
     }
+}
+
+/// Networks that got a reply before `why`, and none afterwards.
+struct Harm {
+    /// The step's index.
+    index: usize,
+    address: Address,
+    networks: Networks,
+    /// How long `why` took.
+    time: Duration,
 }
 
 /// Plays a history on one lab.
@@ -68,8 +86,40 @@ impl fmt::Display for Diagnoses {
 pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     // `why` and an incident are about one address.
     let history = &history.keeping(|_, step| !step.address().is_some_and(Address::is_block));
+    let (mut result, harms) = play(node, history, None)?;
+    for mut harm in harms {
+        // Routers refresh their rows by broadcast, and so learn a proxy's MAC without `why` too.
+        for _ in 0..CONTROLS {
+            let (_, losses) = play(node, history, Some(&harm))?;
+            for loss in losses.iter().filter(|loss| loss.index == harm.index) {
+                harm.networks = &harm.networks - &loss.networks;
+            }
+            if harm.networks.is_empty() {
+                break;
+            }
+        }
+        if harm.networks.is_empty() {
+            result.losses_without_why += 1;
+        } else {
+            let (lost, address) = (harm.networks, harm.address);
+            let text = format!("networks {lost:?} reached {address} before why, and no longer do");
+            result.false_ones.push((harm.index, text));
+        }
+    }
+    Ok(result)
+}
+
+/// With `control`, that step waits instead of running `why`.
+fn play(
+    node: &mut Node,
+    history: &History,
+    control: Option<&Harm>,
+) -> Result<(Diagnoses, Vec<Harm>)> {
     node.reset(history)?;
     let mut play = Play {
+        control,
+        harms: Vec::new(),
+        has_timers: history.threshold < USUAL_THRESHOLD,
         drops_before: node.fan_out_drops()?,
         node,
         addresses: history.addresses().into_iter().collect(),
@@ -99,11 +149,15 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         }
     }
     play.step(&Step::Churn(0))?;
-    Ok(play.result)
+    Ok((play.result, play.harms))
 }
 
 struct Play<'a> {
     node: &'a mut Node,
+    control: Option<&'a Harm>,
+    harms: Vec<Harm>,
+    /// Whether routers refresh their rows during the history.
+    has_timers: bool,
     addresses: Vec<Address>,
     faults: Faults,
     /// The addresses whose answers the eBPF program has seen. `cleanup` removes its maps.
@@ -133,9 +187,14 @@ impl Play<'_> {
             .collect())
     }
 
-    /// Whether the fan-out to many networks has exceeded OVN's meter: a fault that no step injects.
+    /// Whether the fan-out has exceeded OVN's meter: a fault that no step injects. With few networks, that takes two
+    /// replies to each refresh of the routers: 4 requests, 8 replies and 32 copies at once.
     fn is_rate_limited(&self) -> Result<bool> {
-        Ok(self.node.udns() > USUAL_UDNS && self.node.fan_out_drops()? > self.drops_before)
+        let mut addresses = self.addresses.iter();
+        let has_two_replies = self.has_timers
+            && addresses.any(|address| self.faults.has(*address, &[Fault::TwoOwners]));
+        Ok((self.node.udns() > USUAL_UDNS || has_two_replies)
+            && self.node.fan_out_drops()? > self.drops_before)
     }
 
     fn is_false(&mut self, text: String) {
@@ -151,12 +210,19 @@ impl Play<'_> {
         }
         let network = *lost.first().or(networks.last()).context("no network")?;
         let destination = self.node.numbering().destination(address).to_string();
-        let (answer, code) =
-            self.node
-                .json(&["why", &Network(network.into()).name(), &destination])?;
+        let start = Instant::now();
+        let (answer, code) = match self.control.filter(|harm| harm.index == self.index) {
+            Some(harm) => {
+                // The wait is the control's input: OVN's timers run as long as during `why`.
+                thread::sleep(harm.time);
+                (Value::Null, 2)
+            }
+            None => (self.node).json(&["why", &Network(network.into()).name(), &destination])?,
+        };
+        let time = start.elapsed();
         let lost_after = self.ping_until_named(address, networks)?;
         if pings_first {
-            self.check_unharmed(address, lost_after.difference(&lost).copied().collect())?;
+            self.check_unharmed(address, &lost_after - &lost, time)?;
         }
         let is_lost = lost_after.contains(&network);
         *self
@@ -222,15 +288,23 @@ impl Play<'_> {
     }
 
     /// These networks got a reply before `why`, and none right after it. Their loss must not last.
-    fn check_unharmed(&mut self, address: Address, networks: Networks) -> Result<()> {
+    fn check_unharmed(
+        &mut self,
+        address: Address,
+        networks: Networks,
+        time: Duration,
+    ) -> Result<()> {
         if networks.is_empty() {
             return Ok(());
         }
-        let lost = self.step(&Step::Ping(address, networks, 1))?;
-        if !lost.is_empty() {
-            self.is_false(format!(
-                "networks {lost:?} reached {address} before why, and no longer do"
-            ));
+        let networks = self.step(&Step::Ping(address, networks, 1))?;
+        if !networks.is_empty() {
+            self.harms.push(Harm {
+                index: self.index,
+                address,
+                networks,
+                time,
+            });
         }
         Ok(())
     }
