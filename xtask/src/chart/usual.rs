@@ -22,6 +22,7 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     chart.own_values_of_a_kind_go_first()?;
     chart.empty_keys_have_their_defaults()?;
     chart.null_removes_the_limits()?;
+    chart.the_default_request_shrinks_to_a_smaller_limit()?;
     chart.an_ipv6_address_needs_no_brackets()?;
     chart.steer_is_the_one_switch()?;
     chart.an_upgrade_surges()?;
@@ -205,6 +206,19 @@ impl Chart<'_> {
             "/spec/template/spec/containers/0/resources",
             &fields,
         )
+    }
+
+    /// 0.3.0 requested 40Mi, so its users may have such a limit.
+    fn the_default_request_shrinks_to_a_smaller_limit(&self) -> anyhow::Result<()> {
+        let values = json!({ "resources": { "limits": { "memory": "48Mi" } } });
+        for values in [json!({ "neighsteer-node": values }), values] {
+            self.expect(
+                &values,
+                "/spec/template/spec/containers/0/resources",
+                &[("requests/memory", json!("48Mi"))],
+            )?;
+        }
+        Ok(())
     }
 
     fn an_ipv6_address_needs_no_brackets(&self) -> anyhow::Result<()> {

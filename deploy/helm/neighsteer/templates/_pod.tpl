@@ -126,6 +126,13 @@
 {{- $_ := set $resources.limits "memory" $request }}
 {{- end }}
 {{- end }}
+{{- /* Likewise the default request shrinks to a smaller limit. */}}
+{{- $request = ($resources.requests | default dict).memory }}
+{{- if and $limit (eq (toString $request) $defaults.requests.memory) (not ($given.requests | default dict).memory) }}
+{{- if gt (include "neighsteer.number" $request | float64) (include "neighsteer.number" $limit | float64) }}
+{{- $_ := set $resources.requests "memory" $limit }}
+{{- end }}
+{{- end }}
 {{- toYaml $resources }}
 {{- end }}
 
