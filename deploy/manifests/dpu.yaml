@@ -1,4 +1,4 @@
-# Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
+# eBPF programs, meters and static bindings stay when the DaemonSet is deleted: see docs/rollout.md, "Remove".
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -130,7 +130,7 @@ spec:
         - name: state
           hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
 ---
-# Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
+# eBPF programs, meters and static bindings stay when the DaemonSet is deleted: see docs/rollout.md, "Remove".
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -271,7 +271,7 @@ spec:
         - name: state
           hostPath: { path: /run/neighsteer, type: DirectoryOrCreate }
 ---
-# Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
+# eBPF programs, meters and static bindings stay when the DaemonSet is deleted: see docs/rollout.md, "Remove".
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -1,4 +1,4 @@
-# Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
+# eBPF programs, meters and static bindings stay when the DaemonSet is deleted: see docs/rollout.md, "Remove".
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -20,7 +20,7 @@
 {{- range include "neighsteer.warnings" $ | fromJsonArray }}
 # WARNING: {{ . }}
 {{- end }}
-# Flows and pins stay when the DaemonSet is deleted: see docs/rollout.md, "Upgrade and removal".
+# eBPF programs, meters and static bindings stay when the DaemonSet is deleted: see docs/rollout.md, "Remove".
 apiVersion: apps/v1
 kind: DaemonSet
 {{ include "neighsteer.metadata" (dict "top" $.Values "suffix" $suffix "labels" (merge (dict "k8s-app" "neighsteer") $dpf.labels) "annotations" $dpf.annotations) }}

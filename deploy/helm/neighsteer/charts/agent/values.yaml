@@ -17,5 +17,5 @@ resources:
     cpu: 10m
     memory: 64Mi
   limits:
-    # With 500 networks and 500 nodes, the agent needs about 200Mi.
+    # The agent's memory grows with the numbers of networks and nodes.
     memory: 512Mi
