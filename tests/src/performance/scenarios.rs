@@ -77,13 +77,14 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
 ];
 
 /// The charts and tables of docs/reference/performance.md: those that help a user decide. The HTML report has all.
-pub(super) const MANUAL: [&str; 15] = [
+pub(super) const MANUAL: [&str; 16] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
     "ping-new-nothing",
     "ping-together-nothing",
     "ping-new-burst",
+    "ping-paired-nothing",
     "hosts-retries",
     "hosts-rows",
     "rest-vswitchd",
@@ -134,7 +135,8 @@ pub const SCENARIOS: &[Scenario] = &[
                come from the first seven UDNs, which the fan-out reaches at any size. The connection during a burst uses TCP too, \
                and the burst exceeds OVN's meter. Times include retries.\n\n\
                A reply that misses an iteration of ovn-controller waits for the next one, so single pings differ by a factor of \
-               two or more. If the ranges of two variants overlap, their ratio can be very different in the next run.",
+               two or more. If the ranges of two variants overlap, their ratio can be very different in the next run. \
+               Alternating pings stop the agent for every other ping, and give the most reliable ratio.",
         details: "The variants differ only in the program that writes the routers' MAC bindings. The time of a connection runs until \
                the host's reset.",
         charts: &[
@@ -182,8 +184,8 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Many networks and many hosts",
         text: "On the run's largest node, the source learns as many hosts as there are UDNs, and at least 30. Half of them have \
                IPv6. The pods of five UDNs then open 20 pools of 20 simultaneous TCP connections, each to a host that its network \
-               has never used. `MAC_Binding` should have a row for each host, for each of the two next hops on each router, and \
-               for each of these 20 pairs.",
+               has never used. `MAC_Binding` needs a row for each host, for each of the two next hops on each router, and \
+               for each of these 20 pairs. The table counts all of the node's rows.",
         details: "The pairs stay in use for another 8 s. CPU time covers all of this. At the end, the pods ping ten other known hosts \
                once. The reference mirror learns only these ten, because it copies every host to every router.",
         charts: &[
@@ -236,7 +238,7 @@ pub const SCENARIOS: &[Scenario] = &[
                MAC by gratuitous ARP. The time runs until the pod's packets on the wire have the new MAC and keep it.\n\n\
                The reference mirror only writes rows. The agent also redirects packets on the bridge until ovn-controller has \
                applied the row. With legacy, OVN's meter and the resubmit limit keep the announcement from most routers of a large \
-               node, depending on the order of the ports.",
+               node. The order of the ports decides whether the measured network is among them.",
         details: "Every router has a row for the gateway. Each variant has three failovers, or stops at the first one that the pod \
                does not follow.",
         charts: &[
