@@ -146,25 +146,27 @@ fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
     let [address, _] = server.addresses();
     ping(&rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
-    let listener = rig.lab.external_netns().enter(NeighborSocket::open);
-    let listener = listener.unwrap().unwrap();
-    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(600));
-    let output = with_responders(&rig.lab, &firewall, delay, || {
-        let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
-        let why = command.stderr(Stdio::piped()).spawn().unwrap();
-        let deadline = Instant::now() + TIMEOUT;
-        while !is_request(
-            &listener.next_either_way(deadline).unwrap().unwrap().2,
-            address,
-        ) {}
-        kill(Pid::from_raw(why.id().cast_signed()), Signal::SIGINT).unwrap();
-        why.wait_with_output().unwrap()
-    })
-    .unwrap();
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(errors.contains("a signal has ended the checks"), "{errors}");
-    assert_eq!(output.status.code(), Some(2));
-    assert_eq!(others(&rig, address, &server.mac().to_string()), [""; 0]);
+    for signal in [Signal::SIGINT, Signal::SIGHUP] {
+        let listener = rig.lab.external_netns().enter(NeighborSocket::open);
+        let listener = listener.unwrap().unwrap();
+        let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(600));
+        let output = with_responders(&rig.lab, &firewall, delay, || {
+            let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
+            let why = command.stderr(Stdio::piped()).spawn().unwrap();
+            let deadline = Instant::now() + TIMEOUT;
+            while !is_request(
+                &listener.next_either_way(deadline).unwrap().unwrap().2,
+                address,
+            ) {}
+            kill(Pid::from_raw(why.id().cast_signed()), signal).unwrap();
+            why.wait_with_output().unwrap()
+        })
+        .unwrap();
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert!(errors.contains("a signal has ended the checks"), "{errors}");
+        assert_eq!(output.status.code(), Some(2));
+        assert_eq!(others(&rig, address, &server.mac().to_string()), [""; 0]);
+    }
 }
 
 #[test]

@@ -20,9 +20,12 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use neighsteer_contract::why::Why;
-use tokio::sync::Mutex;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::Mutex,
+};
 
 use self::{examiner::Examiner, question::Question};
 use crate::{
@@ -89,9 +92,13 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, (&args.connection, &args.state), limit, output)?;
     let (ended, probing) = (signals::ended()?, Mutex::new(()));
+    let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // A probe that is cut short could leave the routers with the MAC of a second host.
     let interrupted = async {
-        ended.await;
+        tokio::select! {
+            () = ended => {}
+            _ = hangup.recv() => {}
+        }
         probing.lock().await
     };
     let (report, neighbors) = tokio::select! {
