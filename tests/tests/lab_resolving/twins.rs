@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use neighsteer_tests::lab::{OvnVersion, Release};
-use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, judge};
+use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnose, judge};
 
 #[test]
 fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
@@ -199,4 +199,14 @@ fn why_and_the_incidents_agree_with_the_pings() {
     let found = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
     assert_eq!(found.false_ones, []);
     assert!(found.answers[0] >= 2 && found.answers[1] >= 1, "{found}");
+}
+
+/// Only the host still has the gateway's former MAC, so the probe ends with requests that get no reply.
+#[test]
+fn blocked_connections_are_no_incident_after_why_has_probed_a_former_mac() {
+    let history = "agent start; send gateway6 h1 unicast-request; move gateway6 h2; send gateway6 h2 no-override; \
+                   age gateway6 0-3; ping gateway6 3; connect gateway6 1 5; ping gateway6 0-3";
+    let mut node = Node::start(OvnVersion::newest(), Mode::Observe).unwrap();
+    let found = diagnose(&mut node, &history.parse().unwrap()).unwrap();
+    assert_eq!(found.answers, [2, 0, 0], "{found}");
 }

@@ -523,7 +523,7 @@ impl Neighbours {
             .map(|claim| (claim.mac, claim.last))
     }
 
-    /// Notes a probe of `why`, whose replies can show the repair of a disputed address.
+    /// Notes a probe of `why`, whose replies can show the repair of a disputed address, and answer all of its requests.
     pub(super) fn note_probe(&mut self, probe: &Probe) {
         if let Some(bridge) = self.bridges.get_mut(&probe.bridge) {
             let place = VlanAddress {
@@ -533,6 +533,9 @@ impl Neighbours {
             bridge
                 .neighbors
                 .note_broadcast(place, at(probe.began_ns), at(read::now_ns()));
+            if let Some(requests) = &mut bridge.requests {
+                requests.note_probe(probe.address, at(probe.began_ns));
+            }
         }
     }
 

@@ -78,9 +78,20 @@ pub struct RequestTable {
     targets: BTreeMap<IpAddr, Target>,
     /// How many of the binding table's deletions have been read.
     deletions_read: usize,
+    /// The start of each probe of `why` that has ended since the last reading.
+    probes: BTreeMap<IpAddr, Millis>,
 }
 
 impl RequestTable {
+    /// Notes the end of a probe of `why`. Its last requests may have gone to a former MAC, so any reply since `began`
+    /// answers all of them.
+    #[doc(hidden)]
+    pub fn note_probe(&mut self, address: IpAddr, began: Millis) {
+        if self.probes.len() < MAX_TARGETS {
+            self.probes.insert(address, began);
+        }
+    }
+
     /// Updates the table from the eBPF program's counts. Read `neighbors` after `counts`, or replies are missed.
     pub fn read(
         &mut self,
@@ -138,12 +149,16 @@ impl RequestTable {
         self.counted = Some(counts);
         let not_read = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
+        let probes = std::mem::take(&mut self.probes);
         self.targets.retain(|&address, target| {
             let rows = index.as_ref().map(|index| index.macs(address).len());
             let reply = last_reply(address);
+            let is_probe_answered = probes
+                .get(&address)
+                .is_some_and(|began| reply >= Some(*began));
             target
                 .unanswered
-                .take_if(|series| reply.is_some_and(|reply| reply >= series.since));
+                .take_if(|series| is_probe_answered || reply >= Some(series.since));
             // Any frame shows that a next hop is back, and its request may give the routers their rows.
             let neighbour = neighbors.get(VlanAddress {
                 vlan: gateway.vlan(),

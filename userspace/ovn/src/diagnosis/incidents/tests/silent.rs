@@ -151,6 +151,27 @@ fn any_port_counts_if_a_probe_has_no_reply_either() {
 }
 
 #[test]
+fn requests_of_why_to_a_former_mac_count_only_if_no_request_of_its_probe_has_a_reply() {
+    for [host, gateway, remote] in FAMILIES {
+        for (neighbor, address) in [(host, host), (gateway, remote)] {
+            for has_reply in [true, false] {
+                let mut segment = Segment::with_resolved(neighbor);
+                let began = segment.now.at;
+                segment.request(ip(neighbor), 1);
+                if has_reply {
+                    segment.answer(neighbor, A, 1);
+                }
+                segment.now.at = began.after(1_000);
+                segment.request(ip(neighbor), 2);
+                segment.requests.note_probe(ip(neighbor), began);
+                let silent = segment.attempt(address, filtered);
+                assert_eq!(silent, Vec::from_iter((!has_reply).then_some(neighbor)));
+            }
+        }
+    }
+}
+
+#[test]
 fn a_reply_to_a_probe_does_not_end_the_incident_and_an_answer_does() {
     for ([host, gateway, remote], protocol) in FAMILIES.into_iter().zip(["ARP", "NDP"]) {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
