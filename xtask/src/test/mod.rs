@@ -40,6 +40,8 @@ const MISSING_PRIVILEGES: &str = "XTASK_MISSING_PRIVILEGES";
 
 /// How many tests run at once on a machine of two cores. Labs mostly wait, for OVN to follow.
 const THREADS: usize = 2;
+/// The same for [`tiers::WAITING`]. With fewer, these binaries would end long after all others.
+const WAITING_THREADS: usize = 3;
 
 /// Arguments of `test`.
 #[derive(clap::Args)]
@@ -146,22 +148,23 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         };
         // The virtual machines go on, and this ends after them.
         let plain = set_up().inspect_err(|error| eprintln!("{error:#}"))?;
-        let row_of = move |run: Run| {
+        let row_of = move |run: Run, threads| {
             Row::of(run.tier, || {
-                run_tier(workspace, &run, args, seed, plain.as_deref())
+                run_tier(workspace, &run, args, seed, plain.as_deref(), threads)
             })
         };
         let beside = row_of.clone();
+        let beside = move |run| beside(run, WAITING_THREADS);
         let waiting = scope.spawn(move || waiting.into_iter().map(beside).collect::<Vec<_>>());
         for run in runs {
-            rows.push(row_of(run)?);
+            rows.push(row_of(run, THREADS)?);
         }
         if let Some(emulated) = emulated {
             let ended = emulated.join();
             rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
         }
         for run in timed {
-            rows.push(row_of(run)?);
+            rows.push(row_of(run, THREADS)?);
         }
         for row in waiting
             .join()
@@ -182,6 +185,7 @@ fn run_tier(
     args: &Args,
     seed: u64,
     plain: Option<&Path>,
+    threads: usize,
 ) -> anyhow::Result<Counts> {
     println!("\n== {} ==", run.tier);
     let mut cargo = workspace.cargo();
@@ -191,7 +195,7 @@ fn run_tier(
         .args(&run.selection)
         .arg("--")
         .args(["--show-output", "--format", "pretty"])
-        .arg(format!("--test-threads={THREADS}"))
+        .arg(format!("--test-threads={threads}"))
         .args(&args.filter)
         .env("XTASK_COUNTS_SKIPS", "true")
         .env(seed::VARIABLE, seed.to_string());
