@@ -156,15 +156,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         let beside = row_of.clone();
         let beside = move |run| beside(run, WAITING_THREADS);
         let waiting = scope.spawn(move || waiting.into_iter().map(beside).collect::<Vec<_>>());
-        for run in runs {
+        for run in runs.into_iter().chain(timed) {
             rows.push(row_of(run, THREADS)?);
         }
         if let Some(emulated) = emulated {
             let ended = emulated.join();
             rows.push(ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?);
-        }
-        for run in timed {
-            rows.push(row_of(run, THREADS)?);
         }
         for row in waiting
             .join()
