@@ -36,7 +36,7 @@ pub(crate) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
 /// Binaries whose tests mostly wait for timers of OVN and of the agent: half of the labs' time, and little of their work.
 pub(crate) const WAITING: [&str; 2] = ["--test=lab_incidents", "--test=lab_mirroring"];
 
-/// Binaries whose tests need replies within milliseconds, or a flood at full rate. They run last, when the load is lowest.
+/// Binaries whose tests need replies within milliseconds, or a flood at full rate. They start after the other labs.
 pub(crate) const TIMED: [&str; 1] = ["--test=lab_resolving"];
 
 impl Tier {

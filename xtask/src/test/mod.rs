@@ -40,7 +40,7 @@ const MISSING_PRIVILEGES: &str = "XTASK_MISSING_PRIVILEGES";
 
 /// How many tests run at once on a machine of two cores. Labs mostly wait, for OVN to follow.
 const THREADS: usize = 2;
-/// The same for [`tiers::WAITING`]. With fewer, these binaries would end long after all others.
+/// How many tests of the binaries that wait for timers run at once. With fewer, these binaries would end last.
 const WAITING_THREADS: usize = 3;
 
 /// Arguments of `test`.

@@ -126,7 +126,7 @@
 {{- $_ := set $resources.limits "memory" $request }}
 {{- end }}
 {{- end }}
-{{- /* Likewise the default request shrinks to a smaller limit. */}}
+{{- /* Kubernetes refuses a request above the limit, so the default request shrinks to a smaller limit. */}}
 {{- $request = ($resources.requests | default dict).memory }}
 {{- if and $limit (eq (toString $request) $defaults.requests.memory) (not ($given.requests | default dict).memory) }}
 {{- if gt (include "neighsteer.number" $request | float64) (include "neighsteer.number" $limit | float64) }}
