@@ -30,7 +30,7 @@ use crate::rig::Rig;
 
 const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
 const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
-/// One run of `why` may take 9 s.
+/// One run of `why` may take 20 s.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A node as OVN-Kubernetes makes it today: two UDNs, and a pod in the default network and in the first UDN.

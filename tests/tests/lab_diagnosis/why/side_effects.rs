@@ -3,19 +3,21 @@
 use std::{
     net::IpAddr,
     process::Stdio,
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
 use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     control_plane::wait_for_refill,
-    lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network},
+    lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
+    stream::beside,
     tools::stdout,
 };
 use nix::{
     sys::signal::{Signal, kill},
-    unistd::Pid,
+    unistd::{Pid, read},
 };
 
 use super::{OTHER, node, ping, run_why, succeed, why};
@@ -62,6 +64,52 @@ fn steered_routers_keep_a_mac_that_answers_although_a_firewall_answers_later() {
     let rig = node();
     let _agent = rig.steering_agent();
     a_late_firewall_takes_no_traffic(&rig);
+}
+
+/// Runs `why` for a server in use, for which a firewall answers 400 ms later. Calls `on_broadcast` with the number of each
+/// broadcast request and its frame, and returns their count.
+fn broadcasts_to_find_a_firewall(
+    rig: &Rig,
+    address: IpAddr,
+    on_broadcast: impl Fn(usize, Vec<u8>) + Sync,
+) -> usize {
+    ping(rig, 1, &address.to_string(), true);
+    rig.wait_for_bindings(address, &[0, 1, 2]);
+    let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
+    let (socket, _) = rig.lab.external_netns().enter(open).unwrap();
+    let count = |stop: &AtomicBool| {
+        let (mut broadcasts, mut frame) = (0, [0; 128]);
+        while !stop.load(Ordering::Relaxed) {
+            if let Ok(length) = read(&socket, &mut frame)
+                && frame.starts_with(&[0xff; 6])
+                && is_request(&frame, address)
+            {
+                broadcasts += 1;
+                on_broadcast(broadcasts, frame[..length].to_vec());
+            }
+        }
+        broadcasts
+    };
+    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(400));
+    let run = || beside(count, || run_why(rig, &format!("tenant-1 {address}")));
+    let (broadcasts, output) = with_responders(&rig.lab, &firewall, delay, run).unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("2 hosts answer"), "{text}");
+    broadcasts
+}
+
+#[test]
+fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let [address, _] = server.addresses();
+    // A stall of ovs-vswitchd can cause one more request.
+    eventually("two broadcasts", || {
+        match broadcasts_to_find_a_firewall(&rig, address, |_, _| {}) {
+            2 => Ok(()),
+            broadcasts => Err(broadcasts),
+        }
+    });
 }
 
 #[test]

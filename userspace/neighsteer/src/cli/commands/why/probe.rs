@@ -128,7 +128,7 @@ impl<'a> Prober<'a> {
         Ok(claims.find(|claim| is_reply(&claim.received)))
     }
 
-    /// Sends up to ten requests to all hosts, and blocks for up to 6 s. `bound` is the MAC of the router in question, and
+    /// Sends up to ten requests to all hosts, and blocks for up to 12 s. `bound` is the MAC of the router in question, and
     /// `usual` that of most routers.
     pub(super) fn broadcast(&self, bound: Option<Mac>, usual: Option<Mac>) -> io::Result<Replies> {
         let mut session = Session::open(self, usual)?;
@@ -153,6 +153,10 @@ impl<'a> Prober<'a> {
             }
             surplus_before = tally.surplus();
             session.send_to_all(MORE_TIMEOUT_MS)?;
+            // Each reply of a second host takes the routers' traffic, and a slow host may queue requests past the probe's end.
+            if is_suspect {
+                session.await_late_replies()?;
+            }
         }
         session.await_late_replies()?;
 
