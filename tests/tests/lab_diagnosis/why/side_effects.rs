@@ -20,7 +20,7 @@ use nix::{
     unistd::{Pid, read},
 };
 
-use super::{OTHER, node, ping, run_why, succeed, why};
+use super::{ONE, OTHER, node, ping, run_why, succeed, why};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
 /// The routers' rows for an address whose MAC is not `mac`.
@@ -108,6 +108,22 @@ fn two_broadcasts_are_enough_to_find_a_slow_firewall() {
         match broadcasts_to_find_a_firewall(&rig, address, |_, _| {}) {
             2 => Ok(()),
             broadcasts => Err(broadcasts),
+        }
+    });
+}
+
+/// OVN, the host and the agent send such probes at any time.
+#[test]
+fn an_unanswered_probe_of_another_mac_does_not_hide_the_firewall() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let [address, _] = server.addresses();
+    let open = || PacketSocket::open("br-ex").unwrap();
+    let host = rig.lab.node_netns().enter(open).unwrap();
+    broadcasts_to_find_a_firewall(&rig, address, |number, mut request| {
+        if number <= 2 {
+            request[..6].copy_from_slice(&ONE.0);
+            host.send(&request).unwrap();
         }
     });
 }

@@ -132,9 +132,7 @@ impl<'a> Prober<'a> {
     /// `usual` that of most routers.
     pub(super) fn broadcast(&self, bound: Option<Mac>, usual: Option<Mac>) -> io::Result<Replies> {
         let mut session = Session::open(self, usual)?;
-        let mut surplus_before = 0;
         for timeout in TIMEOUTS_MS {
-            surplus_before = session.tally.surplus();
             session.send_to_all(timeout)?;
             if session.tally.is_resolved {
                 break;
@@ -146,12 +144,13 @@ impl<'a> Prober<'a> {
             let (tally, repliers) = (&session.tally, session.tally.repliers());
             let is_moved = repliers.len() == 1 && sent >= MORE_IF_SAME;
             let is_known = bound.is_none_or(|mac| repliers.contains(&mac));
-            let is_suspect = repliers.len() > 1 && tally.surplus() > surplus_before.min(0);
+            // An unanswered request of a router, the host or the agent hides a surplus reply.
+            let is_suspect =
+                session.last_repliers.len() > 1 || repliers.len() > 1 && tally.surplus() > 0;
             if (is_known || is_moved) && !is_suspect || tally.is_duplicate() || repliers.is_empty()
             {
                 break;
             }
-            surplus_before = tally.surplus();
             session.send_to_all(MORE_TIMEOUT_MS)?;
             // Each reply of a second host takes the routers' traffic, and a slow host may queue requests past the probe's end.
             if is_suspect {
@@ -202,6 +201,8 @@ struct Session<'a> {
     /// How many more pairs of requests may go to `usual` alone: one for each request to all hosts.
     corrections: usize,
     last_request: Instant,
+    /// The MACs that have replied since `last_request`.
+    last_repliers: BTreeSet<Mac>,
     claims: Vec<Claim>,
     tally: ProbeReplies,
 }
@@ -223,6 +224,7 @@ impl<'a> Session<'a> {
             usual,
             corrections: 0,
             last_request: Instant::now(),
+            last_repliers: BTreeSet::new(),
             claims: Vec::new(),
             tally: ProbeReplies::default(),
         })
@@ -237,6 +239,7 @@ impl<'a> Session<'a> {
         self.sender.send(&self.prober.request()?)?;
         self.corrections += 1;
         self.last_request = Instant::now();
+        self.last_repliers.clear();
         self.listen(timeout_ms)
     }
 
@@ -279,6 +282,9 @@ impl<'a> Session<'a> {
             }
             if gateway.is_resolved_by(&received) {
                 self.tally.note(&received, port);
+                if received.form == Form::Reply && self.tally.repliers().contains(&received.mac) {
+                    self.last_repliers.insert(received.mac);
+                }
                 // The bridge's own port only has copies of the uplink's frames.
                 if !is_own || self.uplink.is_empty() {
                     self.correct(received.mac)?;
