@@ -203,7 +203,7 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Cost at rest",
         text: "No pod sends, and the bridge's manager syncs unchanged flows every 15 s. The lab with services has 1,000 service \
                addresses. Each agent is measured for a minute, or 30 s with `--quick`. On a large node, some checks are rarer than \
-               that, so a run may miss them.\n\n\
+               that, so a run may miss them. Each cell is one measurement, so a ratio below 1 is noise.\n\n\
                The longest stall is the most CPU time that the main thread of ovs-vswitchd uses without a pause of 10 ms. It \
                includes the manager's syncs, and can be several requests, between which the thread serves OVN.",
         details: "",
