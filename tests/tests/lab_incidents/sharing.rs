@@ -14,6 +14,7 @@ use neighsteer_common::{Bytes, Recognised};
 use neighsteer_tests::{
     frames::{arp_reply, neighbor_advertisement},
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode},
+    rig::now_ms,
     southbound::now,
     stream::beside,
 };
@@ -151,6 +152,22 @@ fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
     with_replies_in_turn(&rig, (1, macs), || {
         assert_eq!(wrong(&rig, &["tenant-1", &SHARED.to_string()]), None);
+    });
+}
+
+#[test]
+fn routers_that_reply_in_turn_are_no_duplicate_if_most_rows_have_the_other_mac() {
+    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (macs, address) = (hosts(&rig, "lo").map(|host| host.mac()), SHARED.to_string());
+    // The first reply has the MAC of tenant-1's row.
+    for network in rig.lab.networks() {
+        let mac = macs[usize::from(network != Network(1))].to_string();
+        rig.lab
+            .insert_mac_binding(network, &address, &mac, now_ms())
+            .unwrap();
+    }
+    with_replies_in_turn(&rig, (1, macs), || {
+        assert_eq!(wrong(&rig, &["tenant-1", &address]), None);
     });
 }
 

@@ -26,8 +26,8 @@ const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
 const UNICAST_TIMEOUTS_MS: [u64; 2] = [200, 800];
 /// How late a reply may come. Linux delays the replies of a proxy by up to 0.8 s.
 const LATEST_REPLY: Duration = Duration::from_secs(1);
-/// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the MAC of the router's
-/// binding among up to eight hosts that share load.
+/// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the routers'
+/// MACs among up to eight hosts that share load.
 const MORE_REQUESTS: usize = 7;
 /// If only one MAC has replied after this many extra requests, probing stops: the neighbour has a new MAC.
 const MORE_IF_SAME: usize = 3;
@@ -143,7 +143,7 @@ impl<'a> Prober<'a> {
         for sent in 0..MORE_REQUESTS {
             let (tally, repliers) = (&session.tally, session.tally.repliers());
             let is_moved = repliers.len() == 1 && sent >= MORE_IF_SAME;
-            let is_known = bound.is_none_or(|mac| repliers.contains(&mac));
+            let is_known = bound.iter().chain(&usual).all(|mac| repliers.contains(mac));
             // An unanswered request of a router, the host or the agent hides a surplus reply.
             let is_suspect =
                 session.last_repliers.len() > 1 || repliers.len() > 1 && tally.surplus() > 0;
