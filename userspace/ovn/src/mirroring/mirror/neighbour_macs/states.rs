@@ -42,6 +42,8 @@ const DUPLICATE_MS: u64 = 500;
 pub(crate) enum Stray {
     /// A reply to a request that a follower sends only because of steering.
     Reply,
+    /// Such a reply after the old MAC was probed again. The request is past, so a further reply counts.
+    EarlierReply,
     /// A unicast NS, which would reach the host alone.
     UnicastNs,
     /// A multicast NS for another host. The source learns from it in some releases of OVN.
@@ -175,6 +177,7 @@ impl State {
                 NsForOtherHost => Split { old, new },
                 _ if age < LATE_WRITE_MS => return None,
                 // ovn-controller was busy, or the frame was repeated. The old MAC may be dead by now.
+                Stray::Reply => probing(new, Stray::EarlierReply),
                 _ => probing(new, frame),
             },
 

@@ -154,6 +154,24 @@ fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_lea
 }
 
 #[test]
+fn repeated_replies_move_the_rows_although_the_old_mac_answers_each_probe() {
+    for interval_ms in [500, 1_250, 1_900] {
+        let mut bench = doubted(Stray::Reply);
+        bench.event(MacEvent::Reply(MAC_A));
+        for _ in 0..4_000 / interval_ms {
+            bench.pass(interval_ms);
+            bench.event(MacEvent::Reply(MAC_B));
+            bench.learn("source", IP, MAC_B);
+            for (_, probed) in bench.mirror.take_probes(bench.now) {
+                bench.event(MacEvent::Reply(probed));
+            }
+            bench.settle();
+        }
+        assert_eq!(bench.macs(), [Some(MAC_B); 3], "every {interval_ms} ms");
+    }
+}
+
+#[test]
 fn the_followers_move_after_three_unanswered_probes_and_the_source_does_not_wait() {
     let mut bench = doubted(Stray::UnicastNs);
     bench.learn("source", IP, MAC_B);
