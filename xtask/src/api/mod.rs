@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The last release. It has all that is left of those before it.
-const BASELINE: &str = "cc9940c3";
+const BASELINE: &str = "ca3b8118";
 
 /// The folders of the product's crates. Those of tests and tools promise nothing.
 const PRODUCT: [&str; 2] = ["common", "userspace"];
