@@ -6,6 +6,7 @@
 
 pub mod apiserver;
 pub mod browser;
+pub mod busy;
 pub mod cable;
 pub mod certificates;
 pub mod chart;

@@ -60,7 +60,7 @@ impl<'a> Failovers<'a> {
     }
 
     /// Stops ovn-controller until this value is dropped, and takes the mirror's lock so that the rows keep their MACs too.
-    /// A pod must have resolved its router before.
+    /// A pod must have resolved its router before, and the agent needs [`crate::rig::LONG_GRACE`].
     ///
     /// # Errors
     /// If it does not run.

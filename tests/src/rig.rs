@@ -37,6 +37,17 @@ pub const STEER: [&str; 2] = [
 /// The cookie of our flows.
 pub const COOKIE: &str = "0x6e65696768737472";
 
+/// The flags for a steering agent whose flows have no lease, and so outlast the agent.
+pub const STEER_WITHOUT_LEASE: [&str; 2] = ["--steer", "--no-lasting-flows"];
+
+/// The flag for an agent that keeps steering while a test holds its lock, so that rows keep their MACs.
+pub const LONG_GRACE: &str = "--mirror-grace=3600";
+
+/// Whether a line of a flow dump has [`COOKIE`] as its own cookie. The steering lease names it in its actions.
+pub fn is_planned(flow: &str) -> bool {
+    flow.starts_with(&format!("cookie={COOKIE}"))
+}
+
 /// How many flows of ours steer a bridge with one ingress port and both families, whatever the number of followers.
 pub const FLOWS: usize = 23;
 
@@ -370,22 +381,26 @@ impl Rig {
     /// Our planned flows on br-ex.
     pub fn our_flows(&self) -> Vec<String> {
         let flows = self.lab.whole_flows("br-ex").unwrap();
-        flows
-            .into_iter()
-            .filter(|flow| flow.contains(COOKIE))
-            .collect()
+        flows.into_iter().filter(|flow| is_planned(flow)).collect()
     }
 }
 
 /// Another client that holds the mirror's lock.
+#[derive(Debug)]
 pub struct Holder(Child);
 
 impl Holder {
     /// `lock` waits for its turn, `steal` does not.
     pub fn start(rig: &Rig, how: &str) -> Self {
-        let child = Command::new("ovsdb-client")
-            .args([how, &rig.lab.southbound_remote()])
-            .arg(lock_name("mirror", &rig.lab.chassis()))
+        Self::on(&rig.lab, how)
+    }
+
+    /// [`Holder::start`] without a rig.
+    pub fn on(lab: &Lab, how: &str) -> Self {
+        let child = lab
+            .tool("ovsdb-client")
+            .args([how, &lab.southbound_remote()])
+            .arg(lock_name("mirror", &lab.chassis()))
             // It holds the lock until its input ends.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

@@ -135,6 +135,36 @@ impl Lab {
         cpu_time(self.pid(daemon)?)
     }
 
+    /// A coverage counter of ovs-vswitchd, such as `rev_flow_table`.
+    ///
+    /// # Errors
+    /// If ovs-vswitchd does not answer, or has no such counter.
+    pub fn coverage(&self, counter: &str) -> Result<u64> {
+        let text = self.appctl(Daemon::Vswitchd, &["coverage/read-counter", counter])?;
+        let count = text.trim().parse();
+        count.map_err(|_| LabError::Unexpected {
+            what: "a coverage counter",
+            text,
+        })
+    }
+
+    /// Opens or closes a second socket of a database server, and returns its remote. Closing the socket ends the
+    /// connections of its clients, and of no others.
+    ///
+    /// # Errors
+    /// If the server does not answer.
+    pub fn set_second_socket(&self, server: Daemon, is_open: bool) -> Result<String> {
+        let socket = self.directory().join(format!("{}-2.sock", server.name()));
+        let listener = format!("punix:{}", socket.display());
+        let listeners = self.appctl(server, &["ovsdb-server/list-remotes"])?;
+        match (is_open, listeners.contains(&listener)) {
+            (true, false) => drop(self.appctl(server, &["ovsdb-server/add-remote", &listener])?),
+            (false, true) => drop(self.appctl(server, &["ovsdb-server/remove-remote", &listener])?),
+            _ => {}
+        }
+        Ok(format!("unix:{}", socket.display()))
+    }
+
     /// Starts a daemon that does not run, and waits until it is ready.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::rig::{self, COOKIE, Rig, STEER, TIMEOUT, eventually};
+use crate::rig::{self, COOKIE, Rig, STEER, eventually};
 
 const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 
@@ -267,7 +267,7 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     );
     prints(&rig, &["status"], 0, "mirror br-ex1");
 
-    assert!(agent.terminate(TIMEOUT).unwrap().success());
+    agent.kill().unwrap();
     let theirs = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
     (rig.lab.ofctl_on(EGRESS_BRIDGE, &["add-flow"], &theirs)).unwrap();
     let has_static_entry = || {

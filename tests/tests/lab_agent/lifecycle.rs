@@ -9,11 +9,12 @@ use serde_json::Value;
 use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
 #[test]
-fn sigterm_ends_the_agent_with_0_and_a_restart_keeps_the_steering_flows_and_sets_the_flags_again() {
+fn sigterm_ends_the_agent_with_0_and_a_restart_writes_the_flows_and_flags_again() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent();
     let status = agent.terminate(TIMEOUT).unwrap();
     assert_eq!(status.code(), Some(0), "{}", agent.log());
+    assert_eq!(rig.our_flows(), [""; 0]);
     let _agent = rig.steering_agent();
     let bridge = &rig.status()["steering"][0];
     assert_eq!(
@@ -22,7 +23,7 @@ fn sigterm_ends_the_agent_with_0_and_a_restart_keeps_the_steering_flows_and_sets
             &bridge["flags_changed"],
             &bridge["fdb_changed"]
         ),
-        (&0.into(), &2.into(), &0.into())
+        (&FLOWS.into(), &2.into(), &0.into())
     );
 }
 
@@ -188,8 +189,8 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
         .unwrap();
     assert_eq!(
         bridge["add_flows"].as_array().unwrap().len(),
-        // The fallback flows, their overrides, and the flows for the PCP and announcements.
-        FLOWS + 22,
+        // The fallback flows, their overrides, the flows for the PCP, and the lease with its spacer.
+        FLOWS + 12,
         "{report}"
     );
     assert_eq!(bridge["no_flood"].as_array().unwrap().len(), 2, "{report}");

@@ -214,7 +214,11 @@ fn a_refreshed_source_row_fills_a_follower_that_lacks_it() {
 #[test]
 fn a_mirror_without_its_lock_forgets_unanswered_requests() {
     let rig = Rig::start(1, &[1]);
-    let _agent = rig.steering_agent_with(&["--steer", "--mirror-compare-interval", "1"]);
+    let _agent = rig.steering_agent_with(&[
+        "--steer",
+        "--mirror-compare-interval=1",
+        crate::rig::LONG_GRACE,
+    ]);
     rig.wait_for_lease(true);
     let _holder = Holder::start(&rig, "steal");
     rig.wait_for_lease(false);

@@ -8,7 +8,7 @@ use neighsteer_tests::{
     monitoring::http_get,
 };
 
-use crate::rig::{Rig, TIMEOUT, eventually, gateway_reply, packets};
+use crate::rig::{Rig, STEER_WITHOUT_LEASE, TIMEOUT, eventually, gateway_reply, packets};
 
 fn frames() -> [Vec<u8>; 3] {
     [
@@ -67,12 +67,12 @@ fn an_observing_agent_counts_and_changes_nothing() {
 fn the_datapath_goes_on_counting_and_steering_when_the_agent_is_killed_and_the_next_one_takes_over()
 {
     let rig = Rig::unmanaged(2, &[]);
-    let mut agent = rig.steering_agent();
+    let mut agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
     send_and_wait(&rig, 5);
     agent.kill().unwrap();
     send_and_wait(&rig, 5);
     let before = counted(&rig);
-    let _agent = rig.steering_agent();
+    let _agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
     let status = rig.status();
     assert_eq!(
         status["steering"][0]["flows_added"], 0,

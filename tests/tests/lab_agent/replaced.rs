@@ -47,13 +47,17 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
         hand_to(&rig, "v99", &[]);
         rig.steering_agent()
     });
-    eventually("every frame to be steered and counted", || {
-        let steered = lab.steered(&[COOKIE, "priority=52,arp"]).unwrap();
-        match (steered, packets(&rig, "arp-reply", "steer-arp")) {
-            seen if seen == ((sent, 1), sent) => Ok(()),
-            seen => Err(format!("{seen:?} of {sent}")),
-        }
-    });
+    // A stop removes the flows, so the last agent's flow has counted only the end of the stream.
+    eventually(
+        "every frame to be counted, and the last ones steered",
+        || {
+            let steered = lab.steered(&[COOKIE, "priority=52,arp"]).unwrap();
+            match (steered, packets(&rig, "arp-reply", "steer-arp")) {
+                ((1.., 1), counted) if counted == sent => Ok(()),
+                seen => Err(format!("{seen:?} of {sent}")),
+            }
+        },
+    );
 
     let (more, removed) = in_a_stream(lab, &reply, || {
         last.terminate(TIMEOUT).unwrap();

@@ -17,7 +17,8 @@ use neighsteer_tests::{
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use crate::rig::{
-    COOKIE, FLOWS, Rig, STEER, TIMEOUT, eventually, gateway_reply, packets, steers_and_mirrors,
+    COOKIE, FLOWS, Rig, STEER, STEER_WITHOUT_LEASE, TIMEOUT, eventually, gateway_reply, packets,
+    steers_and_mirrors,
 };
 
 fn steered_by_mac(rig: &Rig, sent: usize) -> u64 {
@@ -320,7 +321,9 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
 fn cleanup_removes_our_flows_although_a_full_file_system_keeps_the_record_of_a_deleted_bridge() {
     let rig = Rig::unmanaged(1, &[]);
     let small = Small::mount(&rig, "size=64k");
-    assert!(rig.steering_agent().terminate(TIMEOUT).unwrap().success());
+    rig.steering_agent_with(&STEER_WITHOUT_LEASE)
+        .kill()
+        .unwrap();
     assert_ne!(rig.our_flows(), Vec::<String>::new());
     let file = rig.lab.state_directory().join("state.json");
     let state = serde_json::json!({ "format": 2, "bridges": { "br-gone": {

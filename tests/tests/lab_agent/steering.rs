@@ -7,7 +7,7 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, Daemon, FlowSet, GATEWAY_IPV6, GATEWAY_MAC, Lab, NODE_IPV6, Network},
 };
 
-use crate::rig::{COOKIE, FLOWS, Rig, STEER, TIMEOUT, eventually, gateway_reply};
+use crate::rig::{FLOWS, Rig, STEER, STEER_WITHOUT_LEASE, eventually, gateway_reply, is_planned};
 
 fn advertisement() -> Vec<u8> {
     neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6)
@@ -81,10 +81,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
         let Ok(flags) = rig.lab.no_flood_ports() else {
             return Err("no bridge".to_owned());
         };
-        let flows: Vec<_> = flows
-            .into_iter()
-            .filter(|flow| flow.contains(COOKIE))
-            .collect();
+        let flows: Vec<_> = flows.into_iter().filter(|flow| is_planned(flow)).collect();
         let entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
         if flows.len() == FLOWS && flags.len() == 2 && entry {
             Ok(())
@@ -165,10 +162,10 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
         rig.lab.set_no_flood(network, false).unwrap();
     }
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
-    let mut agent = rig.steering_agent();
+    rig.steering_agent_with(&STEER_WITHOUT_LEASE)
+        .kill()
+        .unwrap();
     assert_eq!(rig.our_flows().len(), FLOWS);
-    assert!(agent.terminate(TIMEOUT).unwrap().success());
-    assert_eq!(rig.our_flows().len(), FLOWS, "SIGTERM leaves the flows");
 
     let _agent = rig.agent(&[]);
     rig.wait_for_status("a pass", |status| {

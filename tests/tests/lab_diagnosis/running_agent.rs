@@ -2,7 +2,7 @@
 
 use neighsteer::{
     openflow::Cookie,
-    plan::{COOKIE, FALLBACK_COOKIE, OVERRIDE_COOKIE},
+    plan::{COOKIE, FALLBACK_COOKIE, LEASE_COOKIE, OVERRIDE_COOKIE},
 };
 use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Network};
 
@@ -69,7 +69,7 @@ fn status_and_cleanup_count_the_flows_that_they_say() {
     let listed = |cookie: Cookie| {
         let flows = rig.lab.flows(BRIDGE).unwrap().into_iter();
         flows
-            .filter(|flow| flow.contains(&cookie.to_string()))
+            .filter(|flow| flow.starts_with(&format!("cookie={cookie}")))
             .count()
     };
     let steering = listed(COOKIE) / 2;
@@ -80,8 +80,9 @@ fn status_and_cleanup_count_the_flows_that_they_say() {
     assert!(status.contains(&words), "{status}");
 
     let mut fallback = rig.lab.whole_flows(BRIDGE).unwrap();
-    let cookies = [FALLBACK_COOKIE, OVERRIDE_COOKIE].map(|cookie| cookie.to_string());
-    fallback.retain(|flow| cookies.iter().any(|cookie| flow.contains(cookie)));
+    let cookies =
+        [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE].map(|cookie| format!("cookie={cookie}"));
+    fallback.retain(|flow| cookies.iter().any(|cookie| flow.starts_with(cookie)));
     let cleanup = plain(&rig, "cleanup --dry-run");
     let all = format!("{BRIDGE}: {} flows deleted", steering + fallback.len());
     for words in [&*all, "unlike `status`, this counts fallback"] {

@@ -40,7 +40,8 @@ fn two_hosts_with_one_address_disturb_who_talks_to_them_alone() {
 fn routers_that_keep_an_old_mac_are_named_and_why_says_so_of_them_alone() {
     let rig = Rig::start(2, &[0, 1]);
     // A redirect would deliver the followers' packets for a minute.
-    let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect"]);
+    let _agent =
+        rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect", crate::rig::LONG_GRACE]);
     arping(&rig, ONE, SHARED, 1).wait();
     crate::give_followers_rows(&rig);
     // Another agent has the lock, and does nothing.

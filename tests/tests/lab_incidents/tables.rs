@@ -10,13 +10,13 @@ use neighsteer_tests::{
 use crate::{
     ONE, OTHER, SHARED, arping,
     faults::{provoke, send, wait_for_reading},
-    rig::{Holder, Rig, TIMEOUT},
+    rig::{Holder, LONG_GRACE, Rig, TIMEOUT},
 };
 
 #[test]
 fn stale_rows_that_a_redirect_covers_raise_no_incident() {
     let rig = Rig::start(2, &[]);
-    let _agent = rig.steering_agent();
+    let _agent = rig.steering_agent_with(&["--steer", LONG_GRACE]);
     arping(&rig, ONE, SHARED, 1).wait();
     crate::give_followers_rows(&rig);
     // Another agent has the lock, so the followers keep the old MAC.

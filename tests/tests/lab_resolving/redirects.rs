@@ -13,10 +13,11 @@ use neighsteer_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    rig::{Rig, STEER, eventually},
+    rig::{LONG_GRACE, Rig, STEER, eventually},
     scenarios::HOSTS,
 };
 
+const FLAGS: [&str; 3] = [STEER[0], STEER[1], LONG_GRACE];
 const POD: Network = Network(2);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
@@ -73,7 +74,7 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
     let rig = rig(version);
     let before = at(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
-    let _agent = rig.steering_agent_with(&STEER);
+    let _agent = rig.steering_agent_with(&FLAGS);
     for network in [Network::DEFAULT, POD] {
         wire.expect(&[], network, &at(&REMOTE, GATEWAY_MAC))
             .unwrap();
@@ -123,7 +124,7 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
 pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(version: OvnVersion) {
     let rig = rig(version);
     let wire = Failovers::start(&rig.lab, None, &at(&GATEWAYS, GATEWAY_MAC)).unwrap();
-    let _agent = rig.steering_agent_with(&STEER);
+    let _agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &at(&REMOTE, GATEWAY_MAC)).unwrap();
     wire.stop_controller().unwrap();
 
@@ -184,7 +185,7 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
         "--wait=hv lr-route-add {router} {} {OTHER}",
         REMOTE[0]
     ));
-    let _agent = rig.steering_agent_with(&STEER);
+    let _agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &[(REMOTE[0], GATEWAY_MAC)]).unwrap();
     wire.stop_controller().unwrap();
 
@@ -212,7 +213,7 @@ pub fn a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed(vers
         .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
         .unwrap();
     let wire = Failovers::start(&rig.lab, None, &at(&GATEWAYS, GATEWAY_MAC)).unwrap();
-    let _agent = rig.steering_agent_with(&STEER);
+    let _agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &at(&REMOTE, GATEWAY_MAC)).unwrap();
     wire.stop_controller().unwrap();
     wire.expect(&at(&GATEWAYS, A), POD, &at(&REMOTE, A))
@@ -242,7 +243,7 @@ pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vla
     let [first, second, third] = [HOSTS[0], OTHER, HOSTS[1]];
     let before = [(first, A), (second, B), (third, A)];
     let wire = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
-    let _agent = rig.steering_agent_with(&STEER);
+    let _agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();
     for owners in [
@@ -257,7 +258,7 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     let rig = rig(version);
     let before = at(&[HOSTS[0], OTHER, GATEWAYS[1]], A);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
-    let mut agent = rig.steering_agent_with(&STEER);
+    let mut agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();
     let moved = [(HOSTS[0], B), (GATEWAYS[1], B)];
@@ -324,7 +325,7 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     let (port, ip, mac) = (POD.external_port(), OTHER.to_string(), A.to_string());
     let masquerade = rig.lab.masquerade_bindings().unwrap().len();
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
-    let mut agent = rig.steering_agent_with(&STEER);
+    let mut agent = rig.steering_agent_with(&FLAGS);
     rig.wait_for_status("the static binding", |status| {
         let rows = status["nodes"]["static_rows"]["rows"].as_u64()?;
         (rows > masquerade as u64).then_some(())
@@ -340,7 +341,7 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     assert!(cleanup.status.success(), "{cleanup:?}");
     assert_eq!(flows(&rig.lab).unwrap(), [""; 0]);
 
-    let _agent = rig.steering_agent_with(&[STEER[0], STEER[1], "--no-redirect"]);
+    let _agent = rig.steering_agent_with(&[&FLAGS[..], &["--no-redirect"]].concat());
     wire.expect(&moved, POD, &before).unwrap();
     wire.resume_controller().unwrap();
     wire.expect(&moved, POD, &[(HOSTS[0], B)]).unwrap();

@@ -80,11 +80,7 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 2, &[1]);
     let _agent = rig.steering_agent_with(&STEER);
     rig.wait_for_lease(true);
-    let revalidations = || {
-        let command = ["coverage/read-counter", "rev_flow_table"];
-        let count = rig.lab.appctl(Daemon::Vswitchd, &command).unwrap();
-        count.trim().parse::<u32>().unwrap()
-    };
+    let revalidations = || rig.lab.coverage("rev_flow_table").unwrap();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
@@ -96,7 +92,7 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
         eventually("a request", || is_sent().ok_or(host));
     }
     let caused = revalidations() - before;
-    assert!(caused < u32::from(ADDRESSES) / 8, "{caused}");
+    assert!(caused < u64::from(ADDRESSES) / 8, "{caused}");
 }
 
 /// Sends NS from a router's port in one bundle, as a fast ovn-controller would.
@@ -124,9 +120,11 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
     // On a busy machine, ovn-controller turns a scan into fewer than 500 NS a second, which is no flood.
-    eventually("the lease to go", || {
+    eventually("the flood's bypass", || {
         send_ns_burst(&rig, Network(1));
-        (!rig.has_lease()).then_some(()).ok_or("it is held")
+        let flows = rig.lab.flows(BRIDGE).unwrap();
+        let is_bypass = |flow: &String| flow.contains(" table=54,") && flow.contains("in_port=");
+        flows.iter().any(is_bypass).then_some(()).ok_or("none")
     });
     let capture = rig.lab.capture_outside().unwrap();
     thread::scope(|scope| {
@@ -150,6 +148,9 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
         });
     });
     assert!(agent.log().contains("floods NS"), "{}", agent.log());
+    let mut learnt = rig.lab.flows(BRIDGE).unwrap();
+    learnt.retain(|flow| flow.contains(" table=52,"));
+    assert_eq!(learnt, [""; 0], "a pod's packets must change no flow table");
     rig.wait_for_lease(true);
 }
 

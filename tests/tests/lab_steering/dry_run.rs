@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-/// The flows that keep our flags harmless, their overrides, and those for the PCP and announcements.
-const FALLBACK_FLOWS: usize = 24;
-
 use crate::{
-    rig::{FLOWS, Rig, STEER, bridge},
-    seen::{bare_rig, wait_bare, wait_complete, watching_agent},
+    rig::{FLOWS, Rig, STEER, TIMEOUT, bridge},
+    seen::{ORDINARY, bare_rig, wait_bare, wait_complete, watching_agent, watching_agent_with},
 };
+
+/// The fallback flows and their overrides, the flows for the PCP, and the lease with its spacer.
+const FALLBACK_FLOWS: usize = 14;
 
 /// What a dry run says of br-ex.
 fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
@@ -36,12 +36,14 @@ fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
     );
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
-    agent.kill().unwrap();
     assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
     let off = dry_run(&rig, &[]);
     assert_eq!(writes(&off), [0, FLOWS + FALLBACK_FLOWS, 2, 1], "{off}");
     wait_complete(&rig, 1, &[1, 2]);
 
+    // Without a lease, the flows wait for the next agent.
+    agent.terminate(TIMEOUT).unwrap();
+    watching_agent_with(&rig, &[ORDINARY]).kill().unwrap();
     let _agent = rig.agent(&[]);
     wait_bare(&rig);
     let done = rig.wait_for_status("all of it", |status| {

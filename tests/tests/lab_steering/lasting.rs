@@ -10,7 +10,7 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    rig::{FLOWS, Rig, TIMEOUT, eventually},
+    rig::{FLOWS, LONG_GRACE, Rig, TIMEOUT, eventually, is_planned},
     seen::{ORDINARY, OURS, number, wait_complete, watching_agent, watching_agent_with},
     stopping::restart_in_a_stream,
 };
@@ -49,7 +49,7 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
             lab.clear_mac_bindings()?;
             Failovers::start(lab, None, &[(gateway, GATEWAY_MAC)])
         });
-        let agent = watching_agent(&rig);
+        let agent = watching_agent_with(&rig, &[LONG_GRACE]);
         let ours = || -> BTreeSet<String> {
             let flows = lab.flows(BRIDGE).unwrap().into_iter();
             flows
@@ -111,16 +111,16 @@ fn flows_that_end_with_the_switch_or_expire_in_a_stall_do_not_count_as_removed()
 #[test]
 fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
     let rig = Rig::on(Lab::builder().manager(false).start().unwrap());
-    for (flags, verdict, expiring) in [
+    for (flags, verdict, halves) in [
         (&[ORDINARY][..], "off", 0),
-        (&[], "yes", FLOWS),
+        (&[], "yes", 2 * FLOWS),
         (&[ORDINARY], "off", 0),
     ] {
         let mut agent = watching_agent_with(&rig, flags);
         wait_complete(&rig, 1, &[1, 2, 3]);
-        let mut flows = rig.our_flows();
-        flows.retain(|flow| flow.contains(" hard_timeout=20,"));
-        assert_eq!(flows.len(), expiring, "{flows:#?}");
+        let mut flows = rig.lab.flows(BRIDGE).unwrap();
+        flows.retain(|flow| is_planned(flow) && flow.contains("vlan_tci="));
+        assert_eq!(flows.len(), halves, "{flows:#?}");
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], verdict);
         assert_eq!(number(&rig, "flows_lost"), 0);
         agent.kill().unwrap();

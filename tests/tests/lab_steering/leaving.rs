@@ -21,7 +21,7 @@ fn start(builder: Builder) -> Rig {
 }
 
 /// Asserts that each UDN reaches a new neighbour by its first packet, and follows one announcement, in both families.
-fn works(rig: &Rig, after: &str) {
+pub fn works(rig: &Rig, after: &str) {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let lab = &rig.lab;
     lab.sync_datapath().unwrap();
@@ -190,7 +190,7 @@ fn cleanup_removes_our_fdb_entry_on_a_gateway_vlan_if_ovnkube_has_its_own_in_vla
         let fdb = rig.lab.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE]);
         fdb.unwrap().matches("static").count()
     };
-    watching_agent(&rig).terminate(TIMEOUT).unwrap();
+    watching_agent(&rig).kill().unwrap();
     assert_eq!(entries(), 2);
     stdout(&mut rig.command(&["cleanup"]));
     assert_eq!(entries(), 1);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use neighsteer_tests::lab::{AgentProcess, Network};
 
-use crate::rig::{COOKIE, FLOWS, Rig, STEER, bridge, eventually};
+use crate::rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned};
 
 /// The start of all our cookies, also those of learnt flows and fallback flows.
 pub const OURS: &str = "cookie=0x6e656967";
@@ -14,7 +14,7 @@ pub fn watching_agent(rig: &Rig) -> AgentProcess {
     watching_agent_with(rig, &[])
 }
 
-/// The flag for flows that each `replace-flows` deletes, and that need no renewal.
+/// The flag for flows that each `replace-flows` deletes, and that have no lease.
 pub const ORDINARY: &str = "--no-lasting-flows";
 
 pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
@@ -38,7 +38,7 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
         .lab
         .whole_flows("br-ex")
         .map_err(|error| error.to_string())?;
-    let ours: Vec<_> = all.iter().filter(|flow| flow.contains(COOKIE)).collect();
+    let ours: Vec<_> = all.iter().filter(|flow| is_planned(flow)).collect();
     let wanted: BTreeSet<String> = followers
         .iter()
         .map(|id| Network(*id).patch_port())

@@ -14,9 +14,7 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
         .iter()
         .find(|flow| flow.contains("priority=52,arp"))
         .unwrap();
-    let theirs = steered
-        .replace(COOKIE, "0xdeff105")
-        .replace("hard_timeout=20, ", "");
+    let theirs = steered.replace(COOKIE, "0xdeff105");
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &[&theirs])
         .unwrap();

@@ -1,6 +1,7 @@
-//! The first seconds without the agent, in which its steering flows have not expired yet.
+//! The first seconds without the agent.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::atomic::{AtomicU32, Ordering},
     thread,
@@ -49,23 +50,54 @@ fn announcements() -> [(IpAddr, Vec<u8>); 6] {
     ]
 }
 
+/// Gives every router a row with a former MAC for each announced address.
+fn reset_rows(lab: &Lab) {
+    lab.clear_mac_bindings().unwrap();
+    for (ip, _) in announcements() {
+        for network in lab.networks() {
+            lab.insert_mac_binding(network, &ip.to_string(), "02:aa:00:00:00:01", now_ms())
+                .unwrap();
+        }
+    }
+    lab.sync().unwrap();
+}
+
+/// The ports of the routers that have the new MAC for an address.
+fn moved(lab: &Lab, ip: IpAddr) -> BTreeSet<String> {
+    let rows = lab.mac_bindings(ip).unwrap().into_iter();
+    rows.filter(|row| row.mac == NEW.to_string())
+        .map(|row| row.logical_port)
+        .collect()
+}
+
+/// Sends the announcements, and waits until all routers have followed those that are not for the service address.
+fn fail_over(lab: &Lab, when: &str) {
+    lab.sync_datapath().unwrap();
+    let frames = announcements().map(|(_, frame)| frame);
+    lab.send_from_outside(&frames, Duration::from_millis(200))
+        .unwrap();
+    for (ip, _) in announcements().into_iter().filter(|(ip, _)| *ip != SERVICE) {
+        eventually(format_args!("the failover of {ip} {when}"), || {
+            let moved = moved(lab, ip);
+            (moved.len() == 3).then_some(()).ok_or(format!("{moved:?}"))
+        });
+    }
+}
+
 fn fail_over_after_each_signal(builder: Builder) {
     let rig = Rig::on(builder.udns(2).start().unwrap());
     let lab = &rig.lab;
     lab.set_flows_with_service(&[SERVICE.into()]).unwrap();
+    // ovnkube-node's own flow for a service address keeps the announcement from some routers.
+    reset_rows(lab);
+    fail_over(lab, "without an agent");
+    let without_agent = moved(lab, SERVICE.into());
     for (signal, seconds) in [
         (Signal::SIGTERM, 1),
         (Signal::SIGKILL, 5),
         (Signal::SIGSTOP, 5),
     ] {
-        lab.clear_mac_bindings().unwrap();
-        for (ip, _) in announcements() {
-            for network in lab.networks() {
-                lab.insert_mac_binding(network, &ip.to_string(), "02:aa:00:00:00:01", now_ms())
-                    .unwrap();
-            }
-        }
-        lab.sync().unwrap();
+        reset_rows(lab);
         let mut agent = watching_agent(&rig);
         agent.signal(signal).unwrap();
         if signal != Signal::SIGSTOP {
@@ -73,19 +105,16 @@ fn fail_over_after_each_signal(builder: Builder) {
         }
         // The time until the failover is the input.
         thread::sleep(Duration::from_secs(seconds));
-        lab.sync_datapath().unwrap();
-        let frames = announcements().map(|(_, frame)| frame);
-        lab.send_from_outside(&frames, Duration::from_millis(200))
-            .unwrap();
-        for (ip, _) in announcements() {
-            eventually(format_args!("the failover of {ip} after {signal}"), || {
-                let rows = lab.mac_bindings(ip).unwrap();
-                let moved = rows.iter().filter(|row| row.mac == NEW.to_string());
-                (moved.count() == 3)
+        fail_over(lab, &format!("after {signal}"));
+        eventually(
+            format_args!("the service's failover after {signal}"),
+            || {
+                let moved = moved(lab, SERVICE.into());
+                (moved.is_superset(&without_agent))
                     .then_some(())
-                    .ok_or(format!("{rows:?}"))
-            });
-        }
+                    .ok_or(format!("{moved:?} instead of {without_agent:?}"))
+            },
+        );
         if signal == Signal::SIGSTOP {
             agent.signal(Signal::SIGCONT).unwrap();
             agent
@@ -101,17 +130,19 @@ fn udns_follow_a_failover_one_second_after_a_stop_and_five_after_a_crash_or_a_st
 }
 
 #[test]
-fn after_a_stop_each_router_gets_an_announcement_once_and_no_request_that_it_would_not_get() {
+fn after_a_stop_the_routers_get_as_many_copies_of_a_frame_as_without_an_agent() {
     for release in Release::ALL {
         let rig = Rig::on(Lab::builder().release(release).start().unwrap());
         let copies = |frame: &Vec<u8>| rig.lab.trace(&rig.lab.uplink(), frame).unwrap().entered;
-        let frames = [arp_announcement(NEW, GATEWAY_IPV4), gateway_reply()];
-        let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
-        let (routers, requests) = (rig.lab.networks().count(), copies(&request));
+        let frames = [
+            arp_announcement(NEW, GATEWAY_IPV4),
+            gateway_reply(),
+            who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
+        ];
+        let before = frames.each_ref().map(copies);
+        assert!(before[0] >= rig.lab.networks().count(), "{release}");
         watching_agent(&rig).terminate(TIMEOUT).unwrap();
-        assert_eq!(frames.each_ref().map(copies), [routers; 2], "{release}");
-        // v1.4 gives the source two copies of a request for the node, and the followers none.
-        assert!((1..=requests).contains(&copies(&request)), "{release}");
+        assert_eq!(frames.each_ref().map(copies), before, "{release}");
     }
 }
 

@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{COOKIE, FLOWS, Rig, STEER, bridge, eventually},
+    rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned},
     seen::bare_rig,
 };
 
@@ -37,7 +37,7 @@ fn steered_to(rig: &Rig, network: Network) -> Result<(), String> {
         .whole_flows(UPLINK_BRIDGE)
         .map_err(|error| error.to_string())?;
     let output = format!("output:{number},");
-    let ours = flows.iter().filter(|flow| flow.contains(COOKIE));
+    let ours = flows.iter().filter(|flow| is_planned(flow));
     let to_source = ours.filter(|flow| flow.contains(&output)).count();
     if to_source >= 4 {
         Ok(())
@@ -77,7 +77,8 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     steered_to(&rig, Network(3)).unwrap();
     let status = rig.status();
     let steering = bridge(&status, UPLINK_BRIDGE).unwrap();
-    assert_eq!(steering["flows_added"], 0, "{steering}");
+    assert_eq!(steering["flows_added"], FLOWS, "{steering}");
+    assert_eq!(steering["flows_deleted"], 0, "{steering}");
 
     // OVN takes the port away first: here is a gap, as long as the rows take to reach us.
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();

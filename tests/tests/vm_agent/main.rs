@@ -100,13 +100,15 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     let Some(rig) = start() else { return };
     let lab = &rig.lab;
     accept_no_routes(lab);
-    let mut first = agent(&rig, &[]);
+    // Lasting flows would end with their lease, and their counters with them.
+    let flags = ["--no-lasting-flows"];
+    let mut first = agent(&rig, &flags);
     let (mut sent, ()) = in_a_stream(lab, &advertisement(), || first.kill().unwrap());
     wait_until_steered(lab, sent);
     assert_eq!(counted(&rig), sent);
 
     // The next one finds all as it should be, and takes it over.
-    let (more, mut second) = in_a_stream(lab, &advertisement(), || agent(&rig, &[]));
+    let (more, mut second) = in_a_stream(lab, &advertisement(), || agent(&rig, &flags));
     sent += more;
     wait_until_steered(lab, sent);
     assert_eq!(counted(&rig), sent);
@@ -114,7 +116,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
     // Without the program frames are not counted, and steered all the same.
-    second.terminate(vm::scaled(TIMEOUT)).unwrap();
+    second.kill().unwrap();
     let detach = || rig.datapath(&["detach", &lab.uplink()]);
     let (more, output) = in_a_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");

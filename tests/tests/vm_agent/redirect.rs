@@ -25,7 +25,7 @@ fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
     let stays = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
     let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[stays]].concat();
     let wire = Failovers::start(lab, None, &before).unwrap();
-    let _agent = agent(&rig, &[]);
+    let _agent = agent(&rig, &[neighsteer_tests::rig::LONG_GRACE]);
     // This leaves flows for the old MAC in the datapath.
     wire.expect(&[], Network(1), &REMOTE.map(|ip| (ip, GATEWAY_MAC)))
         .unwrap();

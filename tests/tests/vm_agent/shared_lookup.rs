@@ -3,8 +3,10 @@
 use std::{net::IpAddr, thread, time::Duration};
 
 use neighsteer_tests::{
-    lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Network, TCP_RETRY},
+    busy,
+    lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, TCP_RETRY},
     rig::{PING, eventually, now_ms},
+    vm,
 };
 
 use crate::{agent, start};
@@ -34,7 +36,7 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
         assert!(times.iter().all(is_prompt), "{host}: {times:?}");
         assert_eq!(lab.mac_bindings(host).unwrap().len(), 1, "{host}");
     }
-    // These packets match cached datapath flows, so only a revalidator runs the `learn` action.
+    // These packets match cached datapath flows, so the kernel makes the packet-ins.
     eventually("the follower's rows", || {
         lab.connect_pairs(&hosts.map(|host| (Network(1), host)), PING)
             .unwrap();
@@ -42,4 +44,12 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
         let rows = hosts.map(|host| lab.mac_bindings(host).unwrap().len());
         (rows == [2, 2]).then_some(()).ok_or(format!("{rows:?}"))
     });
+}
+
+#[test]
+#[ignore = "needs `cargo xtask vm run`"]
+fn neither_steady_traffic_nor_first_contacts_make_ovs_vswitchd_revalidate() {
+    if !vm::is_elsewhere() {
+        busy::assert_few_revalidations(Lab::builder().kernel_datapath());
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Action;
+use crate::{Action, Cookie};
 
 /// An action without a variant in [`Action`], which cannot get one without breaking its users' `match`.
 ///
@@ -20,6 +20,9 @@ pub enum ExtraAction {
     SetVlanVid(u16),
     /// Resubmits a copy of the frame to two tables, so that later actions do not see what these change.
     CloneResubmits([u8; 2]),
+    /// Makes the switch delete a table's flows with this cookie when the last flow with this action is deleted or
+    /// expires. It is a `learn` with `delete_learned`, which must not run: put [`Exit`](Self::Exit) before it.
+    Owns(u8, Cookie),
 }
 
 impl ExtraAction {
@@ -51,6 +54,11 @@ impl ExtraAction {
                 second.parse().ok()?,
             ]));
         }
+        if let Some(owned) = between("learn(table=", ")") {
+            let (table, cookie) = owned.split_once(",delete_learned,cookie=0x")?;
+            let cookie = Cookie(u64::from_str_radix(cookie, 16).ok()?);
+            return Some(Self::Owns(table.parse().ok()?, cookie));
+        }
         let mut plain = [Self::All, Self::Exit, Self::PushVlan].into_iter();
         plain.find(|action| action.to_string() == text)
     }
@@ -66,6 +74,9 @@ impl fmt::Display for ExtraAction {
             Self::SetVlanVid(vid) => write!(f, "set_field:{vid}->vlan_vid"),
             Self::CloneResubmits([first, second]) => {
                 write!(f, "clone(resubmit(,{first}),resubmit(,{second}))")
+            }
+            Self::Owns(table, cookie) => {
+                write!(f, "learn(table={table},delete_learned,cookie={cookie})")
             }
         }
     }
@@ -89,6 +100,7 @@ mod tests {
             ExtraAction::PushVlan,
             ExtraAction::SetVlanVid(0x1fff),
             ExtraAction::CloneResubmits([0, 254]),
+            ExtraAction::Owns(0, Cookie(7)),
         ] {
             assert_eq!(ExtraAction::of(&extra.into()), Some(extra));
         }

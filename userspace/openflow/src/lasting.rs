@@ -20,6 +20,13 @@ const PCP: u16 = 0xe000;
 #[doc(hidden)]
 pub type HardTimeout = fn(&Flow) -> u16;
 
+/// A flow's timeouts in seconds; 0 for none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Timeouts {
+    pub(crate) idle: u16,
+    pub(crate) hard: u16,
+}
+
 /// A match on `vlan_tci`, which takes the place of `dl_vlan`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tci {

@@ -3,8 +3,9 @@
 pub use crate::pipeline_flow::{Field, Fields, PipelineAction, PipelineEvent, PipelineFlow};
 use crate::{
     Cookie, Switch, SwitchError,
+    pipeline_flow::CONTROLLER_ID,
     session::Session,
-    wire::{Request, Version},
+    wire::{Events, Request, Version},
 };
 
 /// An open connection to the integration bridge.
@@ -36,7 +37,7 @@ impl Pipeline {
             .into_iter()
             .filter_map(|event| match event {
                 PipelineEvent::Present(flow) => Some(flow),
-                PipelineEvent::Deleted(_) => None,
+                PipelineEvent::Deleted(_) | PipelineEvent::PacketIn(_) => None,
             });
         Ok(flows.collect())
     }
@@ -45,6 +46,27 @@ impl Pipeline {
     /// event when this returns.
     pub async fn monitor(&mut self, table: u8, fields: &Fields) -> Result<(), SwitchError> {
         self.request(Request::PipelineEvents(table, fields)).await
+    }
+
+    /// Subscribes to the packet-ins of [`PipelineAction::PacketIn`].
+    pub async fn watch_packet_ins(&mut self) -> Result<(), SwitchError> {
+        self.0.send(Request::ControllerId(CONTROLLER_ID))?;
+        self.0.send(Request::ChooseEvents(Events::Frames))?;
+        self.0.send(Request::SendEvents)?;
+        self.request(Request::Barrier).await
+    }
+
+    /// Adds a meter that passes `rate` packets a second. Only flows that are written afterwards use it.
+    pub async fn add_meter(&mut self, meter: u32, rate: u32) -> Result<(), SwitchError> {
+        self.0.send(Request::AddMeter(meter, rate))?;
+        self.request(Request::Barrier).await
+    }
+
+    /// Resubmits an empty Ethernet frame to a table (packet-out).
+    pub async fn resubmit(&mut self, table: u8) -> Result<(), SwitchError> {
+        let frame = &[0; 14];
+        self.0.send(Request::Resubmit { table, frame })?;
+        self.request(Request::Barrier).await
     }
 
     /// Waits until there are events to take. Cancel-safe.
@@ -63,19 +85,20 @@ impl Pipeline {
             .unwrap_or_default()
     }
 
-    /// Deletes and then adds flows, in one bundle.
+    /// Deletes and then adds flows, in one bundle. `idle_timeout` gives a flow's timeout in seconds, or 0 for none.
     pub async fn write(
         &mut self,
         delete: &[&PipelineFlow],
         add: &[&PipelineFlow],
-        hard_timeout: u16,
+        idle_timeout: fn(&PipelineFlow) -> u16,
     ) -> Result<(), SwitchError> {
         self.0.send(Request::OpenBundle)?;
         for flow in delete {
             self.0.send(Request::DeletePipeline(flow))?;
         }
         for flow in add {
-            self.0.send(Request::AddPipeline(flow, hard_timeout))?;
+            self.0
+                .send(Request::AddPipeline(flow, idle_timeout(flow)))?;
         }
         self.request(Request::CommitBundle).await
     }

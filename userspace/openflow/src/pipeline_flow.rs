@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::Cookie;
 
+/// Controller ID for packet-ins from the integration bridge.
+pub(crate) const CONTROLLER_ID: u16 = 0x6e76;
+
 /// A field that a [`PipelineFlow`] matches or changes as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field {
@@ -29,17 +32,15 @@ pub enum PipelineAction {
     Set(Field, u64),
     /// Resubmits the packet to a table.
     Resubmit(u8),
-    /// Learns a flow without actions.
-    Learn {
-        /// The learnt flow's table.
-        table: u8,
-        /// The learnt flow's cookie.
-        cookie: Cookie,
-        /// Seconds from the last packet until the switch deletes the learnt flow.
-        hard_timeout: u16,
-        /// The learnt flow matches the packet's values of these fields.
-        fields: Vec<Field>,
+    /// Causes a [`PipelineEvent::PacketIn`].
+    PacketIn {
+        /// The meter that limits the packet-ins. The packet itself goes on in any case.
+        meter: u32,
     },
+    /// [`ExtraAction::Exit`](crate::ExtraAction::Exit).
+    Exit,
+    /// [`ExtraAction::Owns`](crate::ExtraAction::Owns).
+    Owns(u8, Cookie),
 }
 
 /// A flow of the integration bridge.
@@ -57,11 +58,13 @@ pub struct PipelineFlow {
     pub actions: Vec<PipelineAction>,
 }
 
-/// What a dump or a flow monitor reports.
+/// What a dump, a flow monitor or a packet-in reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PipelineEvent {
     /// The flow is installed, or was added or modified.
     Present(PipelineFlow),
     /// The flow has expired, or another connection has deleted it.
     Deleted(PipelineFlow),
+    /// A packet has run [`PipelineAction::PacketIn`]. The fields are its Ethernet type and the registers that are not 0.
+    PacketIn(Fields),
 }

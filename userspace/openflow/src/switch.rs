@@ -7,9 +7,9 @@ use std::{
 };
 
 use crate::{
-    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, OfPort, PortDescription,
-    SwitchError,
-    lasting::{self, HardTimeout, Tci},
+    Action, Cookie, Flow, FlowChanges, InstalledFlow, Mac, Match, Meter, OfPort, PACKET_IN_RATE,
+    PortDescription, SwitchError,
+    lasting::{self, HardTimeout, Tci, Timeouts},
     session::Session,
     wire::{Message, Request, Version},
 };
@@ -22,6 +22,7 @@ pub struct Switch {
     timeout: Duration,
     /// Set if flows are added as lasting flows.
     lasting: Option<HardTimeout>,
+    idle_timeout: fn(&Flow) -> u16,
 }
 
 impl Switch {
@@ -33,6 +34,7 @@ impl Switch {
             rundir: rundir.into(),
             timeout: Duration::from_secs(10),
             lasting: None,
+            idle_timeout: |_| 0,
         }
     }
 
@@ -51,6 +53,15 @@ impl Switch {
         self
     }
 
+    /// Sets the idle timeout of lasting flows in seconds; 0 for none. A flow with an idle timeout matches only frames
+    /// without a VLAN priority, because its other half would expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_idle_timeout(mut self, idle_timeout: fn(&Flow) -> u16) -> Self {
+        self.idle_timeout = idle_timeout;
+        self
+    }
+
     /// Whether this client adds lasting flows.
     #[doc(hidden)]
     #[must_use]
@@ -60,11 +71,19 @@ impl Switch {
 
     /// The requests that add a flow in this client's form.
     pub(crate) fn additions<'a>(&self, flow: &'a Flow) -> Vec<Request<'a>> {
-        let Some(timeout) = self.lasting else {
+        let Some(hard_timeout) = self.lasting else {
             return vec![Request::Add(flow)];
         };
-        let add = |tci| Request::AddLasting(flow, tci, timeout(flow));
-        Tci::of(flow).into_iter().map(add).collect()
+        let timeouts = Timeouts {
+            idle: (self.idle_timeout)(flow),
+            hard: hard_timeout(flow),
+        };
+        let mut halves = Tci::of(flow);
+        if timeouts.idle > 0 {
+            halves.truncate(1);
+        }
+        let add = |tci| Request::AddLasting(flow, tci, timeouts);
+        halves.into_iter().map(add).collect()
     }
 
     /// The directory of the bridges' management sockets.
@@ -196,7 +215,7 @@ impl Switch {
         for meter in BTreeSet::from_iter(meters) {
             // A flow binds to its meter when it is added, so the meter comes first. Adding it fails
             // if it exists or the datapath has no meters; the flows work in both cases.
-            session.send(Request::AddMeter(meter))?;
+            session.send(Request::AddMeter(meter, PACKET_IN_RATE))?;
             session.settle(Request::Barrier).await?;
         }
         session.send(Request::OpenBundle)?;

@@ -96,7 +96,7 @@ tests:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
               summary: "a: the agent does not answer"
-              description: Without an agent, the fan-out of ARP and NDP is back within 20 s.
+              description: Without an agent, the fan-out of ARP and NDP is back within 4 s.
               runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent"
   # Two quiet hosts have replied to one request.
   - interval: 1m

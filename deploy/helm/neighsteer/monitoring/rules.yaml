@@ -102,5 +102,5 @@ groups:
           severity: critical
         annotations:
           summary: "{{ or $labels.node $labels.instance }}: the agent does not answer"
-          description: Without an agent, the fan-out of ARP and NDP is back within 20 s.
+          description: Without an agent, the fan-out of ARP and NDP is back within 4 s.
           runbook_url: "https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent"

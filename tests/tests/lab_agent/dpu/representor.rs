@@ -11,7 +11,7 @@ use super::support::{
     agent, attached, counted, dpu, wait_for_attachments, wait_for_entry, wait_until_left_out,
     wait_until_steered,
 };
-use crate::rig::{Rig, STEER, TIMEOUT, eventually, now_ms};
+use crate::rig::{Rig, STEER, eventually, now_ms};
 
 const REPRESENTOR: &str = "pf0hpf";
 
@@ -174,7 +174,7 @@ fn cleanup_takes_the_entry_to_the_representor_and_both_programs_off() {
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
-    agent.terminate(TIMEOUT).unwrap();
+    agent.kill().unwrap();
     // OVN-Kubernetes would need the entry too.
     rig.remove_manager();
     let cleaned = rig.run(&["cleanup", "--mode", "dpu"]);

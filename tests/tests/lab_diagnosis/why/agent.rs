@@ -89,7 +89,7 @@ fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_pr
 #[test]
 fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
     let rig = Rig::start(1, &[1]);
-    let mut agent = rig.steering_agent();
+    let mut agent = rig.steering_agent_with(&["--steer", crate::rig::LONG_GRACE]);
     expect(0, &["no findings"], || {
         ping(&rig, 1, "172.18.0.2", false);
         rig.run(&["audit"])
@@ -149,18 +149,15 @@ fn audit_says_if_our_flows_are_there_and_no_agent_holds_the_lease() {
         audits[0]["resolver_lease"].as_bool()
     };
     assert_eq!(lease(), None);
-    let mut agent = rig.steering_agent();
+    // Lasting flows would end a second after the resolver's lease.
+    let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
     rig.wait_for_lease(true);
     assert_eq!(lease(), Some(true));
     agent.kill().unwrap();
     rig.wait_for_lease(false);
     assert_eq!(lease(), Some(false));
-    let words = [
-        "no agent holds the resolver's lease",
-        "fan-out to 2",
-        "table=60",
-    ];
-    expect(1, &words, || rig.run(&["audit"]));
+    let words = ["no agent holds the resolver's lease"];
+    expect(0, &words, || rig.run(&["audit"]));
 }
 
 #[test]
@@ -209,7 +206,7 @@ fn the_fan_out_fails_an_audit_unless_the_agent_only_observes() {
 #[test]
 fn why_says_that_no_agent_holds_the_lease_only_while_that_is_so() {
     let rig = Rig::start(1, &[1]);
-    let mut agent = rig.steering_agent();
+    let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
     rig.lab.pause_manager().unwrap();
     let addresses = ["172.18.0.1", "fd00:18::1"];
     for address in addresses {

@@ -47,7 +47,8 @@ fn doctor_is_content_with_a_node_that_has_all_that_the_agent_needs() {
 
 #[test]
 fn doctor_names_the_agents_flags_that_have_no_effect() {
-    let nodes = Nodes::on(Rig::build(Lab::builder(), 1, &[]), 1);
+    // The flows of a frozen agent end, and the routers then need the fan-out.
+    let nodes = Nodes::on(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes.rig.wait_for_status("steering", |status| {
         (status["settled"] == true).then_some(())

@@ -1,12 +1,15 @@
 //! When br-int has the lookup's flows, and what the node does without them.
 
+use std::{fs, os::unix::net::UnixListener};
+
 use neighsteer_tests::{
     lab::{BRIDGE, Daemon, Lab, Network},
     tools::stdout,
 };
 
 use super::{
-    COOKIE, MACS, Sent, absent_hosts, agent, known_hosts, learn, lookup_flows, sent, start,
+    COOKIE, MACS, Sent, absent_hosts, agent, known_hosts, learn, lookup_flows, lookup_meters, sent,
+    start,
 };
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
@@ -46,9 +49,10 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
         let left = lookup_flows(&rig);
         assert!(!left.is_empty(), "the flows are to last through a restart");
         assert!(
-            left.iter().all(|flow| flow.contains("hard_timeout=")),
+            !left.iter().any(|flow| flow.contains("controller(")),
             "{left:#?}"
         );
+        assert_eq!(lookup_meters(&rig), 0);
         let _agent = rig.steering_agent_with(&[&STEER[..], &[flag]].concat());
         rig.wait_for_lookup(BRIDGE, "off");
         eventually(format_args!("no flow with {flag}"), || {
@@ -60,6 +64,7 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
     let _agent = agent(&rig, &[]);
     stdout(&mut rig.query(&["pause"]));
     assert_eq!(lookup_flows(&rig), [""; 0]);
+    assert_eq!(lookup_meters(&rig), 0);
     stdout(&mut rig.query(&["resume"]));
     assert_shares(&rig, 3);
 }
@@ -126,4 +131,42 @@ fn deleted_flows_come_back_but_not_before_those_of_ovn() {
 
     rig.lab.start_daemon(Daemon::Controller).unwrap();
     assert_shares(&rig, 2);
+}
+
+#[test]
+fn a_trace_that_only_times_out_deletes_no_flow() {
+    let rig = start(Lab::builder(), 2, 1);
+    let mut agent = agent(&rig, &[]);
+    let flows = lookup_flows(&rig);
+    let pid = rig.lab.pid(Daemon::Vswitchd).unwrap();
+    let socket = rig.lab.directory().join(format!("ovs-vswitchd.{pid}.ctl"));
+    // The agent prefers this name to the one that the lab's daemon has.
+    let _never_answers = UnixListener::bind(&socket).unwrap();
+    let timed_out = agent.wait_for_log("the trace of the shared lookup has timed out", 2 * TIMEOUT);
+    fs::remove_file(&socket).unwrap();
+    timed_out.unwrap();
+    assert_eq!(lookup_flows(&rig), flows);
+    assert_eq!(rig.status()["shared_lookup"][BRIDGE]["state"], "active");
+}
+
+/// `ovs-ctl restart` saves the flows but not the meters. One refused flow would leave br-int empty.
+#[test]
+fn the_flows_of_br_int_can_be_restored_without_our_meters() {
+    let rig = start(Lab::builder(), 2, 1);
+    agent(&rig, &[]).kill().unwrap();
+    let ofctl = |arguments: &[&str], more: &[&str]| {
+        let arguments = [&["-OOpenFlow15"], arguments].concat();
+        rig.lab.ofctl_on("br-int", &arguments, more).unwrap()
+    };
+    let ours = lookup_flows(&rig);
+    let file = rig.lab.directory().join("saved.flows");
+    fs::write(
+        &file,
+        ofctl(&["--no-names", "--no-stats", "dump-flows"], &[]),
+    )
+    .unwrap();
+    ofctl(&["del-meters"], &[]);
+    ofctl(&["del-flows"], &[]);
+    ofctl(&["--bundle", "replace-flows"], &[file.to_str().unwrap()]);
+    assert_eq!(lookup_flows(&rig).len(), ours.len());
 }

@@ -3,6 +3,7 @@
 mod bindings;
 mod bridges;
 mod flows;
+mod packet_ins;
 mod rows;
 mod streams;
 
@@ -88,6 +89,18 @@ fn lookup_flows(rig: &Rig) -> Vec<String> {
     let mut flows = rig.lab.flows("br-int").unwrap();
     flows.retain(|flow| flow.starts_with(&format!("cookie={COOKIE}")));
     flows
+}
+
+fn lookup_meters(rig: &Rig) -> usize {
+    let meters = rig
+        .lab
+        .ofctl_on("br-int", &["-OOpenFlow13", "dump-meters"], &[])
+        .unwrap();
+    let ids = meters
+        .split("meter=")
+        .filter_map(|meter| meter.split(' ').next()?.parse().ok());
+    ids.filter(|id| neighsteer_ovn::shared_lookup::is_meter(*id))
+        .count()
 }
 
 /// What a router sends for a pod's datagram.

@@ -4,7 +4,7 @@ use std::{net::IpAddr, thread, time::Duration};
 
 use neighsteer_tests::lab::{Daemon, GATEWAY_IPV4, Lab, Network};
 
-use super::{MACS, agent, known_hosts, on_two_releases, row_count, start};
+use super::{MACS, agent, known_hosts, lookup_flows, on_two_releases, row_count, start};
 use crate::{
     known_neighbours::assert_no_retry,
     rig::{Rig, eventually, now_ms},
@@ -65,6 +65,14 @@ fn a_follower_at_its_cap_keeps_using_the_lookup_and_others_still_get_rows() {
     use_until(&rig, &used, || row_count(&rig, other, &hosts) == 2);
     let rows = row_count(&rig, busy, &hosts);
     assert!(rows <= 6, "{rows} rows");
+    use_until(&rig, &used, || {
+        let flows = lookup_flows(&rig);
+        flows
+            .iter()
+            .filter(|flow| flow.contains("controller("))
+            .count()
+            == 1
+    });
 }
 
 /// ovn-northd deletes expired rows, and may be the last to start.

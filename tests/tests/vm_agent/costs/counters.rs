@@ -62,6 +62,5 @@ pub(crate) fn upcalls(lab: &Lab) -> u64 {
 
 /// How often a change of OpenFlow tables has made ovs-vswitchd revalidate all datapath flows.
 pub(crate) fn revalidations(lab: &Lab) -> u64 {
-    let count = appctl(lab, &["coverage/read-counter", "rev_flow_table"]);
-    count.trim().parse().unwrap()
+    lab.coverage("rev_flow_table").unwrap()
 }

@@ -70,7 +70,7 @@ fn add_tunnel_peers(lab: &Lab) {
 }
 
 fn start_agent(rig: &Rig) -> AgentProcess {
-    let agent = crate::agent(rig, &[]);
+    let agent = crate::agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
     rig.wait_for_status("the mirror to know its rows", |status| {
         (status["mirror"][BRIDGE]["synced"] == true).then_some(())
     });

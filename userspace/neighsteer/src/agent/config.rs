@@ -16,7 +16,7 @@ use crate::{
     mirror::Settings,
     openflow::Switch,
     ovsdb::{Remote, TlsFiles},
-    plan::{Gates, Install, hard_timeout},
+    plan::{Gates, Install, idle_timeout},
     sources::{self, SourceConfig, SourceError},
     statics::{self, Strategy},
     topology::Prefix,
@@ -64,11 +64,23 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
+    /// The setting that turns the shared lookup off, if there is one.
+    pub(crate) const fn lookup_is_off(&self) -> Option<&'static str> {
+        match self.mirror_to {
+            MirrorTo::All => Some("--mirror all is set"),
+            MirrorTo::Asked => Some("--mirror asked is set"),
+            MirrorTo::Auto if self.gates.shared_lookup() => None,
+            MirrorTo::Auto => Some("--no-shared-lookup is set"),
+        }
+    }
+
     /// The OpenFlow client that writes flows in the configured form. Only flows beside a manager need to last.
     pub(crate) fn switch(&self) -> Switch {
         let switch = Switch::new(&self.connection.ovs_run_directory);
         if self.gates.lasting_flows() && self.install == Install::Overlay {
-            switch.with_lasting_flows(hard_timeout)
+            switch
+                .with_lasting_flows(|_| 0)
+                .with_idle_timeout(idle_timeout)
         } else {
             switch
         }

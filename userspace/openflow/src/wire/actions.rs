@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use super::{
     NICIRA,
     fields::{Field, VLAN_VID, hex, number, port, reserved},
-    learn::{is_second_half, put_learn, put_lease, read_learn},
+    learn::{is_second_half, put_arguments, put_learn, put_lease, read_learn},
     meter::{put_controller, read_controller},
     padding,
     reader::{Reader, WireError},
@@ -76,11 +76,7 @@ pub(super) fn put_actions(
                     continue;
                 }
                 Action::MeteredController { id, max_len, meter } => {
-                    with_length(to, 2, |to| {
-                        to.put_u32(u32::from(EXPERIMENTER) << 16);
-                        put_controller(*id, *max_len, *meter, to);
-                        Ok(())
-                    })?;
+                    put_metered_controller(*id, *max_len, *meter, to)?;
                     continue;
                 }
                 Action::Resubmit(table) => {
@@ -107,6 +103,20 @@ pub(super) fn put_actions(
     .map(drop)
 }
 
+pub(super) fn put_metered_controller(
+    id: u16,
+    max_len: u16,
+    meter: u32,
+    to: &mut BytesMut,
+) -> Result<(), Unwritable> {
+    with_length(to, 2, |to| {
+        to.put_u32(u32::from(EXPERIMENTER) << 16);
+        put_controller(id, max_len, meter, to);
+        Ok(())
+    })
+    .map(drop)
+}
+
 fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwritable> {
     if let Some(action) = ExtraAction::parse(text) {
         return put_extra(action, to);
@@ -127,7 +137,7 @@ fn put_other(text: &str, is_lasting: bool, to: &mut BytesMut) -> Result<(), Unwr
     Ok(())
 }
 
-fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Unwritable> {
+pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Unwritable> {
     match action {
         ExtraAction::All => put_output(ALL, to),
         ExtraAction::Exit => {
@@ -151,6 +161,11 @@ fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Unwritable> {
             to.put_u16(CLONE);
             to.put_bytes(0, 6);
             tables.iter().for_each(|table| put_resubmit(*table, to));
+        }
+        ExtraAction::Owns(table, cookie) => {
+            to.put_u16(EXPERIMENTER);
+            to.put_u16(32);
+            put_arguments(table, cookie, 0, to);
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use bytes::BufMut;
 
 use super::{NICIRA, padding, reader::Reader};
-use crate::{Action, Cookie, LearnReply, Lease, Request};
+use crate::{Action, Cookie, ExtraAction, LearnReply, Lease, Request};
 
 /// `NXAST_LEARN`.
 const LEARN: u16 = 16;
@@ -73,7 +73,7 @@ pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &m
     to.put_bytes(0, 5);
 }
 
-/// Decodes exactly what [`put_learn`] and [`put_lease`] write; `None` for any other action.
+/// Decodes exactly what [`put_learn`] and [`put_lease`] write, and [`ExtraAction::Owns`]; `None` for any other action.
 pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
     fields.skip(8).ok()?;
@@ -85,6 +85,7 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let mut arguments = Vec::new();
     put_arguments(table, cookie, hard_timeout, &mut arguments);
     let request = match body.rest().strip_prefix(arguments.as_slice())? {
+        [] if hard_timeout == 0 => return Some(ExtraAction::Owns(table, cookie).into()),
         specs if specs == ARP => Request::Arp,
         specs if specs == NDP => Request::Ndp,
         specs => {

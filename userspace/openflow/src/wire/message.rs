@@ -9,7 +9,7 @@ use super::{
     error_names,
     fields::read_match,
     meter::{MeterConfig, read_config},
-    pipeline::read_pipeline_flow,
+    pipeline::{read_packet_in, read_pipeline_flow},
     reader::{Reader, WireError},
 };
 use crate::{
@@ -87,7 +87,8 @@ impl Received {
         Self::take_with(stream, None)
     }
 
-    /// Like [`take`](Self::take). With `pipeline`, flows are decoded into that list, and their message is `Other`.
+    /// Like [`take`](Self::take). With `pipeline`, flows and packet-ins are decoded into that list, and their message is
+    /// `Other`.
     pub(crate) fn take_with(
         stream: &mut BytesMut,
         pipeline: Option<&mut Vec<PipelineEvent>>,
@@ -135,6 +136,12 @@ impl Received {
             }
             (Version::V1_0, PORT_STATUS) => port_status(body)?,
             (Version::V1_0, PACKET_IN) => frame(body)?,
+            (Version::V1_3, PACKET_IN) => {
+                if let Some(events) = pipeline {
+                    events.push(PipelineEvent::PacketIn(read_packet_in(body)?));
+                }
+                Message::Other
+            }
             (Version::V1_3, EXPERIMENTER) => match (body.u32(), body.u32()) {
                 (Ok(ONF), Ok(FLOW_MONITOR_PAUSED)) => Message::FlowEvents(vec![FlowEvent::Paused]),
                 (Ok(ONF), Ok(FLOW_MONITOR_RESUMED)) => {

@@ -53,13 +53,14 @@ pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
 
 /// Appends the flags, ID and band of a packet-in meter. A meter-mod and a meter config reply share
 /// this layout.
-pub(super) fn put_config(meter: u32, to: &mut impl BufMut) {
+pub(super) fn put_config(meter: u32, rate: u32, to: &mut impl BufMut) {
     to.put_u16(FLAGS);
     to.put_u32(meter);
     to.put_u16(DROP);
     to.put_u16(16);
-    to.put_u32(PACKET_IN_RATE);
-    to.put_u32(PACKET_IN_RATE);
+    // The burst is the packets of one second.
+    to.put_u32(rate);
+    to.put_u32(rate);
     to.put_u32(0);
 }
 
@@ -83,7 +84,7 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireEr
     let (flags, number) = (fields.u16()?, fields.u32()?);
     let rate = fields.skip(4).and_then(|()| fields.u32()).ok();
     let mut written = Vec::new();
-    put_config(number, &mut written);
+    put_config(number, PACKET_IN_RATE, &mut written);
     Ok(MeterConfig {
         number,
         packet_rate: rate.filter(|_| flags & IN_PACKETS != 0),

@@ -3,22 +3,26 @@
 use bytes::{BufMut, BytesMut};
 
 use super::{
-    actions::{APPLY_ACTIONS, EXPERIMENTER, SET_FIELD, action, put_resubmit, put_set_field, tlv},
-    fields::{self, ETH_DST, ETH_TYPE, basic, put_match_with, read_fields, unsigned},
-    learn::put_arguments,
-    padding,
+    actions::{
+        APPLY_ACTIONS, SET_FIELD, action, put_extra, put_metered_controller, put_resubmit,
+        put_set_field, read_actions, tlv,
+    },
+    fields::{self, ETH_DST, ETH_TYPE, basic, put_match_with, read_fields, read_match, unsigned},
     reader::{Reader, WireError},
     writer::{Unwritable, with_length},
 };
 use crate::{
-    Action, Cookie, Match,
-    pipeline_flow::{Field, Fields, PipelineAction, PipelineFlow},
+    Action, Cookie, ExtraAction, Flow, Match,
+    pipeline_flow::{CONTROLLER_ID, Field, Fields, PipelineAction, PipelineFlow},
 };
 
 const METADATA: u32 = basic(2, 8);
 /// The NXM header of `reg0`. The other registers have their number in `REG_NUMBER`.
 const REG0: u32 = 1 << 16 | 4;
 const REG_NUMBER: u32 = 0xf << 9;
+
+/// The `max_len` of a packet-in. Open vSwitch sends the whole packet anyway.
+const ETHERNET_HEADER: u16 = 14;
 
 /// A field's OXM header, and its length in bytes.
 fn header(field: Field) -> Result<(u32, u8), Unwritable> {
@@ -75,30 +79,43 @@ fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), Unwritab
             bytes.put_uint(*value, length.into());
             put_set_field(header, &bytes, to)?;
         }
-        PipelineAction::Learn {
-            table,
-            cookie,
-            hard_timeout,
-            fields,
-        } => {
-            let start = to.len();
-            with_length(to, 2, |to| {
-                to.put_u32(u32::from(EXPERIMENTER) << 16);
-                put_arguments(*table, *cookie, *hard_timeout, to);
-                for field in fields {
-                    let (header, length) = header(*field)?;
-                    to.put_u16(u16::from(length) * 8);
-                    for _ in ["source", "destination"] {
-                        to.put_u32(header);
-                        to.put_u16(0);
-                    }
-                }
-                to.put_bytes(0, padding(to.len() - start));
-                Ok(())
-            })?;
+        PipelineAction::PacketIn { meter } => {
+            put_metered_controller(CONTROLLER_ID, ETHERNET_HEADER, *meter, to)?;
         }
+        PipelineAction::Exit => put_extra(ExtraAction::Exit, to)?,
+        PipelineAction::Owns(table, cookie) => put_extra(ExtraAction::Owns(*table, *cookie), to)?,
     }
     Ok(())
+}
+
+impl PipelineFlow {
+    /// This flow as a dump of the bridge has it; `None` if it cannot be written.
+    #[must_use]
+    pub fn to_flow(&self) -> Option<Flow> {
+        let mut bytes = BytesMut::new();
+        put_fields(&self.fields, &mut bytes).ok()?;
+        put_pipeline_actions(&self.actions, &mut bytes).ok()?;
+        let mut reader = Reader::new("a flow", &bytes);
+        Some(Flow {
+            cookie: self.cookie,
+            table: self.table,
+            priority: self.priority,
+            matches: read_match(&mut reader).ok()?,
+            actions: read_actions(reader).ok()?,
+        })
+    }
+}
+
+/// Decodes the registers and the Ethernet type of a packet-in (OpenFlow 1.3 section 7.4.1). The rest of the packet
+/// belongs to a tenant, and is not read.
+pub(super) fn read_packet_in(mut body: Reader<'_>) -> Result<Fields, WireError> {
+    // The buffer's number, the packet's length, the reason, the table and the cookie.
+    body.skip(4 + 2 + 1 + 1 + 8)?;
+    let mut fields: Fields = read_fields(&mut body)?.iter().map(decode).collect();
+    // Padding and both MACs.
+    body.skip(2 + 12)?;
+    fields.insert(Field::EthType, body.u16()?.into());
+    Ok(fields)
 }
 
 /// Decodes a flow from its match on.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Cookie, Flow, Mac, Match, OfPort, RewriteFlow,
-    lasting::Tci,
+    lasting::{Tci, Timeouts},
     pipeline_flow::{Fields, PipelineFlow},
 };
 
@@ -39,12 +39,14 @@ const ALL_CHANGES: u16 = 0b11_1111;
 /// Like `OTHERS_CHANGES`, without actions.
 const OTHERS_MATCHES: u16 = 0b1111;
 
+const NO_TIMEOUT: Timeouts = Timeouts { idle: 0, hard: 0 };
 const ALL_TABLES: u8 = 0xff;
 /// The wildcard for a port or group, and the buffer ID for "no buffered frame".
 const ANY: u32 = u32::MAX;
 /// The reserved port `OFPP_NORMAL` of OpenFlow 1.0.
 const NORMAL: u16 = 0xfffa;
 const CONTROLLER: u16 = 0xfffd;
+const CONTROLLER_1_3: u32 = 0xffff_fffd;
 
 /// A message to a bridge. Each variant names the OpenFlow version that it needs.
 #[derive(Clone, Copy, Debug)]
@@ -61,24 +63,24 @@ pub(crate) enum Request<'a> {
     Ports,
     /// Set or clear no-flood on a port; `mac` must be the port's own (1.0).
     NoFlood { ofport: OfPort, mac: Mac, on: bool },
-    /// Select which asynchronous messages this connection gets (1.0).
+    /// Select which asynchronous messages this connection gets (1.0 and 1.3).
     ChooseEvents(Events),
-    /// Set this connection's controller ID, which selects its packet-ins (1.0).
+    /// Set this connection's controller ID, which selects its packet-ins (1.0 and 1.3).
     ControllerId(u16),
-    /// Enable asynchronous messages on this connection (1.0).
+    /// Enable asynchronous messages on this connection (1.0 and 1.3).
     SendEvents,
     /// A packet-out through `NORMAL`, as if the frame had arrived on this port (1.0).
     Switch { from: OfPort, frame: &'a [u8] },
     /// A packet-out to this port (1.0).
     Output { to: OfPort, frame: &'a [u8] },
-    /// A packet-out that resubmits the frame to this table (1.0).
+    /// A packet-out that resubmits the frame to this table (1.0 and 1.3).
     Resubmit { table: u8, frame: &'a [u8] },
     /// List the meters' statistics (1.3).
     Meters,
     /// List the meters' settings (1.3).
     MeterConfigs,
-    /// Add a meter with this ID, which limits packet-ins to `PACKET_IN_RATE` a second (1.3).
-    AddMeter(u32),
+    /// Add a meter with this ID, which passes so many packets a second (1.3).
+    AddMeter(u32, u32),
     /// Delete the meter with this ID (1.3).
     DeleteMeter(u32),
     /// List the flows with this cookie, or all flows for `None` (1.3).
@@ -101,15 +103,15 @@ pub(crate) enum Request<'a> {
     Add(&'a Flow),
     /// In the bundle, delete the flow with exactly this cookie, table, priority and match (1.3).
     Delete(&'a Flow),
-    /// Like [`Request::Add`], for one half of a lasting flow, with this hard timeout.
-    AddLasting(&'a Flow, Tci, u16),
+    /// Like [`Request::Add`], for one half of a lasting flow, with these timeouts.
+    AddLasting(&'a Flow, Tci, Timeouts),
     /// Like [`Request::Delete`], for one half of a lasting flow.
     DeleteLasting(&'a Flow, Tci),
     /// Like [`Request::Add`], for a rewrite flow with this cookie, or for one half of it.
     AddRewrite(Cookie, &'a RewriteFlow, Option<Tci>),
     /// Like [`Request::Delete`], for a rewrite flow with this cookie, or for one half of it.
     DeleteRewrite(Cookie, &'a RewriteFlow, Option<Tci>),
-    /// Like [`Request::Add`], for a pipeline flow with this hard timeout.
+    /// Like [`Request::Add`], for a pipeline flow with this idle timeout.
     AddPipeline(&'a PipelineFlow, u16),
     /// Like [`Request::Delete`], for a pipeline flow.
     DeletePipeline(&'a PipelineFlow),
@@ -195,7 +197,7 @@ impl Request<'_> {
                 | Self::MeterConfigs,
                 _,
             ) => 18,
-            (Self::AddMeter(_) | Self::DeleteMeter(_), _) => METER_MOD,
+            (Self::AddMeter(..) | Self::DeleteMeter(_), _) => METER_MOD,
             (Self::DeleteByCookie(_), _) => FLOW_MOD,
             (Self::Barrier, Version::V1_3) => 20,
             (
@@ -265,17 +267,23 @@ impl Request<'_> {
             Self::Output { to: port, frame } => put_frame(CONTROLLER, port.get(), frame, to),
             Self::Resubmit { table, frame } => {
                 to.put_u32(ANY);
-                to.put_u16(CONTROLLER);
+                match version {
+                    Version::V1_0 => to.put_u16(CONTROLLER),
+                    Version::V1_3 => to.put_u32(CONTROLLER_1_3),
+                }
                 // The length of the one action.
                 to.put_u16(16);
+                if version == Version::V1_3 {
+                    to.put_bytes(0, 6);
+                }
                 put_resubmit(table, to);
                 to.put_slice(frame);
             }
             Self::Meters => put_meter_list(METERS, to),
             Self::MeterConfigs => put_meter_list(METER_CONFIGS, to),
-            Self::AddMeter(meter) => {
+            Self::AddMeter(meter, rate) => {
                 to.put_u16(0);
-                put_config(meter, to);
+                put_config(meter, rate, to);
             }
             Self::DeleteMeter(meter) => {
                 to.put_u16(2);
@@ -324,52 +332,78 @@ impl Request<'_> {
                 )?;
             }
             Self::DeleteByCookie(cookie) => {
-                put_flow_mod(DELETE, cookie, ALL_TABLES, 0, 0, to);
+                put_flow_mod(DELETE, cookie, ALL_TABLES, 0, NO_TIMEOUT, to);
                 put_match(&Match::default(), to)?;
             }
             Self::OpenBundle => put_bundle_control(0, to),
             Self::CommitBundle => put_bundle_control(4, to),
             Self::Add(flow) => put_bundled(xid, to, |to| {
-                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, 0, to);
+                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, NO_TIMEOUT, to);
                 put_match(&flow.matches, to)?;
                 put_actions(&flow.actions, false, to)
             })?,
             Self::Delete(flow) => put_bundled(xid, to, |to| {
-                put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
+                put_flow_mod(
+                    DELETE_STRICT,
+                    flow.cookie,
+                    flow.table,
+                    flow.priority,
+                    NO_TIMEOUT,
+                    to,
+                );
                 put_match(&flow.matches, to).map(drop)
             })?,
-            Self::AddLasting(flow, tci, timeout) => put_bundled(xid, to, |to| {
-                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeout, to);
+            Self::AddLasting(flow, tci, timeouts) => put_bundled(xid, to, |to| {
+                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeouts, to);
                 put_match_with(&flow.matches, Some(tci), &[], to)?;
                 put_actions(&flow.actions, true, to)
             })?,
             Self::DeleteLasting(flow, tci) => put_bundled(xid, to, |to| {
-                put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
+                put_flow_mod(
+                    DELETE_STRICT,
+                    flow.cookie,
+                    flow.table,
+                    flow.priority,
+                    NO_TIMEOUT,
+                    to,
+                );
                 put_match_with(&flow.matches, Some(tci), &[], to).map(drop)
             })?,
             Self::AddRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
-                put_flow_mod(
-                    ADD,
-                    cookie,
-                    flow.table,
-                    flow.priority,
-                    flow.hard_timeout,
-                    to,
-                );
+                let timeouts = Timeouts {
+                    idle: 0,
+                    hard: flow.hard_timeout,
+                };
+                put_flow_mod(ADD, cookie, flow.table, flow.priority, timeouts, to);
                 put_rewrite_match(flow, tci, to)?;
                 put_rewrite_actions(flow, to)
             })?,
-            Self::AddPipeline(flow, timeout) => put_bundled(xid, to, |to| {
-                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeout, to);
+            Self::AddPipeline(flow, idle) => put_bundled(xid, to, |to| {
+                let timeouts = Timeouts { idle, hard: 0 };
+                put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, timeouts, to);
                 put_fields(&flow.fields, to)?;
                 put_pipeline_actions(&flow.actions, to)
             })?,
             Self::DeletePipeline(flow) => put_bundled(xid, to, |to| {
-                put_flow_mod(DELETE_STRICT, flow.cookie, flow.table, flow.priority, 0, to);
+                put_flow_mod(
+                    DELETE_STRICT,
+                    flow.cookie,
+                    flow.table,
+                    flow.priority,
+                    NO_TIMEOUT,
+                    to,
+                );
                 put_fields(&flow.fields, to).map(drop)
             })?,
             Self::DeleteRewrite(cookie, flow, tci) => put_bundled(xid, to, |to| {
-                put_flow_mod(DELETE_STRICT, cookie, flow.table, flow.priority, 0, to);
+                put_flow_mod(
+                    DELETE_STRICT,
+                    cookie,
+                    flow.table,
+                    flow.priority,
+                    NO_TIMEOUT,
+                    to,
+                );
                 put_rewrite_match(flow, tci, to)
             })?,
         }
@@ -434,16 +468,15 @@ fn put_flow_mod(
     cookie: Cookie,
     table: u8,
     priority: u16,
-    hard_timeout: u16,
+    timeouts: Timeouts,
     to: &mut BytesMut,
 ) {
     to.put_u64(cookie.0);
     to.put_u64(if command == ADD { 0 } else { u64::MAX });
     to.put_u8(table);
     to.put_u8(command);
-    // No idle timeout.
-    to.put_u16(0);
-    to.put_u16(hard_timeout);
+    to.put_u16(timeouts.idle);
+    to.put_u16(timeouts.hard);
     to.put_u16(priority);
     for _ in ["buffered frame", "port", "group"] {
         to.put_u32(ANY);

@@ -52,6 +52,53 @@ pub(crate) mod node_checks {
     }
 }
 
+/// 0.4.0 renewed all flows, and had flows of its own for the time without the steering lease.
+pub(crate) mod plan {
+    use crate::{
+        openflow::{Cookie, Flow, Lease},
+        steering::plan::{BridgePlan, FALLBACK_COOKIE, ManagerSigns},
+    };
+
+    #[doc(hidden)]
+    pub const FLOW_TIMEOUT: u16 = 20;
+
+    #[doc(hidden)]
+    pub const STEERING_LEASE: Lease = Lease {
+        table: 59,
+        cookie: Cookie::own(*b"ster"),
+        hard_timeout: 3,
+    };
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hard_timeout(flow: &Flow) -> u16 {
+        if flow.cookie == FALLBACK_COOKIE {
+            0
+        } else {
+            FLOW_TIMEOUT
+        }
+    }
+
+    impl BridgePlan {
+        #[doc(hidden)]
+        #[must_use]
+        pub const fn flows_after_stop(&self, _: &ManagerSigns) -> Vec<Flow> {
+            Vec::new()
+        }
+    }
+}
+
+/// 0.4.0 renewed the lookup's flows, and learnt a flow for each pair in use.
+pub(crate) mod shared_lookup {
+    use crate::openflow::Cookie;
+
+    #[doc(hidden)]
+    pub const HARD_TIMEOUT: u16 = 40;
+
+    #[doc(hidden)]
+    pub const USED_COOKIE: Cookie = Cookie::own(*b"used");
+}
+
 pub(crate) mod statics {
     pub use crate::mirroring::writer::{BatchId, Errors, Failure, FailureKind, Guard};
 }

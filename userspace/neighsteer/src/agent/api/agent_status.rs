@@ -57,8 +57,10 @@ pub(crate) struct AgentStatus {
     pub(crate) steering_gate: bool,
     /// Whether a user has paused steering and mirroring.
     pub(crate) paused: bool,
+    /// For each bridge that the agent does not steer because it cannot mirror, the reason.
+    pub(crate) suspended: BTreeMap<Arc<str>, String>,
     /// Whether every bridge has converged to its current plan. A bridge that the agent leaves to
-    /// another program counts as converged.
+    /// another program counts as converged, and one in `suspended` does not.
     pub(crate) settled: bool,
     /// The databases by name.
     #[serde(deserialize_with = "word::keys")]

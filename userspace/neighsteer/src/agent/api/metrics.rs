@@ -280,6 +280,7 @@ impl Samples {
             let name = [&*bridge.bridge];
             let is_steering = status.steering_gate
                 && !status.paused
+                && !status.suspended.contains_key(&*bridge.bridge)
                 && !bridge.standing_down
                 && !bridge.waits_for_manager;
             samples.add(STEERING, name, f64::from(is_steering));

@@ -28,6 +28,14 @@ impl AgentStatus {
 /// All problems that a status shows, including one for each open incident; none on a healthy node.
 pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
+    for (bridge, reason) in &status.suspended {
+        let found = format!(
+            "bridge {bridge} is not steered, and ARP and NDP fan out, because the agent cannot mirror: {reason}"
+        );
+        problems.push(
+            Problem::new(found).with_advice("remove that cause; steering then resumes by itself"),
+        );
+    }
     for (name, database) in status
         .databases
         .iter()

@@ -12,6 +12,11 @@ impl AgentStatus {
         {
             return Some(format!("database {name} is disconnected"));
         }
+        if let Some((bridge, reason)) = self.suspended.first_key_value() {
+            return Some(format!(
+                "bridge {bridge} is not steered, because the agent cannot mirror: {reason}"
+            ));
+        }
         if let ([], [skipped, ..]) = (&*self.groups, &*self.skipped) {
             return Some(format!("all bridges are left out; {skipped}"));
         }

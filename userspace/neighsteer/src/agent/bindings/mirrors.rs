@@ -7,6 +7,7 @@ use std::{
     time::Instant,
 };
 
+use super::obstacle::WriteHealth;
 use crate::{
     agent::{
         clock::Clock,
@@ -20,6 +21,7 @@ use crate::{
     },
     ovsdb::{Change, Client, ErrorKind, Lock, LockState, TransactError},
     time::Now,
+    writer::FailureKind,
 };
 
 /// A finished transaction of a bridge's mirror, or a change of the southbound lock.
@@ -43,6 +45,7 @@ pub struct Mirrors {
     pub(crate) ipv4_only: bool,
     /// The server's error if it could not store a transaction, until it stores a row or restarts.
     pub(crate) storage_error: Option<String>,
+    pub(crate) health: WriteHealth,
 }
 
 impl Mirrors {
@@ -61,6 +64,7 @@ impl Mirrors {
             grouped: false,
             ipv4_only: false,
             storage_error: None,
+            health: WriteHealth::default(),
         }
     }
 
@@ -95,6 +99,18 @@ impl Mirrors {
     /// Whether the southbound connection is up, and the lock is held or no lock is used.
     pub(crate) fn can_write(&self) -> bool {
         self.connected && self.writing.may_write()
+    }
+
+    /// Passes the state of the connection and of the lock to `health`.
+    pub(crate) fn update_health(&mut self) {
+        self.health
+            .set_connection(self.connected, self.writing.may_write());
+    }
+
+    /// A transaction that shows whether the server still works for this agent. The inactivity probe would take two
+    /// minutes to find that out.
+    pub(crate) fn heartbeat(&self) -> impl Future<Output = transact::Heartbeat> + use<> {
+        self.writing.heartbeat(TABLE)
     }
 
     /// Sets the groups to mirror, by bridge. They take effect once their ports' `MAC_Binding` rows have arrived.
@@ -261,6 +277,7 @@ impl Mirrors {
             Ok(results) => {
                 let missed = batch.missed(&results);
                 mirror.committed(batch.id, &missed, now);
+                self.health.committed();
                 tracing::debug!(%bridge, rows, missed = missed.len(), "a transaction of MAC bindings was committed");
             }
             Err(error) => {
@@ -271,7 +288,14 @@ impl Mirrors {
                     self.storage_error = Some(cause.to_string());
                 }
                 tracing::warn!(%bridge, rows, error = %chain(&error), "a transaction of MAC bindings failed");
-                mirror.failed(batch.id, &batch.failure(&error), now);
+                let failure = batch.failure(&error);
+                if matches!(
+                    failure.kind,
+                    FailureKind::Refused | FailureKind::Unavailable
+                ) {
+                    self.health.refused(chain(&error));
+                }
+                mirror.failed(batch.id, &failure, now);
             }
         }
     }

@@ -3,6 +3,7 @@
 pub mod mirrors;
 pub mod node_ips;
 pub(crate) mod node_probes;
+pub(crate) mod obstacle;
 pub(crate) mod redirector;
 pub(crate) mod resolvers;
 pub(crate) mod scan_limits;

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use neighsteer_common::backoff::Backoff;
 use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 use tokio::{
     task::JoinHandle,
@@ -63,6 +64,11 @@ impl Followed {
             leader_only: writes,
             // A transaction need not wait behind the monitor's updates.
             dedicated_writer: writes,
+            // The wait for a reconnect counts against `--mirror-grace`.
+            backoff: Backoff {
+                longest: Duration::from_secs(1),
+                ..Backoff::default()
+            },
             ..Options::new(remotes.clone(), database.name(), request)
         };
         let (client, monitor, driver) = Client::connect(options);

@@ -7,7 +7,10 @@ use tokio::task::JoinSet;
 use super::conditions::CoveredPorts;
 use crate::{
     agent::tasks::{if_any, pass_on_panic},
-    ovsdb::{Client, Lock, LockNameError, LockState, OperationResult, TransactError},
+    ovsdb::{
+        Client, ErrorKind, Lock, LockNameError, LockState, Operation, OperationResult,
+        TransactError,
+    },
     writer::{Batch, RowChange},
 };
 
@@ -21,6 +24,16 @@ pub enum Done<O, W, R> {
     Batch(Box<Finished<O, W, R>>),
     /// The lock's state has changed.
     Lock(LockState),
+}
+
+/// What a heartbeat has shown.
+#[derive(Debug)]
+pub(crate) enum Heartbeat {
+    Accepted,
+    /// The server does not let the agent insert rows, for example because of its role. Has the server's error.
+    Refused(String),
+    /// The connection or the lock is lost.
+    Unanswered,
 }
 
 /// Sends the transactions for one table. If it has a lock, each transaction asserts it.
@@ -80,13 +93,33 @@ where
         let client = self.client.clone();
         let lock = self.lock.as_ref().map(|lock| Arc::clone(lock.name()));
         self.tasks.spawn(async move {
-            let operations = batch.transaction();
-            let result = match lock {
-                Some(lock) => client.transact_locked(&lock, &operations).await,
-                None => client.transact(&operations).await,
-            };
+            let result = transact(&client, lock.as_deref(), &batch.transaction()).await;
             (owner, batch, result)
         });
+    }
+
+    /// A transaction that writes nothing: it inserts a row and aborts, so that the server checks the agent's permission.
+    pub(crate) fn heartbeat(
+        &self,
+        table: &'static str,
+    ) -> impl Future<Output = Heartbeat> + use<O, W, R> {
+        let client = self.client.clone();
+        let lock = self.lock.as_ref().map(|lock| Arc::clone(lock.name()));
+        async move {
+            let operations = [Operation::insert(table).into(), Operation::Abort];
+            let Err(TransactError::Aborted(aborted)) =
+                transact(&client, lock.as_deref(), &operations).await
+            else {
+                return Heartbeat::Unanswered;
+            };
+            match aborted.cause().map(|(_, cause)| cause) {
+                Some(cause) if cause.kind == ErrorKind::Aborted => Heartbeat::Accepted,
+                Some(cause) if cause.kind == ErrorKind::Other => {
+                    Heartbeat::Refused(cause.to_string())
+                }
+                _ => Heartbeat::Unanswered,
+            }
+        }
     }
 
     /// Waits until a transaction finishes or the lock's state changes. Never completes without a
@@ -120,5 +153,16 @@ where
             // The lost connection is reported elsewhere.
             LockState::Unknown => {}
         }
+    }
+}
+
+async fn transact(
+    client: &Client,
+    lock: Option<&str>,
+    operations: &[Operation],
+) -> Result<Vec<OperationResult>, TransactError> {
+    match lock {
+        Some(lock) => client.transact_locked(lock, operations).await,
+        None => client.transact(operations).await,
     }
 }

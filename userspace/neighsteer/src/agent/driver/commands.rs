@@ -1,6 +1,6 @@
 //! Runs the commands of the agent's clients.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use super::Driver;
 use crate::agent::{
@@ -80,6 +80,7 @@ impl Driver {
         }
         if changed {
             log_pause(paused);
+            self.find_obstacles(&self.duties());
             self.reconcile();
         }
         PauseAnswer {
@@ -108,15 +109,21 @@ impl Driver {
             incidents: &self.neighbours.incidents,
         });
         let lookups = self.lookup_status();
+        let suspended = self.suspended.iter();
         let active = &self.lookup.report.borrow().active;
         AgentStatus {
             // `pause` waits until the lookup's flows are gone too.
-            settled: status.settled && active.iter().all(|bridge| lookups.contains_key(bridge)),
+            settled: status.settled
+                && self.suspended.is_empty()
+                && active.iter().all(|bridge| lookups.contains_key(bridge)),
             resolver: Some(self.resolvers.status()),
             resubmits: Some(self.neighbours.node_checks.resubmits.clone()),
             need: Some(self.neighbours.node_checks.needs.verdicts()),
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
             shared_lookup: Some(lookups),
+            suspended: suspended
+                .map(|(bridge, reason)| (Arc::clone(bridge), reason.to_string()))
+                .collect(),
             not_checked: self.neighbours.unchecked_bridges(),
             ..status
         }

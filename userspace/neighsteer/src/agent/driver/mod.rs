@@ -10,6 +10,7 @@ mod redirects;
 mod resolvers;
 mod shared_lookup;
 mod start;
+mod suspension;
 
 pub(crate) use start::run_with;
 
@@ -23,6 +24,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep_until},
 };
 
+use self::suspension::{HealthChecks, Suspended};
 use super::{
     api::{agent_status::DatabaseStatus, socket::Control},
     bindings::{
@@ -87,6 +89,8 @@ struct Driver {
     state: StateFile,
     /// On which bridges the agent steers, mirrors and writes static bindings, as of the last `reconcile`.
     duties: Duties,
+    health_checks: HealthChecks,
+    suspended: Suspended,
 }
 
 impl Driver {
@@ -126,6 +130,7 @@ impl Driver {
                         mirrors.settle(done);
                     }
                 }
+                event = self.health_checks.next(), if self.mirrors.is_some() => self.health_event(event),
                 () = self.lookup.changed() => self.apply_lookup_report(),
                 are_nodes_new = if_any(self.nodes.as_mut().map(NodeBindings::next)) => if are_nodes_new? {
                     self.nodes_changed();
@@ -165,8 +170,9 @@ impl Driver {
     /// transactions and node probes that are due.
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");
+        self.update_suspension();
         self.update_resolvers();
-        self.update_lookup_exceptions();
+        self.update_lookup_groups();
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.pump();
         }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use super::{Driver, Sources, nodes};
+use super::{Driver, Sources, nodes, suspension::Suspended};
 use crate::{
     agent::{
         config::AgentConfig,
@@ -11,6 +11,7 @@ use crate::{
         steering::Statuses,
     },
     mirror::Mode,
+    plan::Gates,
     stand_down::{Duties, Steerer},
     statics::northd_version,
 };
@@ -105,7 +106,7 @@ impl Driver {
             mirrors.set_modes(modes);
             mirrors.regroup(members);
         }
-        let wanted = desired_of(&self.model, &duties);
+        let wanted = desired_of(&self.model, &duties, &self.suspended);
         if **self.desired.borrow() != wanted {
             self.desired.send_replace(Arc::new(wanted));
         }
@@ -147,7 +148,13 @@ pub(super) fn duties_of(
     }
 }
 
-pub(super) fn desired_of(model: &Model, duties: &Duties) -> Desired {
+/// The desired state of every bridge. A suspended bridge gets that of an observer.
+pub(super) fn desired_of(model: &Model, duties: &Duties, suspended: &Suspended) -> Desired {
     let (gates, install) = duties.flows();
-    model.desired(gates, install)
+    let mut desired = model.desired(gates, install);
+    if !suspended.is_empty() {
+        let unsteered = model.desired(Gates::default(), install).into_iter();
+        desired.extend(unsteered.filter(|(bridge, _)| suspended.contains_key(bridge)));
+    }
+    desired
 }

@@ -4,13 +4,14 @@ use super::Driver;
 use crate::redirect::{Announcement, Bindings};
 
 impl Driver {
-    /// Enables redirects, if configured, on each bridge that this agent mirrors and that does not wait for
+    /// Enables redirects, if configured, on each bridge that this agent steers and mirrors and that does not wait for
     /// ovnkube-node's flows. Ends them on all other bridges.
     pub(super) fn choose_redirected_bridges(&mut self) {
         let steering = self.steering.borrow();
         let is_steered = |bridge: &str| {
             self.config.redirect
                 && self.duties.mirrors(bridge)
+                && !self.suspended.contains_key(bridge)
                 && steering
                     .get(bridge)
                     .is_some_and(|status| !status.waits_for_manager)

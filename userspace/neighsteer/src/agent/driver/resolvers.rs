@@ -95,8 +95,9 @@ impl Driver {
         self.send_probes();
         self.resolvers.set_managers(&self.managers.borrow());
         let steering = self.steering.borrow();
+        let can_write = self.mirrors.as_ref().is_some_and(Mirrors::can_write);
         self.resolvers.update_leases(
-            self.mirrors.as_ref().is_some_and(Mirrors::can_write),
+            |bridge| can_write && !self.suspended.contains_key(bridge),
             |group| self.attachments.reporting(group),
             |bridge| steering.get(bridge).map_or(0, |status| status.flows_added),
         );

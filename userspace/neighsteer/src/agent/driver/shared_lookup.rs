@@ -2,22 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_ovn::shared_lookup::{self, Exceptions, State, Status};
+use neighsteer_ovn::shared_lookup::{self, State, Status};
 
 use super::Driver;
-use crate::{agent::monitor::switch::integration_bridge, mirror::MirrorTo, topology::BridgeGroup};
+use crate::{agent::monitor::switch::integration_bridge, mirror::Mirror, topology::BridgeGroup};
 
 impl Driver {
-    /// The setting that turns the lookup off, if there is one.
-    fn lookup_is_off(&self) -> Option<&'static str> {
-        match self.config.mirror_to {
-            MirrorTo::All => Some("--mirror all is set"),
-            MirrorTo::Asked => Some("--mirror asked is set"),
-            MirrorTo::Auto if self.config.gates.shared_lookup() => None,
-            MirrorTo::Auto => Some("--no-shared-lookup is set"),
-        }
-    }
-
     fn groups_with_followers(&self) -> impl Iterator<Item = &BridgeGroup> {
         let groups = self.model.topology().groups.iter();
         groups.filter(|group| self.duties.mirrors(&group.bridge) && !group.followers.is_empty())
@@ -26,7 +16,7 @@ impl Driver {
     pub(super) fn serve_lookup(&self) {
         let groups = self
             .groups_with_followers()
-            .filter(|_| self.lookup_is_off().is_none());
+            .filter(|_| self.config.lookup_is_off().is_none());
         let groups = shared_lookup::groups(groups, self.model.rows());
         // A former agent's flows stay until the first comparison of the bridges.
         let is_starting = self.model.topology().groups.iter().any(|group| {
@@ -35,18 +25,27 @@ impl Driver {
         if !(is_starting && groups.is_empty()) {
             self.lookup
                 .serve(integration_bridge(self.model.rows()), groups);
-            self.update_lookup_exceptions();
+            self.update_lookup_groups();
         }
     }
 
-    pub(super) fn update_lookup_exceptions(&self) {
-        self.lookup.set_exceptions(|bridge| {
-            let mut exceptions = Exceptions::new();
-            if let Some(mirror) = self.mirrors.as_ref().and_then(|all| all.of_bridge(bridge)) {
-                exceptions.extend(mirror.kept_macs().map(|(ip, mac)| (ip, Some(mac))));
+    /// Updates each group's exceptions and muted followers. A suspended bridge keeps the lookup: while the southbound
+    /// database is down, a follower without a row could not resolve a neighbour.
+    pub(super) fn update_lookup_groups(&self) {
+        self.lookup.update_groups(|bridge, group| {
+            let mirror = self.mirrors.as_ref().and_then(|all| all.of_bridge(bridge));
+            let kept = mirror.into_iter().flat_map(Mirror::kept_macs);
+            group.exceptions = kept.map(|(ip, mac)| (ip, Some(mac))).collect();
+            group
+                .exceptions
+                .extend(self.config.node_addresses.iter().map(|ip| (*ip, None)));
+            group.muted = mirror
+                .map(Mirror::full_followers)
+                .cloned()
+                .unwrap_or_default();
+            if self.suspended.contains_key(bridge) {
+                group.end_mirroring();
             }
-            exceptions.extend(self.config.node_addresses.iter().map(|ip| (*ip, None)));
-            exceptions
         });
     }
 
@@ -59,7 +58,7 @@ impl Driver {
 
     pub(super) fn lookup_status(&self) -> BTreeMap<Arc<str>, Status> {
         let report = self.lookup.report.borrow();
-        let status = |bridge| match self.lookup_is_off() {
+        let status = |bridge| match self.config.lookup_is_off() {
             Some(reason) => Status {
                 state: State::Off,
                 reason: Some(reason.to_owned()),

@@ -8,6 +8,7 @@ use tokio::{sync::watch, time::sleep};
 use super::{
     Driver, Sources, commands, host, nodes,
     reconcile::{desired_of, duties_of},
+    suspension::{HealthChecks, Suspended},
 };
 use crate::{
     agent::{
@@ -45,8 +46,8 @@ use crate::{
 /// How long a start may go on after SIGTERM. The chart gives a pod 10 s, and the stop needs up to 5 s.
 const START_TIMEOUT_AT_STOP: Duration = Duration::from_secs(3);
 
-/// Runs the agent until `shutdown` completes. Rows and pins stay, and lasting flows expire. Flags
-/// and fallback flows stay only if `has_successor` then holds. `why` answers `/why`.
+/// Runs the agent until `shutdown` completes. Rows and pins stay. Flags and the flows
+/// on the external bridges stay only if `has_successor` then holds. `why` answers `/why`.
 ///
 /// # Errors
 /// If the agent cannot start, or one of its background tasks ends.
@@ -133,7 +134,7 @@ pub(crate) async fn run_with(
     let redirector = Redirector::new(&switch, clock.clone());
     let lookup = SharedLookup::start(switch.clone(), clock.clone());
     let duties = duties_of(&model, &config, &state, &Statuses::new());
-    let wanted = desired_of(&model, &duties);
+    let wanted = desired_of(&model, &duties, &Suspended::new());
     let (desired, desired_receiver) = watch::channel(Arc::new(wanted));
     let (statuses, steering) = watch::channel(Statuses::new());
     let task = Steering {
@@ -196,6 +197,8 @@ pub(crate) async fn run_with(
         control,
         state,
         duties,
+        health_checks: HealthChecks::new(),
+        suspended: Suspended::new(),
     };
     if driver.state.paused() {
         commands::log_pause(true);
@@ -214,7 +217,7 @@ pub(crate) async fn run_with(
         let switch = driver.config.switch();
         tokio::join!(
             release_bridges(&desired, &switch, &driver.state),
-            driver.lookup.drop_kept_macs()
+            driver.lookup.end_mirroring()
         );
     }
     Ok(())

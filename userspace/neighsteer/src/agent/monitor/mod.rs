@@ -18,7 +18,7 @@ pub(crate) mod resubmits;
 mod samples;
 mod services;
 mod southbound;
-pub(super) mod switch;
+pub(crate) mod switch;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 

@@ -167,10 +167,11 @@ async fn meters(
     found: &mut SwitchStats,
 ) -> anyhow::Result<()> {
     let switch = Switch::new(run_directory);
-    let meters = switch.meters(bridge).await?;
+    let mut meters = switch.meters(bridge).await?;
     found
         .costs
         .insert(Read::Meters, Cost::of_dump(meters.len()));
+    meters.retain(|meter| !neighsteer_ovn::shared_lookup::is_meter(meter.number));
     found.dropped = Some(
         meters
             .iter()

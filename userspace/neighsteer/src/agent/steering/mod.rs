@@ -2,7 +2,7 @@
 //!
 //! Each bridge has a task of its own, so that a bridge that hangs does not delay the others. The task gets
 //! the newest desired state through a watch channel, compares it with the switch, and writes only the
-//! differences. It also renews lasting flows, and restores at once what other programs remove. The order
+//! differences. It also restores at once what other programs remove, or what has ended with the steering lease. The order
 //! of its writes is in docs/contributing/architecture.md.
 
 mod damage;

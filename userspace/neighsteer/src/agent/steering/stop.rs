@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::reconcile::{Bridge, Purpose};
+use super::reconcile::Bridge;
 use crate::{
     agent::{
         errors::chain,
-        model::Desired,
+        model::{Desired, DesiredBridge},
         state::{BridgeState, StateFile},
     },
     openflow::Switch,
+    plan::BridgePlan,
 };
 
 /// The timeout for all bridges together. The chart gives a pod 10 s to end.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Ends the steering lease, and removes our flags and the flows that never expire. The steering
-/// flows stay until they expire, so that followers beyond the resubmit limit resolve neighbours
-/// during a restart. With `--flows complete` all stays, because the bridge has no other flows.
+/// Removes our flows and flags, as a pause does. With `--flows complete` all stays, because the bridge has no other
+/// flows.
 ///
 /// The bridges' tasks must have ended.
 pub(crate) async fn release_bridges(all: &Desired, switch: &Switch, state: &StateFile) {
@@ -30,19 +30,21 @@ pub(crate) async fn release_bridges(all: &Desired, switch: &Switch, state: &Stat
         if desired.alone || is_clean {
             continue;
         }
+        let unsteered = DesiredBridge {
+            plan: BridgePlan {
+                shares_no_flood: desired.plan.shares_no_flood,
+                ..BridgePlan::empty(name)
+            },
+            ..desired.clone()
+        };
         let bridge = Bridge {
             name,
-            desired,
+            desired: &unsteered,
             switch,
             state,
         };
-        let pass = async {
-            bridge
-                .apply(&bridge.compare_for(Purpose::Stop).await?)
-                .await
-        };
-        let error = match timeout_at(deadline, pass).await {
-            Ok(Ok(())) => continue,
+        let error = match timeout_at(deadline, bridge.converge()).await {
+            Ok(Ok(_)) => continue,
             Ok(Err(error)) => chain(&*error),
             Err(_) => "ovs-vswitchd has not answered in time".to_owned(),
         };

@@ -196,6 +196,16 @@ pub struct MirrorArgs {
         value_parser = seconds(1..=3600)
     )]
     mirror_compare_interval: u64,
+    /// For how long the agent keeps steering while it cannot write to the southbound database. UDNs miss failovers
+    /// in that time
+    #[arg(
+        long,
+        env = "NEIGHSTEER_MIRROR_GRACE",
+        value_name = "SECONDS",
+        default_value_t = Gates::default().mirror_grace(),
+        value_parser = Ranged::<u32>::new().range(1..=3600)
+    )]
+    mirror_grace: u32,
     /// The maximum number of MAC_Binding rows in a transaction
     #[arg(
         long,
@@ -244,7 +254,8 @@ impl AgentSettings {
         let gates = self
             .gates()?
             .with_lasting_flows(!self.no_lasting_flows)
-            .with_shared_lookup(!self.mirror.no_shared_lookup);
+            .with_shared_lookup(!self.mirror.no_shared_lookup)
+            .with_mirror_grace(self.mirror.mirror_grace);
         self.connection.host.mode.check(gates)?;
         let startup_timeout = Duration::from_secs(self.startup_timeout);
         let mirror = &self.mirror;

@@ -48,6 +48,8 @@ struct Report {
     pause: Pause<String>,
     /// What the agent does now, such as `observing`. It is printed after "the agent is".
     activity: String,
+    /// Whether the agent cannot mirror, and so does not steer.
+    is_suspended: bool,
 }
 
 /// Pauses or resumes the agent. Waits until bridges converge and a pause has deleted scan limits and static bindings
@@ -109,7 +111,11 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
             }),
     };
     let activity = activity(status);
-    Report { pause, activity }
+    Report {
+        pause,
+        activity,
+        is_suspended: !status.suspended.is_empty(),
+    }
 }
 
 impl Report {
@@ -117,9 +123,11 @@ impl Report {
         self.pause.is_done()
     }
 
-    /// Whether the wait can end: the change is complete, or the rest needs the disconnected northbound database.
+    /// Whether the wait can end: the change is complete, or the rest needs a database that the agent cannot use.
     const fn is_final(&self) -> bool {
-        self.is_done() || (self.pause.settled && self.pause.northbound_error.is_some())
+        self.is_done()
+            || self.is_suspended
+            || (self.pause.settled && self.pause.northbound_error.is_some())
     }
 
     fn describe(&self) -> String {
@@ -134,6 +142,9 @@ impl Report {
         ];
         let left = left.into_iter().filter(|(number, _)| *number > 0);
         let left = Vec::from_iter(left.map(|(number, noun)| count(number, noun))).join(" and ");
+        if self.is_suspended {
+            return format!("{state}, but the agent is {}", self.activity);
+        }
         if !self.pause.settled {
             return format!("{state}, but a bridge has not converged yet; see `neighsteer status`");
         }

@@ -16,9 +16,12 @@ use crate::{
     ids::OfPort,
     model::topology::BridgeGroup,
     model::topology::host_endpoint::host_port,
-    openflow::{Action, ExtraAction, Flow, Port, Protocol},
-    steering::plan::{FAN_OUT_TABLE, STEERING_LEASE},
+    openflow::{Action, Cookie, ExtraAction, Flow, Port, Protocol},
 };
+
+/// 0.4.0 has a fan-out of its own in this table. Frames reach it only without a flow with [`LEASE_OF_0_4`].
+const FAN_OUT_TABLE_OF_0_4: u8 = 60;
+const LEASE_OF_0_4: Cookie = Cookie::own(*b"ster");
 
 /// The flows that traffic reaches and that hand it to more than one gateway router, in the order of
 /// the pipeline.
@@ -38,12 +41,9 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         .iter()
         .map(|installed| &installed.flow)
         .collect();
-    if flows
-        .iter()
-        .any(|flow| flow.cookie == STEERING_LEASE.cookie)
-    {
-        // `walk` does not follow the lease's mark, which keeps all frames from our own fan-out.
-        flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE);
+    if flows.iter().any(|flow| flow.cookie == LEASE_OF_0_4) {
+        // `walk` does not follow the lease's mark, which keeps all frames from that fan-out.
+        flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE_OF_0_4);
     }
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
     let flows = flows.into_iter().enumerate();

@@ -155,7 +155,10 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     let is_resolvers =
         |flow: &Flow| flow.cookie == COOKIE && flow.table != 0 && rules::is_for_resolver(flow);
     let has_resolver = flows().any(is_resolvers);
-    has_resolver.then(|| flows().any(|flow| flow.cookie == RESOLVER_LEASE.cookie))
+    // The bypass for a flood has the lease's cookie too, and names a port.
+    let is_lease =
+        |flow: &Flow| flow.cookie == RESOLVER_LEASE.cookie && flow.matches.in_port.is_none();
+    has_resolver.then(|| flows().any(is_lease))
 }
 
 /// The frames that an audit traces, for the node's address families: a unicast ARP reply, a gratuitous ARP request, a

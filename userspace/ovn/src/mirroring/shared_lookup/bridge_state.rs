@@ -7,11 +7,9 @@ use std::{
 };
 
 use super::{
-    lookup_flows::{
-        self, COOKIE, FOLLOWER_TABLE, LEARN_TABLE, SOURCE_TABLE, USED_COOKIE, USED_TABLE, missed,
-    },
-    ovn_flows::{DYNAMIC_PRIORITY, PortKeys, addresses, lookup_fields},
-    used_pairs::UsedPairs,
+    lookup_flows::{self, COOKIE, FOLLOWER_TABLE, LEASE_TABLE, REPORT_TABLE, SOURCE_TABLE, missed},
+    ovn_flows::{DYNAMIC_PRIORITY, PortKeys, address, lookup_fields, next_hop},
+    used_pairs::{MeterCounts, UsedPairs},
     wanted::Groups,
 };
 use crate::{
@@ -20,6 +18,7 @@ use crate::{
         Cookie,
         pipeline::{Field, Fields, PipelineEvent, PipelineFlow},
     },
+    steering::plan::LEASE_COOKIE,
 };
 
 /// Why the shared lookup is not in use.
@@ -70,6 +69,7 @@ pub struct Lookup {
     bindings: BTreeMap<PortKeys, Bindings>,
     routers: BTreeMap<Arc<str>, Routers>,
     used: UsedPairs,
+    meter_counts: MeterCounts,
     /// Our flows on the bridge. Those of a former agent have no actions here.
     pub installed: BTreeSet<PipelineFlow>,
 }
@@ -113,15 +113,14 @@ impl Lookup {
     pub fn next_monitor(&mut self) -> Option<(u8, Fields)> {
         let whole = |table| (table, Fields::new());
         let sources = self.routers.values().map(|routers| routers.source.fields());
-        // Learnt flows come last, because they count only for the sources' neighbours.
         [whole(self.port_table), (self.binding_table, missed())]
             .into_iter()
             .chain(sources.map(|fields| (self.binding_table, fields)))
-            .chain([FOLLOWER_TABLE, SOURCE_TABLE, LEARN_TABLE, USED_TABLE].map(whole))
+            .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole))
             .find(|monitor| self.monitors.insert(monitor.clone()))
     }
 
-    /// Applies a flow monitor's event. Returns whether the flows have to be planned again.
+    /// Applies a flow monitor's event or a packet-in. Returns whether the flows have to be planned again.
     ///
     /// # Errors
     /// If the lookup has to be removed, and set up again on a new connection.
@@ -129,24 +128,14 @@ impl Lookup {
         let (flow, is_present) = match event {
             PipelineEvent::Present(flow) => (flow, true),
             PipelineEvent::Deleted(flow) => (flow, false),
+            PipelineEvent::PacketIn(fields) => {
+                self.apply_packet_in(&fields, now);
+                return Ok(false);
+            }
         };
         match (flow.cookie, PortKeys::of(&flow.fields)) {
-            (COOKIE, _) if is_present => Ok(self.installed.insert(flow)),
-            (COOKIE, _) => Err(LookupError::FlowsDeleted),
-            (USED_COOKIE, Some(follower)) => {
-                for (ip, _) in addresses(&flow.fields) {
-                    if !is_present {
-                        self.used.expired(follower, ip);
-                    } else if self
-                        .bindings
-                        .values()
-                        .any(|source| source.dynamic.contains(&ip))
-                    {
-                        self.used.learnt(follower, ip, now);
-                    }
-                }
-                Ok(false)
-            }
+            (COOKIE | LEASE_COOKIE, _) if is_present => Ok(self.installed.insert(flow)),
+            (COOKIE | LEASE_COOKIE, _) => Err(LookupError::FlowsDeleted),
             _ if flow.table == self.port_table => Ok(match PortKeys::of_output_flow(&flow) {
                 Some(keys) if is_present => {
                     self.ports.insert(keys, flow.cookie) != Some(flow.cookie)
@@ -161,9 +150,28 @@ impl Lookup {
         }
     }
 
+    fn apply_packet_in(&mut self, fields: &Fields, now: Millis) {
+        let (Some(follower), Some(ip)) =
+            (PortKeys::of(fields), next_hop(fields, self.ipv6_register))
+        else {
+            return;
+        };
+        self.meter_counts.packet_in(follower, now);
+        let mut sources = self.bindings.values();
+        if sources.any(|source| source.dynamic.contains(&ip)) {
+            self.used.packet_in(follower, ip, now);
+        }
+    }
+
+    /// Whether more packet-ins have arrived since the last call than a meter passes. A starting ovn-controller deletes
+    /// all meters some seconds before it deletes the flows.
+    pub fn take_excess(&mut self) -> bool {
+        std::mem::take(&mut self.meter_counts.is_exceeded)
+    }
+
     /// Returns whether the exceptions have changed.
     fn apply_binding(&mut self, source: PortKeys, flow: &PipelineFlow, is_present: bool) -> bool {
-        let Some((ip, register)) = addresses(&flow.fields).next() else {
+        let Some((ip, register)) = address(&flow.fields) else {
             return false;
         };
         let Bindings { dynamic, others } = self.bindings.entry(source).or_default();
@@ -190,15 +198,17 @@ impl Lookup {
             return Err(LookupError::NoRouterFlows);
         }
         let mut flows = BTreeSet::from(lookup_flows::common(self.binding_table));
+        flows.extend(lookup_flows::lease_and_spacer(self.binding_table));
         for (bridge, group) in groups {
             let Some(Routers { source, followers }) = self.routers.get(bridge) else {
                 continue;
             };
-            flows.extend(
-                followers
-                    .keys()
-                    .map(|keys| lookup_flows::follower(*keys, *source)),
-            );
+            for (keys, port) in followers {
+                flows.insert(lookup_flows::follower(*keys, *source));
+                if !group.muted.contains(port) {
+                    flows.insert(lookup_flows::report(*keys));
+                }
+            }
             let mut exceptions = group.exceptions.clone();
             if let Some(bindings) = self.bindings.get(source) {
                 exceptions.extend(bindings.others.iter().map(|(ip, _)| (*ip, None)));
@@ -211,23 +221,26 @@ impl Lookup {
         Ok(flows)
     }
 
-    /// The flows to delete and those to add, so that the bridge has `flows`. A renewal adds all.
+    /// The flows to delete and those to add, so that the bridge has `flows`. With `adds_all`, installed flows are
+    /// added again. The lease comes with every addition, so that no flow is without it.
     #[must_use]
     pub fn changes<'a>(
         &'a self,
         flows: &'a BTreeSet<PipelineFlow>,
-        is_renewal: bool,
+        adds_all: bool,
     ) -> (Vec<&'a PipelineFlow>, Vec<&'a PipelineFlow>) {
-        // An addition replaces a flow in place. A deletion would also delete the learnt flows.
+        // An addition replaces a flow in place.
         let place = |flow: &'a PipelineFlow| (flow.table, flow.priority, &flow.fields);
         let places: BTreeSet<_> = flows.iter().map(place).collect();
         let delete = self
             .installed
             .iter()
             .filter(|flow| !places.contains(&place(flow)));
+        let is_due = |flow: &PipelineFlow| adds_all || !self.installed.contains(flow);
+        let has_additions = flows.iter().any(is_due);
         let add = flows
             .iter()
-            .filter(|flow| is_renewal || !self.installed.contains(flow));
+            .filter(|flow| is_due(flow) || (has_additions && flow.cookie == LEASE_COOKIE));
         (delete.collect(), add.collect())
     }
 
@@ -236,14 +249,14 @@ impl Lookup {
         self.routers.keys()
     }
 
-    /// The pairs of a follower's external port and a neighbour that need a row.
+    /// The pairs of a follower's external port and a neighbour that have shown since the last call that they need a row.
     pub fn used_pairs(&mut self, now: Millis) -> Vec<(Arc<str>, IpAddr)> {
         let port = |keys| {
             self.routers
                 .values()
                 .find_map(|routers| routers.followers.get(&keys))
         };
-        let pairs = self.used.lasting(now).into_iter();
+        let pairs = self.used.take_lasting(now).into_iter();
         pairs
             .filter_map(|(keys, ip)| Some((Arc::clone(port(keys)?), ip)))
             .collect()

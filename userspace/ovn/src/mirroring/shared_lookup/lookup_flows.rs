@@ -7,7 +7,13 @@
 //! | 201 | an exception | set its MAC, if it has one |
 //! | 201 | any other address | go to OVN's bindings |
 //! | 202 | `eth.dst` is the broadcast address | clear it |
-//! | 202 | `eth.dst` is set now | learn the follower and the next hop in 203 |
+//! | 202 | a follower's external port, and `eth.dst` is set now | metered packet-in |
+//! | 204 | a packet-out of the agent | the lease, which owns all of the above, and its spacer |
+//!
+//! The lease works like the steering lease, whose module explains the spacer. Table 203 is left to 0.4.0, which would
+//! refuse a foreign flow there after a rollback.
+
+use std::collections::BTreeSet;
 
 use super::ovn_flows::{OUTPORT, PortKeys};
 use crate::{
@@ -16,27 +22,35 @@ use crate::{
         Cookie,
         pipeline::{
             Field, Fields,
-            PipelineAction::{self, Learn, Resubmit, Set},
+            PipelineAction::{self, Exit, Owns, PacketIn, Resubmit, Set},
             PipelineFlow,
         },
     },
+    steering::plan::LEASE_COOKIE,
 };
 
 /// The cookie of the lookup's flows.
 pub const COOKIE: Cookie = Cookie::own(*b"look");
-/// The cookie of the learnt flows. The switch deletes them with the flows that learn them.
-pub const USED_COOKIE: Cookie = Cookie::own(*b"used");
-/// Seconds from the last renewal until the switch deletes the lookup's flows.
-pub const HARD_TIMEOUT: u16 = 40;
-/// Seconds from a pair's last packet until the switch deletes its learnt flow.
-const USED_TIMEOUT: u16 = 2;
+/// The lease's idle timeout in seconds. It outlasts a restart of the agent.
+const LEASE_TIMEOUT: u16 = 40;
+
+/// How many packet-ins a second each meter passes, and its burst.
+pub const METER_RATE: u32 = 20;
+/// The first meter's ID: far above those of ovn-controller, which counts from 1.
+const FIRST_METER: u32 = 0x6e65_6900;
+/// Followers are spread over this many meters, so that one tenant's traffic hides few other followers. A meter for each
+/// follower would make each dump of the bridge's meters grow with the networks. The number is prime, because the tunnel
+/// keys of gateway routers often have a fixed distance.
+const METERS: u32 = 31;
 
 const BROADCAST: u64 = 0xffff_ffff_ffff;
+const EXCEPTION_PRIORITY: u16 = 2;
 
 pub(super) const FOLLOWER_TABLE: u8 = 200;
 pub(super) const SOURCE_TABLE: u8 = 201;
-pub(super) const LEARN_TABLE: u8 = 202;
-pub(super) const USED_TABLE: u8 = 203;
+pub(super) const REPORT_TABLE: u8 = 202;
+/// A packet-out to this table renews the lease.
+pub const LEASE_TABLE: u8 = 204;
 
 fn flow(table: u8, priority: u16, fields: Fields, actions: Vec<PipelineAction>) -> PipelineFlow {
     PipelineFlow {
@@ -55,24 +69,7 @@ pub(super) fn missed() -> Fields {
 }
 
 /// The flows that all routers share.
-pub(super) fn common(binding_table: u8) -> [PipelineFlow; 6] {
-    // A `limit` would let one tenant use up the learnt flows of all. Only a packet to a known
-    // neighbour makes one, and it costs less than the row that the router has without steering.
-    let learn = |eth_type, registers| {
-        let next_hop = (0..registers).map(Field::Reg);
-        let learn = Learn {
-            table: USED_TABLE,
-            cookie: USED_COOKIE,
-            hard_timeout: USED_TIMEOUT,
-            fields: next_hop.chain([Field::Metadata, OUTPORT]).collect(),
-        };
-        flow(
-            LEARN_TABLE,
-            1,
-            [(Field::EthType, eth_type)].into(),
-            vec![learn],
-        )
-    };
+pub(super) fn common(binding_table: u8) -> [PipelineFlow; 4] {
     [
         flow(binding_table, 1, missed(), vec![Resubmit(FOLLOWER_TABLE)]),
         flow(
@@ -81,17 +78,75 @@ pub(super) fn common(binding_table: u8) -> [PipelineFlow; 6] {
             Fields::new(),
             vec![Resubmit(binding_table)],
         ),
-        flow(LEARN_TABLE, 2, missed(), Vec::new()),
+        flow(REPORT_TABLE, 2, missed(), Vec::new()),
         // A forged binding must not make a follower flood its packets. The follower resolves instead.
         flow(
-            LEARN_TABLE,
+            REPORT_TABLE,
             2,
             [(Field::EthDst, BROADCAST)].into(),
             vec![Set(Field::EthDst, 0)],
         ),
-        learn(0x0800, 1),
-        learn(0x86dd, 8),
     ]
+}
+
+/// The lease and its spacer, which sorts directly after the lease.
+pub(super) fn lease_and_spacer(binding_table: u8) -> [PipelineFlow; 2] {
+    let step = Field::Reg(0);
+    let mut actions = vec![Set(step, 1), Resubmit(LEASE_TABLE), Exit];
+    for table in [binding_table, FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE] {
+        actions.push(Owns(table, COOKIE));
+    }
+    [(0, actions), (1, Vec::new())].map(|(value, actions)| PipelineFlow {
+        cookie: LEASE_COOKIE,
+        ..flow(LEASE_TABLE, 1, [(step, value)].into(), actions)
+    })
+}
+
+/// A flow's idle timeout in seconds; 0 for none.
+#[must_use]
+pub fn idle_timeout(flow: &PipelineFlow) -> u16 {
+    if flow.cookie == LEASE_COOKIE {
+        LEASE_TIMEOUT
+    } else {
+        0
+    }
+}
+
+/// The flow that reports a follower's use of the lookup.
+///
+/// The meter is an argument of the packet-in, and no meter instruction. Until mid-2026, Open vSwitch applies such an
+/// instruction to the tenant's packet even inside a `clone`. And `ovs-ctl restart`, which saves no meters, would fail
+/// to restore all flows of the bridge.
+pub(super) fn report(follower: PortKeys) -> PipelineFlow {
+    let meter = meter(follower);
+    flow(REPORT_TABLE, 1, follower.fields(), vec![PacketIn { meter }])
+}
+
+pub(super) const fn meter(follower: PortKeys) -> u32 {
+    FIRST_METER + (follower.datapath % METERS as u64) as u32
+}
+
+/// Whether a meter ID of the integration bridge is one of the lookup's.
+#[must_use]
+pub const fn is_meter(meter: u32) -> bool {
+    FIRST_METER <= meter && meter < FIRST_METER + METERS
+}
+
+/// The IDs of the meters that these flows use.
+#[must_use]
+pub fn meters(flows: &BTreeSet<PipelineFlow>) -> BTreeSet<u32> {
+    let actions = flows.iter().flat_map(|flow| &flow.actions);
+    let meters = actions.filter_map(|action| match action {
+        PacketIn { meter } => Some(*meter),
+        _ => None,
+    });
+    meters.collect()
+}
+
+/// Whether the lookup's flows with this table and priority are exceptions.
+#[must_use]
+pub const fn is_exception(table: u8, priority: u16) -> bool {
+    table == SOURCE_TABLE && priority == EXCEPTION_PRIORITY
 }
 
 pub(super) fn follower(follower: PortKeys, source: PortKeys) -> PipelineFlow {
@@ -101,7 +156,7 @@ pub(super) fn follower(follower: PortKeys, source: PortKeys) -> PipelineFlow {
         Resubmit(SOURCE_TABLE),
         Set(Field::Metadata, follower.datapath),
         Set(OUTPORT, follower.port),
-        Resubmit(LEARN_TABLE),
+        Resubmit(REPORT_TABLE),
     ];
     flow(FOLLOWER_TABLE, 1, follower.fields(), actions)
 }
@@ -109,5 +164,10 @@ pub(super) fn follower(follower: PortKeys, source: PortKeys) -> PipelineFlow {
 pub(super) fn exception(lookup: Fields, mac: Option<Mac>) -> PipelineFlow {
     let set =
         |Mac([a, b, c, d, e, f])| Set(Field::EthDst, u64::from_be_bytes([0, 0, a, b, c, d, e, f]));
-    flow(SOURCE_TABLE, 2, lookup, mac.into_iter().map(set).collect())
+    flow(
+        SOURCE_TABLE,
+        EXCEPTION_PRIORITY,
+        lookup,
+        mac.into_iter().map(set).collect(),
+    )
 }

@@ -60,16 +60,34 @@ pub fn binding_table(flows: &[PipelineFlow]) -> Option<u8> {
     })
 }
 
-/// The next hops that a match may stand for, each with its first register. OVN's flows have one.
-pub(super) fn addresses(fields: &Fields) -> impl Iterator<Item = (IpAddr, u8)> {
+/// The next hop that a flow of OVN matches, and its first register.
+pub(super) fn address(fields: &Fields) -> Option<(IpAddr, u8)> {
     let register = |number| u32::try_from(*fields.get(&Field::Reg(number))?).ok();
-    let ipv6 = IPV6_REGISTERS.into_iter().filter_map(move |first| {
+    let ipv6 = IPV6_REGISTERS.into_iter().find_map(|first| {
         let append = |bits: u128, number| Some(bits << 32 | u128::from(register(number)?));
         let bits = (first..first + 4).try_fold(0, append)?;
         Some((Ipv6Addr::from_bits(bits).into(), first))
     });
     let ipv4 = register(0).filter(|_| register(1).is_none());
-    ipv6.chain(ipv4.map(|bits| (Ipv4Addr::from_bits(bits).into(), 0)))
+    ipv6.or(ipv4.map(|bits| (Ipv4Addr::from_bits(bits).into(), 0)))
+}
+
+/// The next hop in the registers of a packet-in, which leaves out those that are 0.
+pub(super) fn next_hop(fields: &Fields, ipv6_register: u8) -> Option<IpAddr> {
+    let register = |number| {
+        fields
+            .get(&Field::Reg(number))
+            .map_or(0, |value| *value as u32)
+    };
+    match fields.get(&Field::EthType)? {
+        0x0800 => Some(Ipv4Addr::from_bits(register(0)).into()),
+        0x86dd => {
+            let words = (ipv6_register..ipv6_register + 4).map(register);
+            let bits = words.fold(0, |bits: u128, word| bits << 32 | u128::from(word));
+            Some(Ipv6Addr::from_bits(bits).into())
+        }
+        _ => None,
+    }
 }
 
 /// The match for a lookup of `ip` on a port.

@@ -1,12 +1,13 @@
 //! The lookup's plan, event by event.
 
-use super::{lookup_flows::USED_TABLE, ovn_flows::lookup_fields, *};
+use super::{ovn_flows::lookup_fields, *};
 use crate::{
     base::time::Millis,
     openflow::{
         Cookie,
         pipeline::{
-            PipelineEvent::{Deleted, Present},
+            Field,
+            PipelineEvent::{self, Deleted, PacketIn, Present},
             PipelineFlow,
         },
     },
@@ -45,6 +46,7 @@ fn started() -> (Lookup, Groups) {
         source: Cookie(1),
         followers: [("blue".into(), Cookie(2))].into(),
         exceptions: Exceptions::new(),
+        muted: [].into(),
     };
     let (mut lookup, groups) = (Lookup::new(65, 66), [("br-ex".into(), group)].into());
     for flow in [port(1, SOURCE), port(2, FOLLOWER)] {
@@ -108,25 +110,71 @@ fn another_programs_table_is_not_used() {
     );
 }
 
+/// The follower's packet to a neighbour that the source knows. Like Open vSwitch, this leaves out registers that are 0.
+fn packet_in(lookup: &mut Lookup, ip: &str) -> PipelineEvent {
+    lookup
+        .apply(Present(binding(SOURCE, ip, 4)), START)
+        .unwrap();
+    let mut fields = binding(FOLLOWER, ip, 4).fields;
+    fields.retain(|_, value| *value != 0);
+    fields.insert(
+        Field::EthType,
+        if ip.contains(':') { 0x86dd } else { 0x0800 },
+    );
+    PacketIn(fields)
+}
+
 #[test]
 fn one_brief_use_needs_no_row_and_a_second_one_does() {
-    let (mut lookup, _) = started();
-    let learnt = PipelineFlow {
-        table: USED_TABLE,
-        cookie: USED_COOKIE,
-        ..binding(FOLLOWER, "fd00::1", 4)
-    };
-    for flow in [binding(SOURCE, "fd00::1", 4), learnt.clone()] {
-        lookup.apply(Present(flow), START).unwrap();
+    for ip in ["10.0.0.1", "fd00::1"] {
+        let (mut lookup, _) = started();
+        let packet = packet_in(&mut lookup, ip);
+        for at in [0, 1_000, 3_000] {
+            lookup.apply(packet.clone(), Millis(at)).unwrap();
+        }
+        assert_eq!(lookup.used_pairs(Millis(20_000)), []);
+        lookup.apply(packet, Millis(30_000)).unwrap();
+        let pair = ("blue".into(), ip.parse().unwrap());
+        assert_eq!(lookup.used_pairs(Millis(30_000)), [pair]);
+        assert_eq!(lookup.used_pairs(Millis(33_000)), []);
     }
-    assert_eq!(lookup.used_pairs(Millis(2_000)), []);
-    lookup
-        .apply(Deleted(learnt.clone()), Millis(3_000))
-        .unwrap();
-    assert_eq!(lookup.used_pairs(Millis(20_000)), []);
-    lookup.apply(Present(learnt), Millis(30_000)).unwrap();
-    assert_eq!(
-        lookup.used_pairs(Millis(30_000)),
-        [("blue".into(), "fd00::1".parse().unwrap())]
-    );
+}
+
+#[test]
+fn a_stream_that_uses_up_its_meter_needs_a_row_after_two_seconds_and_is_no_excess() {
+    let (mut lookup, _) = started();
+    let packet = packet_in(&mut lookup, "10.0.0.1");
+    let burst = std::iter::repeat_n(0, 20);
+    for at in burst.chain((50..=2_000).step_by(50)) {
+        assert_eq!(lookup.used_pairs(Millis(at)), []);
+        lookup.apply(packet.clone(), Millis(at)).unwrap();
+    }
+    assert_eq!(lookup.used_pairs(Millis(2_000)).len(), 1);
+    assert!(!lookup.take_excess());
+    for _ in 0..50 {
+        lookup.apply(packet.clone(), Millis(2_001)).unwrap();
+    }
+    assert!(lookup.take_excess());
+}
+
+#[test]
+fn a_muted_follower_keeps_the_lookup_and_needs_no_meter() {
+    let (lookup, mut groups) = started();
+    assert_eq!(meters(&lookup.flows(&groups).unwrap()).len(), 1);
+    groups.values_mut().for_each(Group::end_mirroring);
+    let flows = lookup.flows(&groups).unwrap();
+    assert!(meters(&flows).is_empty());
+    assert!(flows.contains(&lookup_flows::follower(FOLLOWER, SOURCE)));
+}
+
+#[test]
+fn every_addition_ends_with_the_lease_and_its_spacer() {
+    let (mut lookup, groups) = started();
+    let flows = lookup.flows(&groups).unwrap();
+    lookup.installed = flows.clone();
+    assert_eq!(lookup.changes(&flows, false), (vec![], vec![]));
+    let report = lookup_flows::report(FOLLOWER);
+    lookup.installed.remove(&report);
+    let [lease, spacer] = lookup_flows::lease_and_spacer(66);
+    assert_eq!(lookup.changes(&flows, false).1, [&report, &lease, &spacer]);
 }

@@ -1,7 +1,7 @@
 //! The routers that are to share a lookup, and whether they do.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::IpAddr,
     sync::Arc,
 };
@@ -31,6 +31,26 @@ pub struct Group {
     pub(super) followers: BTreeMap<Arc<str>, Cookie>,
     /// The addresses for which the source's binding is not used.
     pub exceptions: Exceptions,
+    /// The external ports of the followers that can get no row now, and so send no packet-ins.
+    pub muted: BTreeSet<Arc<str>>,
+}
+
+impl Group {
+    /// Prepares the group for a time without a mirror, in which no row is copied. Followers resolve the neighbours
+    /// with a kept MAC, because nothing would correct that MAC after a failover.
+    pub fn end_mirroring(&mut self) {
+        self.muted = self.followers.keys().cloned().collect();
+        for mac in self.exceptions.values_mut() {
+            *mac = None;
+        }
+    }
+
+    /// Whether the group's flows need a mirror: a follower sends packet-ins, or gets a kept MAC.
+    #[must_use]
+    pub fn needs_mirror(&self) -> bool {
+        self.exceptions.values().any(Option::is_some)
+            || self.followers.keys().any(|port| !self.muted.contains(port))
+    }
 }
 
 /// The groups of these bridges, without the routers that have no `Port_Binding` row yet.
@@ -50,6 +70,7 @@ pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -
             source: cookie(&bridge.source)?,
             followers: bridge.followers.iter().filter_map(follower).collect(),
             exceptions: Exceptions::new(),
+            muted: BTreeSet::new(),
         };
         Some((Arc::clone(&bridge.bridge), group))
     });

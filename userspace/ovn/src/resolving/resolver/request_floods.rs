@@ -1,7 +1,7 @@
 //! Detects a follower that floods the agent with NS, which OVN does not meter.
 //!
 //! Under the lease, all followers' requests share one queue in ovs-vswitchd, which drops requests of any follower if it is
-//! full. So the agent gives up the lease during a flood, and the bridge sends each request itself.
+//! full. So the agent gives a flooding follower a flow that bypasses this queue.
 
 use std::collections::BTreeMap;
 

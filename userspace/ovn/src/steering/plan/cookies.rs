@@ -7,12 +7,11 @@ use crate::openflow::Cookie;
 /// deletes no flow with another cookie.
 pub const COOKIE: Cookie = Cookie::own(*b"hstr");
 
-/// The cookie of the fallback flows, which have no timeout.
+/// The cookie of the fallback flows, which stay without an agent.
 #[doc(hidden)]
 pub const FALLBACK_COOKIE: Cookie = Cookie::own(*b"fall");
 
-/// The cookie of the flows that expire with the planned flows: the fallback flows' overrides, and
-/// the flows for announcements.
+/// The cookie of the flows that override the fallback flows. The steering lease owns them.
 #[doc(hidden)]
 pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 

@@ -2,10 +2,9 @@
 //!
 //! Flags have no timeout, and an ovnkube-node that sets none reaches the followers by floods. So fallback flows, which have
 //! no timeout either, repeat each flood of ARP, NS and NA for the flagged ports. While an agent steers, a flow of the next
-//! priority overrides each of them with the plain flood. These overrides expire together with the steering flows.
+//! priority overrides each of them with the plain flood. These overrides end with the steering lease.
 
 use super::{
-    announcement_flows::steering_lease_flow,
     bridge_plan::BridgePlan,
     cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE},
     fan_out::UNTRACKED_PRIORITY,
@@ -13,14 +12,11 @@ use super::{
     service_scope::ServiceScope,
     static_fdb::StaticFdb,
     steering_flows::{NEIGHBOR_ADVERTISEMENT, NEIGHBOR_SOLICITATION, arp, icmpv6},
+    steering_lease::{LEASE_COOKIE, lease_and_spacer},
 };
 use crate::openflow::{
     self, Action, ExtraAction, Flow, FlowChanges, InstalledFlow, Match, pcp_flow,
 };
-
-/// The hard timeout of lasting flows, in seconds: so long after its last renewal, a dead agent gives the bridge back.
-#[doc(hidden)]
-pub const FLOW_TIMEOUT: u16 = 20;
 
 /// The priority directly above the catch-all flows of tables 0 and 1.
 const ABOVE_CATCH_ALL: u16 = 1;
@@ -28,23 +24,12 @@ const ABOVE_CATCH_ALL: u16 = 1;
 /// The most followers that get a frame before `NORMAL`. At about 110 resubmits each, they stay below the limit.
 const MAX_BEFORE_NORMAL: usize = 30;
 
-/// The hard timeout of a lasting flow, in seconds; 0 for none.
-#[doc(hidden)]
-#[must_use]
-pub fn hard_timeout(flow: &Flow) -> u16 {
-    if flow.cookie == FALLBACK_COOKIE {
-        0
-    } else {
-        FLOW_TIMEOUT
-    }
-}
-
-/// The changes that turn the installed fallback flows and overrides into `desired`.
+/// The changes that turn the installed fallback flows, overrides and steering lease into `desired`.
 #[doc(hidden)]
 #[must_use]
 pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
     let mut all = FlowChanges::default();
-    for cookie in [FALLBACK_COOKIE, OVERRIDE_COOKIE] {
+    for cookie in [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE] {
         let has_cookie = |flow: &&Flow| flow.cookie == cookie;
         let desired: Vec<Flow> = desired.iter().filter(has_cookie).cloned().collect();
         let installed = installed.iter().map(|entry| &entry.flow).filter(has_cookie);
@@ -56,26 +41,14 @@ pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChang
 }
 
 impl BridgePlan {
-    /// The flows that a running agent keeps for the case of its crash. Empty without steering.
+    /// The flows that a running agent keeps for the case of its crash: [`Self::fallback_flows`] and the steering lease.
+    /// Empty without steering.
     #[doc(hidden)]
     #[must_use]
     pub fn flows_for_crash(&self, manager: &ManagerSigns) -> Vec<Flow> {
-        let mut flows = self.announcement_flows(manager, true);
+        let mut flows = self.fallback_flows(manager);
         if !flows.is_empty() {
-            flows.push(steering_lease_flow());
-        }
-        flows.extend(self.fallback_flows(manager));
-        flows
-    }
-
-    /// The flows that replace [`Self::flows_for_crash`] at a clean stop, which leaves only
-    /// ovnkube-node's no-flood flags. They all expire.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn flows_after_stop(&self, manager: &ManagerSigns) -> Vec<Flow> {
-        let mut flows = self.announcement_flows(manager, manager.uses_no_flood());
-        if !flows.is_empty() {
-            flows.push(pcp_flow(OVERRIDE_COOKIE));
+            flows.extend(lease_and_spacer());
         }
         flows
     }
@@ -181,7 +154,7 @@ impl BridgePlan {
     ///
     /// A localnet network may use up the resubmits in `NORMAL`, whose order of ports is unknown. So on a bridge with such a
     /// network the routers come first, and the source may get the frame twice.
-    pub(super) fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
+    fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
         let (mut actions, mut followers) = (Vec::new(), self.followers());
         if scope.has_localnet {
             actions.push(Action::Output(scope.source.into()));
@@ -192,7 +165,7 @@ impl BridgePlan {
         actions
     }
 
-    pub(super) fn followers(&self) -> impl Iterator<Item = Action> {
+    fn followers(&self) -> impl Iterator<Item = Action> {
         self.no_flood
             .iter()
             .map(|port| Action::Output((*port).into()))

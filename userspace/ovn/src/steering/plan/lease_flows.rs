@@ -1,4 +1,4 @@
-//! The leases: flows with a short timeout that a running agent renews. Other flows depend on them.
+//! The resolver's leases: learnt flows with a short timeout that a running agent renews. They turn packet-ins on.
 
 use crate::openflow::{Cookie, Lease};
 
@@ -19,13 +19,6 @@ pub const BROADCAST_LEASE: Lease = Lease {
     cookie: Cookie::own(*b"bcst"),
     hard_timeout: LEASE_TIMEOUT,
 };
-/// While an agent holds this lease, announcements reach no follower. It outlasts a handover.
-#[doc(hidden)]
-pub const STEERING_LEASE: Lease = Lease {
-    table: 59,
-    cookie: Cookie::own(*b"ster"),
-    hard_timeout: LEASE_TIMEOUT + 1,
-};
 /// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep
 /// a starting ovnkube-node from installing its port security.
 pub(super) const RENEWAL_TABLE: u8 = 58;
@@ -34,8 +27,12 @@ pub(super) const RENEWAL_TABLE: u8 = 58;
 #[doc(hidden)]
 #[must_use]
 pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
+    (RENEWAL_TABLE, renewal_frame(lease.table))
+}
+
+/// An ARP frame for Ethernet and IPv4, whose operation selects a lease.
+pub(super) fn renewal_frame(operation: u8) -> [u8; 42] {
     let mut frame = [0; 42];
-    // ARP for Ethernet and IPv4, whose operation selects the lease.
-    frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, lease.table]);
-    (RENEWAL_TABLE, frame)
+    frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, operation]);
+    frame
 }

@@ -1,7 +1,7 @@
 //! Finds out from a bridge's flows how its ovnkube-node handles ARP and NDP. Releases differ, and one may replace another
 //! beneath a running agent.
 
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::collections::BTreeSet;
 
 use super::{
     cookies::MANAGER_COOKIE,
@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     ids::OfPort,
+    model::topology::{BridgeGroup, host_endpoint::host_port},
     openflow::{Action, Flow, FlowEvent, InstalledFlow, Port, Protocol},
 };
 
@@ -70,8 +71,6 @@ pub struct ManagerSigns {
     signs: BTreeSet<Sign>,
     /// The ports that the fan-out names.
     routers: BTreeSet<OfPort>,
-    /// The addresses whose ARP requests ovnkube-node keeps from the followers.
-    pub(super) node_addresses: BTreeSet<Ipv4Addr>,
 }
 
 impl ManagerSigns {
@@ -83,9 +82,6 @@ impl ManagerSigns {
             let sign = Sign::of(flow);
             if let Some(Sign::FanOut | Sign::FanOutWithoutTag) = sign {
                 found.routers.extend(outputs(flow));
-            }
-            if sign == Some(Sign::NoFlood) && flow.priority == NODE_ADDRESS_PRIORITY {
-                found.node_addresses.extend(flow.matches.arp_tpa);
             }
             found.signs.extend(sign);
         }
@@ -125,13 +121,27 @@ impl ManagerSigns {
         self.routers.contains(&port)
     }
 
+    /// The ports in ovnkube-node's fan-out for which the group has no router.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn routers_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
+        let known: BTreeSet<OfPort> = group.routers().map(|router| router.ofport).collect();
+        let others = self.routers.difference(&known).copied();
+        others
+            .filter(|port| Port::from(*port) != host_port(&group.host))
+            .collect()
+    }
+
     /// Whether the signs must be read again after this event. A fan-out in another order changes none.
     #[must_use]
     pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {
         match event {
             FlowEvent::Deleted(flow) => Sign::of(flow).is_some(),
             FlowEvent::Added(flow) | FlowEvent::Modified(flow) => {
-                Sign::of(flow).is_some_and(|sign| !self.has(sign))
+                let sign = Sign::of(flow);
+                let is_fan_out = matches!(sign, Some(Sign::FanOut | Sign::FanOutWithoutTag));
+                sign.is_some_and(|sign| !self.has(sign))
+                    || (is_fan_out && outputs(flow).any(|port| !self.includes(port)))
             }
             FlowEvent::Paused | FlowEvent::Resumed => false,
         }

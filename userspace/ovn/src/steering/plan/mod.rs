@@ -2,7 +2,6 @@
 //! Pure: a group and the gates in; flows, port flags and a static FDB entry out.
 
 mod adapt;
-mod announcement_flows;
 mod bridge_plan;
 mod cookies;
 mod fallback_flows;
@@ -18,6 +17,7 @@ mod service_flows;
 mod service_scope;
 mod static_fdb;
 mod steering_flows;
+mod steering_lease;
 #[cfg(test)]
 mod tests;
 
@@ -25,18 +25,17 @@ use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) use self::cookies::STARTUP_COOKIE;
 pub use crate::model::topology::host_endpoint::host_port;
-pub(crate) use announcement_flows::FAN_OUT_TABLE;
-#[doc(hidden)]
-pub use announcement_flows::steering_lease_flow;
+#[cfg(not(without_released))]
+pub use crate::released::plan::*;
 pub use bridge_plan::BridgePlan;
 pub use cookies::{COOKIE, MANAGER_COOKIE};
 #[doc(hidden)]
 pub use cookies::{FALLBACK_COOKIE, OVERRIDE_COOKIE};
 #[doc(hidden)]
-pub use fallback_flows::{FLOW_TIMEOUT, fallback_diff, hard_timeout};
+pub use fallback_flows::fallback_diff;
 pub use gates::{GateError, Gates, Install};
 #[doc(hidden)]
-pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, STEERING_LEASE, renewal};
+pub use lease_flows::{BROADCAST_LEASE, RESOLVER_LEASE, renewal};
 #[doc(hidden)]
 pub use manager_signs::ManagerSigns;
 pub use no_flood::{PortChanges, port_changes};
@@ -44,6 +43,8 @@ pub use other_programs::{awaits_manager, foreign_gate, is_steered_by_others, man
 #[doc(hidden)]
 pub use packet_in_meters::RESOLVER_CONTROLLER_ID;
 pub use packet_in_meters::{CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS};
+#[doc(hidden)]
+pub use request_flows::{BYPASS_TIMEOUT, flood_bypass};
 pub use service_flows::{MAX_SERVICE_ADDRESSES, ServiceFlows};
 #[doc(hidden)]
 pub use service_scope::BYPASS_PRIORITY;
@@ -53,6 +54,8 @@ pub use service_scope::is_service_priority;
 pub use static_fdb::StaticFdb;
 pub use steering_flows::STEERING_PRIORITY;
 pub(crate) use steering_flows::{REPLIES_TABLE, is_for_followers};
+#[doc(hidden)]
+pub use steering_lease::{LEASE_COOKIE, idle_timeout, steering_lease_flow, steering_renewal};
 
 use crate::{
     ids::OfPort,

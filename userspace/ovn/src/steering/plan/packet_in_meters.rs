@@ -30,8 +30,8 @@ pub(super) const fn packet_in(meter: u32) -> Action {
     }
 }
 
-/// Controller ID for copies of the followers' requests that the bridge sends itself, while the
-/// agent has no lease.
+/// Controller ID for copies of the followers' requests that the bridge sends itself: without the
+/// resolver's lease, or in a flood.
 pub const CONTROLLER_ID: u16 = 0x6e73;
 
 /// Controller ID for the followers' requests that go to the agent alone.

@@ -4,7 +4,8 @@
 //! table 0   priority 16  broadcast ARP request from the uplink      tables 56 and 57, NORMAL
 //!           priority 15  request of the source, the host, outside   NORMAL
 //!           priority 14  any other request from the shared MAC      tables 54 and 55
-//! table 54  RESOLVER_LEASE, if it is held                           set the mark
+//! table 54  NS of a follower that floods                            packet-in, NORMAL, and nothing else
+//!           RESOLVER_LEASE, if it is held                           set the mark
 //! table 55  priority 2   the mark is set                            packet-in, and nothing else
 //!           priority 1   all else                                   learn the reply's way, packet-in, NORMAL
 //! table 56  BROADCAST_LEASE, if it is held                          set the mark
@@ -26,7 +27,7 @@ use super::{
     },
 };
 use crate::{
-    ids::Mac,
+    ids::{Mac, OfPort},
     model::topology::{BridgeGroup, host_endpoint::host_port},
     openflow::{Action, Cookie, ExtraAction, Flow, LearnReply, Lease, Match, Port, Request},
 };
@@ -44,7 +45,13 @@ const REPLY_TIMEOUT: u16 = 12;
 /// The cookie of the learnt flows for replies.
 const REPLIES_COOKIE: Cookie = Cookie::own([0; 4]);
 
-const REQUESTS_TABLE: u8 = 55;
+/// The hard timeout of a [`flood_bypass`], in seconds.
+#[doc(hidden)]
+pub const BYPASS_TIMEOUT: u16 = 60;
+/// The priority directly above that of a learnt flow.
+const ABOVE_LEASE: u16 = 0x8001;
+
+pub(super) const REQUESTS_TABLE: u8 = 55;
 pub(super) const BROADCASTS_TABLE: u8 = 57;
 
 /// The flows for a group's ARP requests and NS, and for renewing the leases.
@@ -105,6 +112,28 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
     flows
 }
 
+/// The flow that keeps one follower's flood of NS out of the queue that all followers share. The bridge sends these
+/// requests itself, and the agent gets copies in another queue. The flow is deleted together with [`RESOLVER_LEASE`].
+#[doc(hidden)]
+#[must_use]
+pub fn flood_bypass(port: OfPort) -> Flow {
+    let from_port = Match {
+        in_port: Some(port.into()),
+        ..Match::default()
+    };
+    let copy = Action::Controller {
+        id: CONTROLLER_ID,
+        max_len: RELAYED_BYTES,
+    };
+    Flow {
+        cookie: RESOLVER_LEASE.cookie,
+        table: RESOLVER_LEASE.table,
+        priority: ABOVE_LEASE,
+        matches: icmpv6(&from_port, NEIGHBOR_SOLICITATION),
+        actions: vec![copy, Action::Normal, ExtraAction::Exit.into()],
+    }
+}
+
 /// The ports whose ARP requests and NS bypass the resolver: the source's, the host's, `LOCAL` and the ingress ports.
 fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
     let ingress = group.ingress_ports().map(|port| port.ofport.into());
@@ -135,7 +164,7 @@ fn broadcasts(group: &BridgeGroup) -> [Flow; 3] {
     ]
 }
 
-pub(super) fn renewal_flow(lease: Lease) -> Flow {
+fn renewal_flow(lease: Lease) -> Flow {
     let matches = Match {
         arp_op: Some(lease.table.into()),
         ..arp(&Match::default())

@@ -17,14 +17,14 @@ use super::{
         ANNOUNCEMENT_PRIORITY, BYPASS_PRIORITY, REQUEST_PRIORITY, ServiceScope,
         is_service_priority, target,
     },
-    steering_flows::{ARP_REQUEST, NEIGHBOR_SOLICITATION, REPLIES_TABLE, arp, flow, icmpv6},
+    steering_flows::{ARP_REQUEST, NEIGHBOR_SOLICITATION, arp, flow, icmpv6},
 };
 use crate::{
     ids::OfPort,
     openflow::{Action, Flow, InstalledFlow, Match, Port},
 };
 
-/// The most service addresses on a bridge that get flows of ours. Their flows are renewed and restored with the
+/// The most service addresses on a bridge that get flows of ours. Their flows are restored with the
 /// steering flows, and must not delay those for long.
 pub const MAX_SERVICE_ADDRESSES: usize = 1_024;
 
@@ -182,10 +182,7 @@ impl Bypass {
                 arp_spa: Some(address),
                 ..self.matches.clone()
             };
-            let mut actions: Vec<Action> = actions(Some(source.into()));
-            // Without the steering lease, that table has the fan-out.
-            actions.insert(1, Action::Resubmit(REPLIES_TABLE));
-            flow(ANNOUNCEMENT_PRIORITY, matches, actions)
+            flow(ANNOUNCEMENT_PRIORITY, matches, actions(Some(source.into())))
         });
         let request = flow(REQUEST_PRIORITY, self.matches.clone(), actions(None));
         std::iter::once(request).chain(announcement)

@@ -12,6 +12,7 @@ use tokio::{
 use super::{
     Status,
     channels::{Bridge, FromMirror, ResolverEvent, Setup},
+    flood_bypasses::Bypasses,
     leases::{Holder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
     mac_change_reader::Reader,
 };
@@ -22,7 +23,7 @@ use crate::{
     openflow::{FrameCopy, FrameWatch, Port, Switch, SwitchError},
     plan::{
         BROADCAST_LEASE, CONTROLLER_ID, INGRESS_CONTROLLER_ID, METERS, RESOLVER_CONTROLLER_ID,
-        RESOLVER_LEASE, STEERING_LEASE, renewal,
+        RESOLVER_LEASE, steering_renewal,
     },
 };
 
@@ -54,6 +55,7 @@ pub(super) struct Task {
     resolver: Resolver,
     resolver_lease: Holder,
     broadcast_lease: Holder,
+    bypasses: Bypasses,
     mac_changes: Reader,
     setup: watch::Receiver<Setup>,
     from_mirror: mpsc::Receiver<FromMirror>,
@@ -75,6 +77,7 @@ impl Task {
             clock: Clock::start(),
             resolver_lease: Holder::new(RESOLVER_LEASE, switch, &group.bridge),
             broadcast_lease: Holder::new(BROADCAST_LEASE, switch, &group.bridge),
+            bypasses: Bypasses::new(switch, &group.bridge),
             resolver: Resolver::new(group),
             mac_changes: Reader::default(),
             setup: bridge.setup.subscribe(),
@@ -174,6 +177,7 @@ impl Task {
                     if changed.is_err() {
                         return Ok(());
                     }
+                    self.bypasses.forget();
                     renew_at = Instant::now();
                     Vec::new()
                 }
@@ -184,11 +188,10 @@ impl Task {
                 }
             };
             self.send(packet_outs, &mut connections.requests)?;
-            if self.resolver_lease.is_held
-                && let Some(port) = self.flooding_port()
-            {
-                tracing::info!(bridge = %self.bridge, %port, "a gateway router floods NS: giving up the resolver's lease until that ends");
-                self.resolver_lease.release();
+            if !self.resolver_lease.is_held {
+                self.bypasses.forget();
+            } else if let Some(port) = self.resolver.flooding_port(self.clock.now().at) {
+                self.bypasses.add(port);
             }
             self.publish();
             // A ring buffer that is always readable would keep the other bridges' tasks from running.
@@ -226,8 +229,8 @@ impl Task {
         }
     }
 
-    /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write,
-    /// ovs-vswitchd keeps up and no port floods; that for broadcast packet-ins while no eBPF ring buffer is open.
+    /// Applies `Setup`, and renews or releases both leases. The resolver's is held while the mirror can write and
+    /// ovs-vswitchd keeps up; that for broadcast packet-ins while no eBPF ring buffer is open.
     ///
     /// Also renews the steering lease while the main loop runs, which has the mirror. That lease is
     /// not released here, so that it outlasts a handover.
@@ -237,18 +240,13 @@ impl Task {
         self.resolver.set_filters_requests(setup.filters_requests);
         self.mac_changes.follow(setup.reporting.as_ref());
         if self.switch.has_lasting_flows() && !watchdog::is_stalled() {
-            let (table, frame) = renewal(STEERING_LEASE);
+            let (table, frame) = steering_renewal();
             connection.resubmit(table, &frame)?;
         }
-        let can_serve =
-            setup.can_write && is_keeping_up(connection) && self.flooding_port().is_none();
+        let can_serve = setup.can_write && is_keeping_up(connection);
         self.resolver_lease.keep(can_serve, connection)?;
         let needs_broadcasts = !self.mac_changes.is_open();
         self.broadcast_lease.keep(needs_broadcasts, connection)
-    }
-
-    fn flooding_port(&self) -> Option<OfPort> {
-        self.resolver.flooding_port(self.clock.now().at)
     }
 
     fn handle(&mut self, input: Input) -> Vec<PacketOut> {

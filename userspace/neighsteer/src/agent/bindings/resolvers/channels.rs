@@ -21,7 +21,7 @@ pub(crate) enum ResolverEvent {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Setup {
     pub(super) group: Arc<BridgeGroup>,
-    /// Whether the mirror has its connection and its lock.
+    /// Whether the mirror has its connection and its lock, and steering is not suspended.
     pub(super) can_write: bool,
     /// Whether requests for the node would reach only the source without steering.
     pub(super) filters_requests: bool,

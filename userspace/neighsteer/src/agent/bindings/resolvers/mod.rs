@@ -5,6 +5,7 @@
 
 mod bridge_task;
 mod channels;
+mod flood_bypasses;
 mod leases;
 mod mac_change_reader;
 mod resolver_status;
@@ -102,17 +103,17 @@ impl Resolvers {
         bridge
     }
 
-    /// Updates what the leases depend on: whether the mirrors can write, and for each bridge its
+    /// Updates what the leases depend on: for each bridge, whether its mirror can write, its
     /// eBPF reports and its count of added flows.
     pub(crate) fn update_leases(
         &self,
-        can_write: bool,
+        can_write: impl Fn(&str) -> bool,
         reporting: impl Fn(&BridgeGroup) -> Option<Reporting>,
         flows_added: impl Fn(&str) -> u64,
     ) {
         for (name, bridge) in &self.bridges {
             bridge.setup.send_if_modified(|setup| {
-                let new = (can_write, reporting(&setup.group), flows_added(name));
+                let new = (can_write(name), reporting(&setup.group), flows_added(name));
                 let is_new = (new.0, &new.1, new.2)
                     != (setup.can_write, &setup.reporting, setup.flows_added);
                 (setup.can_write, setup.reporting, setup.flows_added) = new;

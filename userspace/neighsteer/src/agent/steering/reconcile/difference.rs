@@ -6,7 +6,7 @@ use crate::{
     agent::state::{BridgeState, FdbEntry},
     ids::OfPort,
     openflow::{Flow, FlowChanges},
-    plan::{ManagerSigns, ServiceFlows},
+    plan::{LEASE_COOKIE, ManagerSigns, ServiceFlows},
 };
 
 /// One change to a bridge's static FDB entries.
@@ -41,7 +41,7 @@ pub struct Difference {
     pub meters: Vec<u32>,
     /// All wanted flows for service addresses, installed or not.
     pub services: ServiceFlows,
-    /// The fallback flows, their overrides and the flows for announcements to add and delete.
+    /// The fallback flows, their overrides and the steering lease to add and delete.
     pub(crate) fallback: FlowChanges,
     /// All flows that steering needs on the bridge, installed or not, and also if they are withdrawn.
     pub(crate) wanted: Vec<Flow>,
@@ -77,11 +77,23 @@ impl Difference {
             && self.fdb().next().is_none()
     }
 
-    /// The changes of `flows` and of the fallback flows together.
+    /// Whether the steering lease is to be deleted.
+    pub(super) fn ends_lease(&self) -> bool {
+        let mut deleted = self.fallback.delete.iter();
+        deleted.any(|flow| flow.cookie == LEASE_COOKIE)
+    }
+
+    /// The changes of `flows` and of the fallback flows together. The steering lease comes with every addition: it may
+    /// have expired since the comparison, and a flow without it would never be deleted.
     pub(crate) fn all_flows(&self) -> FlowChanges {
         let mut all = self.flows.clone();
         all.delete.extend_from_slice(&self.fallback.delete);
         all.add.extend_from_slice(&self.fallback.add);
+        if !all.add.is_empty() {
+            let is_lease = |flow: &&Flow| flow.cookie == LEASE_COOKIE;
+            all.add.retain(|flow| !is_lease(&flow));
+            all.add.extend(self.wanted.iter().filter(is_lease).cloned());
+        }
         all
     }
 

@@ -6,15 +6,16 @@ mod fdb;
 mod flags;
 
 use anyhow::Context as _;
+use neighsteer_ovn::shared_lookup;
 
 use super::damage::cover;
 use crate::{
     agent::{config::AgentConfig, model::Model, state::BridgeState},
     openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},
     plan::{
-        self, BridgePlan, COOKIE, FALLBACK_COOKIE, Install, MANAGER_COOKIE, ManagerSigns,
-        OVERRIDE_COOKIE, ServiceFlows, awaits_manager, fallback_diff, is_steered_by_others,
-        is_steering, manager_flows,
+        self, BridgePlan, COOKIE, FALLBACK_COOKIE, Install, LEASE_COOKIE, MANAGER_COOKIE,
+        ManagerSigns, OVERRIDE_COOKIE, ServiceFlows, awaits_manager, fallback_diff,
+        is_steered_by_others, is_steering, manager_flows,
     },
 };
 pub use bridge::Bridge;
@@ -45,8 +46,6 @@ pub(crate) struct AwaitsManager;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Agent,
-    /// The agent stops without a successor, and leaves only flows that expire.
-    Stop,
     /// `cleanup` also clears harmful no-flood flags on a bridge that shows no other trace of an agent.
     Cleanup,
 }
@@ -122,11 +121,6 @@ impl Bridge<'_> {
         let installed = Vec::from_iter(ours.into_iter().chain(theirs));
         let manager = ManagerSigns::of(&installed);
         let mut plan = self.desired.plan.beside(&manager);
-        let is_lasting = self.switch.has_lasting_flows();
-        if purpose == Purpose::Stop && !is_lasting {
-            // Ordinary flows do not expire.
-            plan = BridgePlan::empty(&plan.bridge);
-        }
         let has_plan = !plan.flows.is_empty();
         let services = plan.service_flows(&installed);
         let wanted = services.after(&plan.flows);
@@ -135,11 +129,7 @@ impl Bridge<'_> {
             flows.add = self.flows_without_meter(&wanted).await?;
         }
         let mut fallback = Vec::new();
-        if purpose == Purpose::Stop {
-            flows.add.clear();
-            fallback = plan.flows_after_stop(&manager);
-            plan.no_flood.clear();
-        } else if is_lasting {
+        if self.switch.has_lasting_flows() {
             fallback = plan.flows_for_crash(&manager);
         } else if manager.relies_on_floods() {
             // ovnkube-node would delete ordinary fallback flows, and flags without them cut the followers off.
@@ -159,6 +149,12 @@ impl Bridge<'_> {
             record,
             ..Difference::default()
         };
+        if difference.ends_lease() {
+            // The lease of a former agent takes our flows with it, also those that this agent keeps without a lease.
+            let mut left = installed.clone();
+            left.retain(|entry| entry.flow.cookie != COOKIE);
+            difference.flows.add = plan::diff(&difference.wanted, &left).add;
+        }
         // Remove the no-flood flags and the FDB entry with the flows: alone, they would keep
         // replies from the routers.
         if difference.withdraws() {
@@ -188,8 +184,21 @@ impl Bridge<'_> {
     /// Our installed flows, except learnt flows and redirects.
     async fn own_flows(&self) -> Result<Vec<InstalledFlow>, SwitchError> {
         let dump = |cookie| self.switch.dump_flows(self.name, Some(cookie));
-        let dumps = tokio::try_join!(dump(COOKIE), dump(FALLBACK_COOKIE), dump(OVERRIDE_COOKIE))?;
-        Ok([dumps.0, dumps.1, dumps.2].into_iter().flatten().collect())
+        let (planned, fallback, overrides, lease) = tokio::try_join!(
+            dump(COOKIE),
+            dump(FALLBACK_COOKIE),
+            dump(OVERRIDE_COOKIE),
+            dump(LEASE_COOKIE)
+        )?;
+        let mut flows: Vec<InstalledFlow> = [planned, fallback, overrides]
+            .into_iter()
+            .flatten()
+            .collect();
+        // The integration bridge has the shared lookup's lease, which has the same cookie.
+        let is_steering_lease =
+            |entry: &InstalledFlow| entry.flow.table != shared_lookup::LEASE_TABLE;
+        flows.extend(lease.into_iter().filter(is_steering_lease));
+        Ok(flows)
     }
 
     /// The flows of other programs that concern us; a flow may be listed twice. A dump of all flows would cost more than
@@ -253,13 +262,18 @@ impl Bridge<'_> {
 
     /// Writes the difference, in an order that leaves every frame a path at all times: see
     /// docs/contributing/architecture.md.
-    pub(super) async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
+    async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
         let (no_flood, record) = (&difference.no_flood, &difference.record);
         // Record both the old and the new changes first, so that a crash half-way loses none.
         let before = self.state.bridge(self.name);
         self.state.record(self.name, either(&before, record))?;
         self.write_fdb(difference.fdb_missing.as_slice()).await?;
         self.write_flags(no_flood, false).await?;
+        if difference.ends_lease() {
+            // ovs-vswitchd may abort if the bundle that deletes the lease also adds flows.
+            let lease = self.switch.delete_by_cookie(self.name, LEASE_COOKIE);
+            lease.await?;
+        }
         let flows = difference.all_flows();
         self.switch.change_flows(self.name, &flows).await?;
         self.switch

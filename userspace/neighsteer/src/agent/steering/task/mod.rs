@@ -24,6 +24,7 @@ use super::{
 use crate::{
     agent::{
         model::{Desired, DesiredBridge},
+        process::watchdog,
         steering::reconcile::{AwaitsManager, Bridge, Difference},
         tasks::if_any,
         write_rate::WriteRate,
@@ -36,6 +37,8 @@ use crate::{
 /// How often a bridge is polled while it awaits ovnkube-node's flows, which no flow monitor of ours
 /// covers. A pass is cheap then: the bridge has one flow.
 const MANAGER_POLL: Duration = Duration::from_millis(250);
+/// How often the task checks whether a stalled main loop runs again.
+const STALL_POLL: Duration = Duration::from_millis(250);
 /// The least time between repairs once [`REPAIR_BURST`] is used up. ovnkube-node replaces the flows up to eight times a
 /// second, and stays below this cap.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
@@ -66,10 +69,8 @@ pub(super) struct BridgeTask {
     restored: HashSet<Flow>,
     /// Whether a pass has installed our flows, and no event was missed since.
     is_installed: bool,
-    renew_at: Option<Instant>,
-    /// When the last renewal began that included the service flows.
-    services_renewed: Option<Instant>,
-    expiry: schedule::Expiry,
+    /// Until when deleted flows count as ended with an expired steering lease, and not as another program's doing.
+    expired_until: Option<Instant>,
     /// How many passes in a row have failed.
     failures: u32,
     /// Whether the last pass withdrew our flows, so that their deletion events are not counted as
@@ -102,9 +103,7 @@ impl BridgeTask {
             contended_until: None,
             restored: HashSet::new(),
             is_installed: false,
-            renew_at: None,
-            services_renewed: None,
-            expiry: schedule::Expiry::default(),
+            expired_until: None,
             failures: 0,
             withdrawn: false,
             due: None,
@@ -151,7 +150,7 @@ impl BridgeTask {
             return;
         };
         let plan = &desired.plan;
-        // Flows of a former plan must expire, even if no pass succeeds.
+        // Flows of a former plan must not be restored, even if no pass succeeds.
         self.is_installed &= plan.flows == self.desired.plan.flows;
         self.watches
             .want((!plan.flows.is_empty()).then(|| damage::cover(plan)));
@@ -163,7 +162,7 @@ impl BridgeTask {
         self.due = Some(self.due.map_or(time, |due| due.min(time)));
     }
 
-    /// Compares the bridge with its plan. Renewals and repairs go on meanwhile.
+    /// Compares the bridge with its plan. Repairs go on meanwhile.
     async fn compare(&mut self, bridge: &Bridge<'_>) -> anyhow::Result<Difference> {
         self.restored.clear();
         let start = Instant::now();
@@ -201,23 +200,25 @@ impl BridgeTask {
         self.withdrawn = difference.withdraws();
         let has_flows = !self.withdrawn && !self.wanted.is_empty();
         if !has_flows {
-            (self.is_installed, self.renew_at) = (false, None);
+            self.is_installed = false;
         }
         let difference = bridge.write(difference).await?;
-        if !difference.fallback.add.is_empty() || (has_flows && !self.is_installed) {
-            self.take_lease().await;
-        }
         if has_flows && !self.is_installed {
-            self.services_renewed = None;
             self.is_installed = true;
             if !self.desired.alone {
-                self.renew().await;
+                // Another agent may have left the flows in another form, or with a timeout.
+                self.write(&difference.wanted).await;
             }
         }
         Ok(difference)
     }
 
     async fn pass(&mut self) {
+        if watchdog::is_stalled() {
+            // Nothing mirrors, so flows that have ended with the steering lease must not come back yet.
+            self.due = Some(Instant::now() + STALL_POLL);
+            return;
+        }
         self.due = None;
         let result = self.converge().await;
         let time = Instant::now();

@@ -1,17 +1,14 @@
-//! Renews our flows before they expire, and restores them as soon as another program deletes or changes them.
+//! Restores our flows as soon as another program deletes or changes them, or the steering lease has expired.
 
 use std::{mem, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 
-use super::{
-    BridgeTask,
-    schedule::{self, RENEW_INTERVAL},
-};
+use super::{BridgeTask, schedule};
 use crate::{
-    agent::{errors::chain, steering::watches::Event, tasks::if_any},
+    agent::{errors::chain, process::watchdog, steering::watches::Event, tasks::if_any},
     openflow::{Flow, FlowEvent},
-    plan::{COOKIE, STEERING_LEASE, renewal, steering_lease_flow},
+    plan::{COOKIE, LEASE_COOKIE, steering_renewal},
 };
 
 /// The least delay of the full comparison after a quick repair or a change of services. Further ones
@@ -19,6 +16,10 @@ use crate::{
 const VERIFY_AFTER: Duration = Duration::from_millis(250);
 /// For how long a bridge counts as contended after the cap on the rate has delayed a repair.
 const CONTENDED_FOR: Duration = Duration::from_secs(2);
+/// For how long after an expiry of the steering lease the deletions of its flows may arrive.
+const EXPIRY_EVENTS_FOR: Duration = Duration::from_secs(2);
+/// A long write renews the steering lease after this many bundles, which take about 0.1 s.
+const BUNDLES_PER_RENEWAL: usize = 8;
 /// The maximum number of queued flow and port events that are read before a repair.
 const MAX_EVENTS_AT_ONCE: usize = 16_384;
 
@@ -26,7 +27,6 @@ const MAX_EVENTS_AT_ONCE: usize = 16_384;
 pub(super) enum Wake {
     Event(Box<Event>),
     Repair,
-    Renewal,
     ContentionEnded,
 }
 
@@ -37,7 +37,6 @@ impl BridgeTask {
         tokio::select! {
             event = self.watches.next() => Wake::Event(Box::new(event)),
             () = at(self.repair_at) => Wake::Repair,
-            () = at(self.renew_at) => Wake::Renewal,
             () = at(self.contended_until) => Wake::ContentionEnded,
         }
     }
@@ -49,21 +48,19 @@ impl BridgeTask {
                 self.repair_within_cap().await;
             }
             Wake::Repair => self.repair().await,
-            Wake::Renewal if self.may_write() => self.renew().await,
-            Wake::Renewal => self.renew_after_pass(),
             Wake::ContentionEnded => self.contended_until = None,
         }
     }
 
     /// Whether flows may be written without a comparison first. Without a monitor, the bridge may have restarted, and
-    /// then ovnkube-node goes first.
-    pub(super) const fn may_write(&self) -> bool {
-        self.is_installed && self.watches.is_watching()
+    /// then ovnkube-node goes first. While the main loop is stalled, nothing mirrors.
+    pub(super) fn may_write(&self) -> bool {
+        self.is_installed && self.watches.is_watching() && !watchdog::is_stalled()
     }
 
     /// Schedules a pass, which writes all flows again if it succeeds.
-    fn renew_after_pass(&mut self) {
-        (self.is_installed, self.renew_at) = (false, None);
+    fn write_after_pass(&mut self) {
+        self.is_installed = false;
         self.due_at(Instant::now());
     }
 
@@ -80,12 +77,18 @@ impl BridgeTask {
                 Event::Flow(FlowEvent::Deleted(flow)) if self.withdrawn && flow.cookie.is_own() => {
                 }
                 Event::Flow(event) => {
+                    // An expired lease goes before its flows. A program that deletes all flows begins with table 0.
+                    if self.damage.lost.is_empty()
+                        && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
+                    {
+                        self.note_expiry();
+                    }
                     self.damage.flow(&self.wanted, &event);
                     (self.damage).dependency(&self.desired.plan, &self.manager, &event);
                 }
                 Event::Port(event) => self.damage.port(&self.desired.plan, &event),
                 // Events may have been missed.
-                Event::Connected => self.renew_after_pass(),
+                Event::Connected => self.write_after_pass(),
                 Event::Ended(error) => {
                     self.damage.losses = 0;
                     let (bridge, error) = (&self.bridge, chain(&error));
@@ -97,7 +100,10 @@ impl BridgeTask {
                 }
             }
         }
-        if self.expiry.explains_deletions(Instant::now()) {
+        if self
+            .expired_until
+            .is_some_and(|until| Instant::now() < until)
+        {
             self.damage.losses = 0;
         }
         // Otherwise the repair counts them.
@@ -107,6 +113,16 @@ impl BridgeTask {
         if mem::take(&mut self.damage.dependencies) {
             self.verify_soon();
         }
+    }
+
+    fn note_expiry(&mut self) {
+        if self
+            .expired_until
+            .is_none_or(|until| until <= Instant::now())
+        {
+            tracing::info!(bridge = %self.bridge, "the steering lease has expired, because the agent or ovs-vswitchd has stalled; our flows will be restored");
+        }
+        self.expired_until = Some(Instant::now() + EXPIRY_EVENTS_FOR);
     }
 
     /// Repairs the damage now, or schedules that for when the cap on the rate allows it.
@@ -137,9 +153,6 @@ impl BridgeTask {
             tracing::debug!(bridge = %self.bridge, flows = lost.len(), "restored flows that another program had removed");
             let planned = lost.iter().filter(|flow| flow.cookie == COOKIE);
             self.record.flows_added += planned.count() as u64;
-            if lost.contains(&steering_lease_flow()) {
-                self.take_lease().await;
-            }
             self.restored.extend(lost);
             self.verify_soon();
         }
@@ -149,41 +162,26 @@ impl BridgeTask {
         }
     }
 
-    /// Takes the steering lease as soon as its flows are there. The resolver's task renews it.
-    pub(super) async fn take_lease(&self) {
-        let (switch, (table, frame)) = (&self.steering.switch, renewal(STEERING_LEASE));
-        if switch.has_lasting_flows()
-            && let Err(error) = switch.resubmit(&self.bridge, table, &frame).await
-        {
-            tracing::debug!(bridge = %self.bridge, error = %chain(&error), "cannot take a lease");
-        }
-    }
-
-    /// Writes the flows again. That restarts their timeouts, and converts flows that another agent left in another form.
-    pub(super) async fn renew(&mut self) {
-        let expire = self.steering.switch.has_lasting_flows();
-        let began = Instant::now();
-        self.renew_at = expire.then(|| began + RENEW_INTERVAL);
-        let age = self.services_renewed.map(|renewed| renewed.elapsed());
-        let with_services = age.is_none_or(schedule::are_services_due);
-        if with_services {
-            self.services_renewed = Some(Instant::now());
-        }
-        for bundle in schedule::bundles(self.wanted.values(), with_services) {
-            if !self.write(&bundle).await {
-                return;
+    /// Returns whether the flows were written. If not, a pass follows.
+    pub(super) async fn write(&mut self, flows: &[Flow]) -> bool {
+        let bundles = schedule::bundles(flows, self.wanted.values());
+        let written = async {
+            for (index, bundle) in bundles.iter().enumerate() {
+                self.watches.write(bundle).await?;
+                // The resolver's task renews the lease, but starts only after the first pass.
+                let switch = &self.steering.switch;
+                if switch.has_lasting_flows() && index.is_multiple_of(BUNDLES_PER_RENEWAL) {
+                    let (table, frame) = steering_renewal();
+                    switch.resubmit(&self.bridge, table, &frame).await?;
+                }
             }
-        }
-        if expire {
-            self.expiry.renewed(began, with_services, Instant::now());
-        }
-    }
-
-    /// Returns whether the flows were written. If not, the monitor reconnects, and a pass follows.
-    async fn write(&mut self, flows: &[Flow]) -> bool {
-        let written = self.watches.write(flows).await;
+            anyhow::Ok(())
+        };
+        let written = written.await;
         if let Err(error) = &written {
-            tracing::debug!(bridge = %self.bridge, error = %chain(error), "cannot write flows");
+            tracing::debug!(bridge = %self.bridge, error = %chain(&**error), "cannot write flows");
+            self.is_installed = false;
+            self.verify_soon();
         }
         written.is_ok()
     }

@@ -5,14 +5,14 @@ pub(super) mod report;
 mod static_rows;
 
 use anyhow::Context as _;
-use neighsteer_ovn::{constants::SYSTEM_ID_KEY, shared_lookup};
+use neighsteer_ovn::constants::SYSTEM_ID_KEY;
 
 pub use self::args::CleanupArgs;
 use self::report::{Report, print};
 use crate::{
     agent::{
         NodeMode,
-        bindings::scan_limits,
+        bindings::{scan_limits, shared_lookup::installed::Parts},
         process::lock::{LockError, NodeLock},
         state::{BridgeState, StateFile},
         steering::reconcile::{Bridge, Purpose},
@@ -23,7 +23,7 @@ use crate::{
     },
     datapath,
     openflow::{Cookie, Flow, Switch, unixctl::UnixCtl},
-    plan::{COOKIE, METERS, OVERRIDE_COOKIE},
+    plan::{COOKIE, LEASE_COOKIE, METERS, OVERRIDE_COOKIE},
     redirect,
     rows::Database,
 };
@@ -129,16 +129,15 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
             compared => compared,
         };
         if let Some(done) = report.step(difference) {
-            let mut flows = done.all_flows().delete.len();
-            for cookie in [redirect::COOKIE, shared_lookup::COOKIE] {
-                let deleted = clean_cookie(&switch, name, cookie, args.dry_run).await;
-                flows += report.step(deleted).unwrap_or_default();
-            }
+            let redirects = clean_cookie(&switch, name, redirect::COOKIE, args.dry_run).await;
+            let redirects = report.step(redirects).unwrap_or_default();
+            let lookup = clean_lookup(&switch, name, args.dry_run).await;
+            let lookup = report.step(lookup).unwrap_or_default();
             report.add(
                 name,
                 [
-                    flows,
-                    done.meters.len(),
+                    done.all_flows().delete.len() + redirects + lookup.flows.len(),
+                    done.meters.len() + lookup.meters.len(),
                     done.no_flood.len(),
                     done.fdb().count(),
                 ],
@@ -160,6 +159,15 @@ async fn clean_cookie(
         switch.delete_by_cookie(bridge, cookie).await?;
     }
     Ok(flows)
+}
+
+/// Deletes the shared lookup, if the bridge has it. Returns its flows and meters, also in a dry run.
+async fn clean_lookup(switch: &Switch, bridge: &str, dry_run: bool) -> anyhow::Result<Parts> {
+    let installed = Parts::installed(switch, bridge).await?;
+    if !dry_run {
+        installed.delete(switch, bridge).await?;
+    }
+    Ok(installed)
 }
 
 /// Deletes our ARP rate limits on routers that scan (northbound `Copp` and `Meter` rows), and restores those routers'
@@ -198,12 +206,18 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
             {
                 meters.clear();
             }
-            let mut flows = deleted.map_or(0, |()| ours.len());
-            for cookie in [redirect::COOKIE, shared_lookup::COOKIE, OVERRIDE_COOKIE] {
+            let lookup = clean_lookup(switch, bridge, report.dry_run).await;
+            let lookup = report.step(lookup).unwrap_or_default();
+            let mut flows = deleted.map_or(0, |()| ours.len()) + lookup.flows.len();
+            let mut cookies = vec![redirect::COOKIE, OVERRIDE_COOKIE];
+            if lookup.flows.is_empty() {
+                cookies.push(LEASE_COOKIE);
+            }
+            for cookie in cookies {
                 let deleted = clean_cookie(switch, bridge, cookie, report.dry_run).await;
                 flows += report.step(deleted).unwrap_or_default();
             }
-            report.add(bridge, [flows, meters.len(), 0, 0]);
+            report.add(bridge, [flows, meters.len() + lookup.meters.len(), 0, 0]);
         }
     }
     Ok(())

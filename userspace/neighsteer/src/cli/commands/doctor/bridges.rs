@@ -220,7 +220,7 @@ pub(super) fn check_steering(
         let effect = if manager.is_empty() {
             "if a neighbour's MAC changes, followers keep the old MAC until their MAC_Binding rows age out"
         } else {
-            "they are gone within 20 s, and the fan-out is back"
+            "they are gone within seconds, and the fan-out is back"
         };
         let found =
             format!("the bridge has {our_flows} of ours, but no agent runs: {effect}{manager}");

@@ -67,6 +67,9 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
 
 /// Describes what the agent does now, in words that follow "the agent is".
 pub(super) fn activity(status: &AgentStatus) -> String {
+    if let Some((bridge, reason)) = status.suspended.first_key_value() {
+        return format!("not steering {bridge}, because it cannot mirror: {reason}");
+    }
     let bridges = &status.steering;
     let is_left_to_others =
         !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down);

@@ -23,6 +23,7 @@ pub use mirror_set::MirrorSet;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use super::{
@@ -71,6 +72,7 @@ pub struct Mirror {
     admission: Admission,
     /// The rows that followers need because they keep using the shared lookup; `None` without it.
     used_pairs: Option<BTreeSet<Key>>,
+    full_followers: BTreeSet<Arc<str>>,
     macs: NeighbourMacs,
     next_hop_moves: Vec<NextHopMoved>,
     requests: Requests,

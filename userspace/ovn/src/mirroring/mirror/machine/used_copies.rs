@@ -29,6 +29,13 @@ impl Mirror {
     fn admit_pairs(&mut self, used: &[(Arc<str>, IpAddr)], now: Now) -> BTreeSet<Key> {
         let mut admitted = BTreeSet::new();
         let mut counts = None;
+        if !self.full_followers.is_empty() {
+            let counts = counts.insert(self.rows_without_next_hops());
+            self.full_followers.retain(|port| {
+                let rows = self.table.slot_of(port).and_then(|slot| counts.get(&slot));
+                rows.is_some_and(|rows| *rows >= self.admission.max)
+            });
+        }
         for (port, ip) in used {
             let key = self.table.slot_of(port).map(|slot| Key { ip: *ip, slot });
             let Some(key) = key.filter(|key| self.lacks_copy(*key, now)) else {
@@ -42,9 +49,18 @@ impl Mirror {
                 self.queue.push(key.ip, Cause::Backfill, key.slot);
             } else {
                 self.counters.skips.count(Skip::NoPlace, 1);
+                self.full_followers.insert(Arc::clone(port));
             }
         }
         admitted
+    }
+
+    /// The external ports of the followers that got no copy because of their cap, and still had no room at the last
+    /// [`set_shared_lookup`](Self::set_shared_lookup).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn full_followers(&self) -> &BTreeSet<Arc<str>> {
+        &self.full_followers
     }
 
     /// Whether a pair has no row, can get one, and does not get one anyway.

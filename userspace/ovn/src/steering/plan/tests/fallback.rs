@@ -1,7 +1,7 @@
 //! The flows for the time without an agent. The source has port 2, and the followers 3 and 4.
 
 use super::*;
-use crate::openflow::parse_dump;
+use crate::openflow::{ExtraAction, parse_dump};
 
 const V1_1: &str =
     "priority=10, dl_dst=02:42:ac:12:00:03, actions=output:2,output:3,output:4,NORMAL";
@@ -29,16 +29,20 @@ fn actions(flows: &[Flow], table: u8, priority: u16) -> Vec<String> {
 }
 
 #[test]
-fn only_our_own_flags_need_flows_that_never_expire_and_a_clean_stop_leaves_none() {
-    let plan = steering(&[]);
-    let stays = |flows: &[Flow]| flows.iter().any(|flow| hard_timeout(flow) == 0);
+fn the_lease_owns_every_flow_but_those_that_our_own_flags_need() {
+    let plan = steering(&[7]);
+    let lease = steering_lease_flow();
     for manager in managers() {
-        assert_eq!(
-            stays(&plan.flows_for_crash(&manager)),
-            !manager.uses_no_flood()
+        let mut flows = [plan.flows.clone(), plan.flows_for_crash(&manager)].concat();
+        flows.retain(|flow| {
+            let owns = ExtraAction::Owns(flow.table, flow.cookie).into();
+            !lease.actions.contains(&owns) && idle_timeout(flow) == 0
+        });
+        assert!(
+            flows.iter().all(|flow| flow.cookie == FALLBACK_COOKIE),
+            "{flows:#?}"
         );
-        let left = plan.flows_after_stop(&manager);
-        assert!(!stays(&left) && !left.contains(&steering_lease_flow()));
+        assert_eq!(flows.is_empty(), manager.uses_no_flood());
     }
 }
 
@@ -58,20 +62,6 @@ fn fallback_flows_repeat_a_flood_for_the_followers_and_overrides_do_not() {
 fn with_a_localnet_network_the_routers_come_before_the_flood() {
     let flows = steering(&[7]).fallback_flows(&managers()[1]);
     assert_eq!(actions(&flows, 0, 1), ["output:2,output:3,output:4,NORMAL"]);
-}
-
-#[test]
-fn without_the_lease_each_follower_gets_an_announcement_once() {
-    let (plan, [_, v1_3, v1_4]) = (steering(&[]), managers());
-    let unicast = "output:2,output:3,output:4,NORMAL,exit";
-    let flagged = "NORMAL,output:3,output:4,exit";
-    for (flows, multicast) in [
-        (plan.flows_for_crash(&v1_3), flagged),
-        (plan.flows_after_stop(&v1_3), "NORMAL,exit"),
-        (plan.flows_after_stop(&v1_4), flagged),
-    ] {
-        assert_eq!(actions(&flows, 60, 1), [multicast, unicast]);
-    }
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn a_request_goes_to_the_same_ports_but_the_followers_and_an_announcement_to_the
         recorded(Recorded::EGRESS_IP, "172.18.0.50"),
         [
             "111, in_port=1, arp, arp_op=1, arp_tpa=172.18.0.50: output:13,LOCAL",
-            "112, in_port=1, arp, arp_op=1, arp_spa=172.18.0.50, arp_tpa=172.18.0.50: resubmit(,52),output:2,output:13,LOCAL",
+            "112, in_port=1, arp, arp_op=1, arp_spa=172.18.0.50, arp_tpa=172.18.0.50: output:2,output:13,LOCAL",
         ]
     );
     assert_eq!(
@@ -62,7 +62,7 @@ fn on_a_gateway_vlan_the_host_gets_no_tag_and_the_source_gets_an_announcement_wi
     );
     assert!(request.contains(": strip_vlan,output:2,"), "{request}");
     assert!(
-        announcement.contains(": resubmit(,52),output:2,strip_vlan,"),
+        announcement.contains(": output:2,strip_vlan,"),
         "{announcement}"
     );
     assert_eq!(announcement.matches("output:2,").count(), 1);

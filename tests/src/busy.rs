@@ -1,0 +1,207 @@
+//! A node whose datapath has live flows, and what ovs-vswitchd spends on them.
+
+use std::{
+    net::{Ipv4Addr, UdpSocket},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+
+use crate::{
+    lab::{BRIDGE, Builder, Daemon, GATEWAY_MAC, Lab, MacBinding, Network, Release},
+    rig::{Rig, STEER},
+    southbound::now,
+    stream::beside,
+};
+
+/// The networks that need a pod: the default network, and the five UDNs that make first contacts.
+pub const PODS: [u16; 6] = [0, 1, 2, 3, 4, 5];
+
+const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(172, 18, 64, 1);
+const DISCARD_PORT: u16 = 9;
+/// Each live flow gets a packet in this time, which is half of the datapath's idle timeout.
+const ROUND: Duration = Duration::from_secs(5);
+/// The time between two first contacts.
+const CONTACT_INTERVAL: Duration = Duration::from_millis(200);
+/// The most seconds that a phase may last. Each takes one host for the first contacts.
+const MAX_SECONDS: u32 = 60;
+
+/// What ovs-vswitchd has spent in one phase.
+#[derive(Clone, Copy, Debug)]
+pub struct Spent {
+    /// How often a changed flow table made ovs-vswitchd revalidate the whole datapath.
+    pub revalidations: u32,
+    /// The CPU time of all its threads.
+    pub cpu: Duration,
+}
+
+/// The two phases of a measurement.
+#[derive(Clone, Copy, Debug)]
+pub struct Phases {
+    /// Only the live flows have traffic.
+    pub steady: Spent,
+    /// Each of five UDNs also sends to one more known host a second.
+    pub contacts: Spent,
+}
+
+/// External hosts that the default network's pod keeps sending to. Each makes one datapath flow.
+#[derive(Debug)]
+pub struct BusyNode<'a> {
+    lab: &'a Lab,
+    hosts: Vec<Ipv4Addr>,
+    pods: Vec<UdpSocket>,
+    /// Keeps the hosts from answering with ICMP errors.
+    _sink: UdpSocket,
+}
+
+impl<'a> BusyNode<'a> {
+    /// Adds the hosts, and gives the source a row for each. With `is_fanned_out`, the UDNs get the rows that they would
+    /// have without an agent.
+    ///
+    /// # Errors
+    /// If the lab fails, or lacks a pod of [`PODS`].
+    pub fn new(lab: &'a Lab, flows: u32, is_fanned_out: bool) -> Result<Self> {
+        ensure!(flows >= MAX_SECONDS, "too few flows for the first contacts");
+        let external = lab.external_netns();
+        external.ip("link set lo up\nroute replace local 172.18.64.0/18 dev lo\n")?;
+        let hosts = (0..flows).map(|number| Ipv4Addr::from_bits(FIRST_HOST.to_bits() + number));
+        let mut pods = Vec::new();
+        for network in PODS.map(Network) {
+            pods.push(
+                lab.pod_netns(network)
+                    .enter(|| UdpSocket::bind("0.0.0.0:0"))??,
+            );
+        }
+        let node = Self {
+            lab,
+            hosts: hosts.collect(),
+            pods,
+            _sink: external.enter(|| UdpSocket::bind(("0.0.0.0", DISCARD_PORT)))??,
+        };
+        lab.clear_mac_bindings()?;
+        node.insert_rows(Network::DEFAULT, flows)?;
+        if is_fanned_out {
+            for network in PODS.into_iter().skip(1).map(Network) {
+                node.insert_rows(network, MAX_SECONDS)?;
+            }
+        }
+        lab.sync()?;
+        Ok(node)
+    }
+
+    fn insert_rows(&self, network: Network, count: u32) -> Result<()> {
+        let port = network.external_port();
+        let bindings = self.lab.with_database(Daemon::Southbound, |southbound| {
+            southbound.select(
+                "Port_Binding",
+                json!([["logical_port", "==", port]]),
+                &["datapath"],
+            )
+        })?;
+        let datapath = &bindings.first().context("the router has no port binding")?["datapath"];
+        let inserts = self.hosts.iter().take(count.try_into()?).map(|host| {
+            let row = json!({"logical_port": port, "datapath": datapath, "ip": host, "mac": GATEWAY_MAC.to_string(), "timestamp": now()});
+            json!({"op": "insert", "table": "MAC_Binding", "row": row})
+        });
+        self.lab.with_database(Daemon::Southbound, |southbound| {
+            southbound.transact(inserts.collect())
+        })?;
+        Ok(())
+    }
+
+    /// Fills the datapath, and measures both phases for so many seconds each.
+    ///
+    /// # Errors
+    /// If a packet cannot be sent, or ovs-vswitchd does not answer.
+    pub fn measure(&self, seconds: u32) -> Result<Phases> {
+        ensure!(seconds <= MAX_SECONDS, "a phase may last {MAX_SECONDS} s");
+        let (sent, phases) = beside(
+            |stop| self.keep_flows_alive(stop),
+            || {
+                thread::sleep(ROUND);
+                let steady = self.spent_during(|| {
+                    thread::sleep(Duration::from_secs(seconds.into()));
+                    Ok(())
+                })?;
+                let contacts = self.spent_during(|| self.make_first_contacts(seconds))?;
+                Ok(Phases { steady, contacts })
+            },
+        );
+        sent.and(phases)
+    }
+
+    fn keep_flows_alive(&self, stop: &AtomicBool) -> Result<()> {
+        const STEPS: u32 = 50;
+        let pod = self.pods.first().context("the lab has no pod")?;
+        let steps = self.hosts.chunks(self.hosts.len().div_ceil(STEPS as usize));
+        for hosts in steps.cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+            for host in hosts {
+                pod.send_to(&[0], (*host, DISCARD_PORT))?;
+            }
+            thread::sleep(ROUND / STEPS);
+        }
+        Ok(())
+    }
+
+    fn make_first_contacts(&self, seconds: u32) -> Result<()> {
+        for host in self.hosts.iter().take(seconds.try_into()?) {
+            for pod in self.pods.iter().skip(1) {
+                pod.send_to(&[0], (*host, DISCARD_PORT))?;
+                thread::sleep(CONTACT_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
+    fn spent_during(&self, phase: impl FnOnce() -> Result<()>) -> Result<Spent> {
+        let revalidations = self.lab.coverage("rev_flow_table")?;
+        let cpu = self.lab.cpu(Daemon::Vswitchd)?;
+        phase()?;
+        Ok(Spent {
+            revalidations: (self.lab.coverage("rev_flow_table")? - revalidations).try_into()?,
+            cpu: self.lab.cpu(Daemon::Vswitchd)?.saturating_sub(cpu),
+        })
+    }
+}
+
+/// Asserts that a steering agent causes few revalidations on a small busy node that has 100 service addresses.
+///
+/// # Panics
+/// If it causes more, or the lab fails.
+pub fn assert_few_revalidations(builder: Builder) {
+    let builder = builder.release(Release::LATEST).udns(5).pods(PODS);
+    let rig = Rig::on(builder.start().unwrap());
+    let services: Vec<_> = (1..=100).map(|host| [172, 18, 200, host].into()).collect();
+    rig.lab.set_flows_with_service(&services).unwrap();
+    let node = BusyNode::new(&rig.lab, 100, false).unwrap();
+    let agent = rig.agent(&STEER);
+    rig.wait_for_bridge("the flows for services", |bridge| {
+        bridge["service_addresses"] == 100
+    });
+    rig.wait_for_lookup(BRIDGE, "active");
+    let phases = node.measure(20).unwrap();
+    println!("{phases:?}");
+    // The bounds include the manager's syncs, each of which fails to delete our flows, and so is a change.
+    assert!(
+        phases.steady.revalidations <= 3,
+        "{phases:?}\n{}",
+        agent.log()
+    );
+    assert!(
+        phases.contacts.revalidations <= 11,
+        "{phases:?}\n{}",
+        agent.log()
+    );
+    let rows = rig.lab.all_mac_bindings().unwrap();
+    let is_copy = |row: &&MacBinding| {
+        row.ip.starts_with("172.18.64.") && row.logical_port != Network::DEFAULT.external_port()
+    };
+    assert_eq!(
+        rows.iter().find(is_copy),
+        None,
+        "a first contact must use the shared lookup"
+    );
+}

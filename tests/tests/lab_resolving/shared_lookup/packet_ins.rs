@@ -1,0 +1,151 @@
+//! The packet-ins that report the lookup's use are few, cost the tenant no packet, and keep its payload to themselves.
+
+use std::{
+    fs,
+    net::{IpAddr, UdpSocket},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    thread,
+    time::Duration,
+};
+
+use neighsteer_tests::{
+    frames::hex,
+    lab::{BRIDGE, Daemon, Lab, Network},
+    stream::beside,
+    tools::stdout,
+};
+
+use super::{agent, known_hosts, lookup_meters, on_two_releases, pod_socket, row_count, start};
+use crate::rig::{PING, Rig, eventually};
+
+const PAYLOAD: &[u8] = b"a tenant's secret";
+const PORT: u16 = 9;
+
+/// Sends `burst` datagrams at this interval, to the hosts in turn, and counts them.
+fn stream(
+    socket: &UdpSocket,
+    hosts: &[IpAddr],
+    (burst, interval): (usize, Duration),
+    sent: &AtomicU64,
+    stop: &AtomicBool,
+) {
+    let mut hosts = hosts.iter().cycle();
+    while !stop.load(Ordering::Relaxed) {
+        for host in hosts.by_ref().take(burst) {
+            socket.send_to(PAYLOAD, (*host, PORT)).unwrap();
+            sent.fetch_add(1, Ordering::Relaxed);
+        }
+        thread::sleep(interval);
+    }
+}
+
+const FAST: (usize, Duration) = (2, Duration::from_millis(1));
+const SLOW: (usize, Duration) = (1, Duration::from_millis(500));
+
+/// Keeps the external host from answering the datagrams with ICMP errors.
+fn sink(rig: &Rig) -> UdpSocket {
+    let bound = rig
+        .lab
+        .external_netns()
+        .enter(|| UdpSocket::bind(("::", PORT)));
+    bound.unwrap().unwrap()
+}
+
+#[test]
+fn a_slow_stream_gets_its_row_beside_a_fast_one_and_their_payload_is_not_recorded() {
+    let rig = start(Lab::builder(), 2, 2);
+    let agent = agent(&rig, &["--log=trace"]);
+    let hosts = known_hosts(&rig, 1..=1);
+    let _sink = sink(&rig);
+    let [first, second] = [1, 2].map(|network| pod_socket(&rig, Network(network)));
+    let sent = AtomicU64::new(0);
+    let streams = |stop: &AtomicBool| {
+        thread::scope(|scope| {
+            scope.spawn(|| stream(&first, &hosts[..1], FAST, &sent, stop));
+            scope.spawn(|| stream(&first, &hosts[1..], SLOW, &sent, stop));
+            scope.spawn(|| stream(&second, &hosts[..1], SLOW, &sent, stop));
+        });
+    };
+    beside(streams, || {
+        eventually("a row for each stream", || {
+            match [1, 2].map(|network| row_count(&rig, Network(network), &hosts)) {
+                [2, 1] => Ok(()),
+                rows => Err(format!("{rows:?}")),
+            }
+        });
+    });
+    let bundle = rig.lab.directory().join("bundle.tar.gz");
+    stdout(rig.command(&["bundle"]).arg(&bundle));
+    let unpacked = rig.lab.directory().join("unpacked");
+    let mut archive = flate2::read::GzDecoder::new(fs::File::open(bundle).unwrap());
+    std::io::copy(&mut archive, &mut fs::File::create(&unpacked).unwrap()).unwrap();
+    let recorded = String::from_utf8_lossy(&fs::read(unpacked).unwrap()).into_owned();
+    assert!(
+        recorded.contains("table=202"),
+        "the bundle lacks the lookup's flows"
+    );
+    for text in [recorded, agent.log()] {
+        assert!(!text.contains("secret") && !text.contains(&hex(PAYLOAD)));
+    }
+}
+
+/// Open vSwitch before mid-2026 would drop these packets if the flow had a meter instruction.
+#[test]
+fn packets_beyond_the_meter_reach_their_host() {
+    on_two_releases(|builder| {
+        let rig = start(builder, 2, 1);
+        let _agent = agent(&rig, &[]);
+        let hosts = known_hosts(&rig, 1..=1);
+        let sink = sink(&rig);
+        sink.set_read_timeout(Some(PING)).unwrap();
+        let pod = pod_socket(&rig, Network(1));
+        for host in hosts.iter().cycle().take(200) {
+            pod.send_to(PAYLOAD, (*host, PORT)).unwrap();
+            sink.recv(&mut [0; 64]).unwrap();
+        }
+    });
+}
+
+#[test]
+fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins() {
+    let mut rig = start(Lab::builder(), 2, 1);
+    let _agent = agent(&rig, &[]);
+    // With so many hosts, most of the stream has no row until the end.
+    let hosts = known_hosts(&rig, 1..=100);
+    let _sink = sink(&rig);
+    let pod = pod_socket(&rig, Network(1));
+    let sent = AtomicU64::new(0);
+    let send_more = |count: u64| {
+        let wanted = sent.load(Ordering::Relaxed) + count;
+        eventually("the stream to go on", || {
+            (sent.load(Ordering::Relaxed) >= wanted)
+                .then_some(())
+                .ok_or("too few packets")
+        });
+    };
+    let messages = |rig: &Rig| rig.lab.coverage("rconn_sent").unwrap();
+    let before = messages(&rig);
+    beside(
+        |stop| stream(&pod, &hosts, FAST, &sent, stop),
+        || {
+            send_more(1_000);
+            // A starting ovn-controller does this first. On a large node, its flows follow seconds later.
+            rig.lab
+                .ofctl_on("br-int", &["-OOpenFlow13", "del-meters"], &[])
+                .unwrap();
+            send_more(5_000);
+            assert_ne!(lookup_meters(&rig), 0);
+            rig.lab.restart_daemon(Daemon::Controller).unwrap();
+            send_more(5_000);
+            rig.wait_for_lookup(BRIDGE, "active");
+        },
+    );
+    // These are all OpenFlow messages of ovs-vswitchd, also its replies.
+    let messages = messages(&rig) - before;
+    let sent = sent.into_inner();
+    println!("{messages} messages for {sent} packets");
+    assert!(
+        messages < sent / 4,
+        "{messages} messages for {sent} packets"
+    );
+}

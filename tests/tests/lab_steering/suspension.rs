@@ -1,0 +1,186 @@
+//! An agent that cannot mirror stops steering, says so, and steers again when it can.
+
+use std::time::Duration;
+
+use neighsteer_tests::lab::{
+    AgentProcess, BRIDGE, Daemon, FlowSet, Lab, Network, Release, wait_until,
+};
+use nix::sys::signal::Signal;
+
+use crate::{
+    leaving::works,
+    rig::{Holder, Rig},
+    seen::{number, wait_complete},
+};
+
+/// By when steering has stopped.
+const DEADLINE: Duration = Duration::from_secs(15);
+
+fn start(release: Release) -> Rig {
+    Rig::on(
+        Lab::builder()
+            .release(release)
+            .udns(2)
+            .pods([1, 2])
+            .start()
+            .unwrap(),
+    )
+}
+
+/// A steering agent that reaches OVN's databases by sockets of its own.
+fn agent(rig: &Rig) -> AgentProcess {
+    let mut command = rig
+        .lab
+        .neighsteer(&["agent", "--steer", "--datapath=none"])
+        .unwrap();
+    command.envs(rig.lab.shell_environment());
+    for (variable, server) in [
+        ("NEIGHSTEER_OVN_NB", Daemon::Northbound),
+        ("NEIGHSTEER_OVN_SB", Daemon::Southbound),
+    ] {
+        command.env(variable, rig.lab.set_second_socket(server, true).unwrap());
+    }
+    let agent = rig.lab.start_agent(command).unwrap();
+    wait_until_steering(rig, &[1, 2]);
+    agent
+}
+
+fn wait_until_steering(rig: &Rig, followers: &[u16]) {
+    rig.wait_for_status("steering", |status| {
+        let is_steering = status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true;
+        is_steering.then_some(())
+    });
+    wait_complete(rig, 1, followers);
+}
+
+#[track_caller]
+fn assert_stops_steering(rig: &Rig, reason: &str) {
+    wait_until(DEADLINE, "the end of steering", || {
+        rig.our_flows().pop().map_or(Ok(()), Err)
+    })
+    .unwrap();
+    let output = rig.query(&["status"]).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let first = text.lines().next().unwrap();
+    assert!(
+        first.contains("is not steering br-ex, because it cannot mirror") && first.contains(reason),
+        "{text}"
+    );
+    assert!(!text.contains("verdict: br-ex is steered"), "{text}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
+#[test]
+fn udns_follow_a_failover_while_only_the_agent_has_lost_the_southbound_database_or_its_lock() {
+    for release in [Release::V1_3, Release::Master] {
+        let rig = start(release);
+        let _agent = agent(&rig);
+        rig.lab
+            .set_second_socket(Daemon::Southbound, false)
+            .unwrap();
+        assert_stops_steering(&rig, "no connection to the southbound database");
+        works(&rig, "the lost connection");
+        rig.lab.set_second_socket(Daemon::Southbound, true).unwrap();
+        wait_until_steering(&rig, &[1, 2]);
+
+        let holder = Holder::start(&rig, "steal");
+        assert_stops_steering(&rig, "holds its lock");
+        works(&rig, "the lost lock");
+        let added = number(&rig, "flows_added");
+        assert!(rig.query(&["pause"]).status().unwrap().success());
+        let resumed = rig.query(&["resume"]).output().unwrap();
+        let text = String::from_utf8_lossy(&resumed.stdout);
+        assert!(text.contains("holds its lock"), "{text}");
+        assert_eq!(number(&rig, "flows_added"), added);
+        drop(holder);
+        wait_until_steering(&rig, &[1, 2]);
+    }
+}
+
+#[test]
+fn a_southbound_database_that_hangs_stops_steering_but_not_the_shared_lookup() {
+    let rig = start(Release::V1_3);
+    let _agent = agent(&rig);
+    rig.wait_for_lookup(BRIDGE, "active");
+    let host = [172, 18, 7, 7].into();
+    rig.lab.add_external_host(host).unwrap();
+    rig.ping(Network(1), host);
+    rig.lab.sync().unwrap();
+    rig.lab
+        .signal_daemon(Daemon::Southbound, Signal::SIGSTOP)
+        .unwrap();
+    assert_stops_steering(&rig, "completes none of its transactions");
+    rig.ping(Network(2), host);
+    rig.lab
+        .signal_daemon(Daemon::Southbound, Signal::SIGCONT)
+        .unwrap();
+    wait_until_steering(&rig, &[1, 2]);
+}
+
+#[test]
+fn a_lost_northbound_database_stops_steering_only_if_the_bridge_gets_a_new_router() {
+    let mut rig = start(Release::Master);
+    let _agent = agent(&rig);
+    rig.lab
+        .set_second_socket(Daemon::Northbound, false)
+        .unwrap();
+    let status = rig.wait_for_status("the lost connection", |status| {
+        (status["databases"]["OVN_Northbound"]["connected"] == false).then(|| status.clone())
+    });
+    assert_eq!(status["suspended"], serde_json::json!({}));
+    rig.lab.add_udn(3).unwrap();
+    rig.lab.set_flows(FlowSet::Legacy).unwrap();
+    assert_stops_steering(&rig, "new gateway router");
+    rig.lab.set_second_socket(Daemon::Northbound, true).unwrap();
+    wait_until_steering(&rig, &[1, 2, 3]);
+}
+
+#[test]
+fn a_database_that_would_refuse_the_rows_stops_steering_before_a_failover_needs_them() {
+    let rig = start(Release::V1_3);
+    let socket = rig.lab.directory().join("role.sock").display().to_string();
+    let mut sbctl = rig.lab.tool("ovn-sbctl");
+    sbctl.arg(format!("--db={}", rig.lab.southbound_remote()));
+    sbctl.args([
+        "set-connection",
+        "role=ovn-controller",
+        &format!("punix:{socket}"),
+    ]);
+    assert!(sbctl.status().unwrap().success());
+    let connections = [
+        "ovsdb-server/add-remote",
+        "db:OVN_Southbound,SB_Global,connections",
+    ];
+    rig.lab.appctl(Daemon::Southbound, &connections).unwrap();
+    rig.lab.clear_mac_bindings().unwrap();
+    let mut command = rig
+        .lab
+        .neighsteer(&["agent", "--steer", "--datapath=none"])
+        .unwrap();
+    command.envs(rig.lab.shell_environment());
+    command.env("NEIGHSTEER_OVN_SB", format!("unix:{socket}"));
+    let mut agent = rig.lab.start_agent(command).unwrap();
+    agent.wait_for_log("stops steering", DEADLINE).unwrap();
+    assert_stops_steering(&rig, "refuses its writes");
+}
+
+#[test]
+fn a_restart_of_the_databases_changes_no_flow_also_while_a_router_is_left_out() {
+    let mut rig = start(Release::V1_3);
+    rig.nbctl(&["lr-del", &Network(2).gateway_router()]);
+    let agent = rig.steering_agent();
+    // The agent's uptime is the input: it notes the ports that are left out once a second.
+    std::thread::sleep(Duration::from_secs(2));
+    for server in [Daemon::Northbound, Daemon::Southbound] {
+        rig.lab.restart_daemon(server).unwrap();
+    }
+    rig.wait_for_status("both connections again", |status| {
+        let is_back = |name: &str| {
+            status["databases"][name]["disconnects"] == 1
+                && status["databases"][name]["connected"] == true
+        };
+        (is_back("OVN_Northbound") && is_back("OVN_Southbound") && status["mirror_lock"] == "held")
+            .then_some(())
+    });
+    assert_eq!(number(&rig, "flows_deleted"), 0, "{}", agent.log());
+}

@@ -1,0 +1,136 @@
+//! Reads the shared lookup from the integration bridge, and removes it. The agent and the commands share this.
+
+use std::collections::{BTreeSet, HashSet};
+
+use neighsteer_ovn::shared_lookup::{
+    COOKIE, Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, binding_table, is_exception,
+    is_meter, meters, port_table,
+};
+
+use crate::{
+    openflow::{
+        Flow, InstalledFlow, Switch, SwitchError,
+        pipeline::{Field, Fields, Pipeline, PipelineFlow},
+        unixctl::UnixCtlError,
+    },
+    plan::LEASE_COOKIE,
+    time::Millis,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error(transparent)]
+    Switch(#[from] SwitchError),
+    #[error(transparent)]
+    Lookup(#[from] LookupError),
+    #[error("cannot trace the lookup")]
+    Trace(#[from] UnixCtlError),
+}
+
+/// Finds OVN's tables by the flows of a source.
+pub(super) async fn discover(pipeline: &mut Pipeline, groups: &Groups) -> Result<Lookup, Error> {
+    for group in groups.values() {
+        let flows = pipeline.dump(Some(group.source), &Fields::new()).await?;
+        if let Some((ports, source)) = port_table(&flows) {
+            let flows = pipeline
+                .dump(None, &[(Field::Metadata, source.datapath)].into())
+                .await?;
+            let bindings = binding_table(&flows).ok_or(LookupError::NoBindingTable)?;
+            return Ok(Lookup::new(ports, bindings));
+        }
+    }
+    Err(LookupError::NoRouterFlows.into())
+}
+
+/// The flows and meters of the lookup on one bridge.
+#[derive(Debug, Default)]
+pub(crate) struct Parts {
+    pub(crate) flows: Vec<Flow>,
+    pub(crate) meters: BTreeSet<u32>,
+}
+
+impl Parts {
+    /// What an agent would install for these groups. Writes nothing.
+    pub(crate) async fn planned(
+        switch: &Switch,
+        bridge: &str,
+        groups: &Groups,
+    ) -> Result<Self, Error> {
+        let mut pipeline = Pipeline::connect(switch, bridge).await?;
+        let mut lookup = discover(&mut pipeline, groups).await?;
+        while let Some((table, fields)) = lookup.next_monitor() {
+            pipeline.monitor(table, &fields).await?;
+            for event in pipeline.take_events() {
+                lookup.apply(event, Millis::default())?;
+            }
+            lookup.set_groups(groups);
+        }
+        let flows = lookup.flows(groups)?;
+        Ok(Self {
+            meters: meters(&flows),
+            flows: flows.iter().filter_map(PipelineFlow::to_flow).collect(),
+        })
+    }
+
+    /// What the bridge has.
+    pub(crate) async fn installed(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
+        let flows = dump(switch, bridge).await?.into_iter();
+        Ok(Self {
+            flows: flows.map(|installed| installed.flow).collect(),
+            meters: installed_meters(switch, bridge).await?,
+        })
+    }
+
+    /// Adds the installed exceptions that the plan lacks. Only a running agent knows its kept MACs.
+    pub(crate) fn add_exceptions_of(&mut self, installed: &Self) {
+        for flow in &installed.flows {
+            if is_exception(flow.table, flow.priority) && !self.flows.contains(flow) {
+                self.flows.push(flow.clone());
+            }
+        }
+    }
+
+    /// The flows and meters that `other` lacks.
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        let theirs: HashSet<&Flow> = other.flows.iter().collect();
+        let flows = self.flows.iter().filter(|flow| !theirs.contains(flow));
+        Self {
+            flows: flows.cloned().collect(),
+            meters: &self.meters - &other.meters,
+        }
+    }
+
+    /// Deletes these installed parts.
+    pub(crate) async fn delete(&self, switch: &Switch, bridge: &str) -> Result<(), SwitchError> {
+        for cookie in [COOKIE, LEASE_COOKIE] {
+            if self.flows.iter().any(|flow| flow.cookie == cookie) {
+                switch.delete_by_cookie(bridge, cookie).await?;
+            }
+        }
+        let meters: Vec<u32> = self.meters.iter().copied().collect();
+        switch.delete_meters(bridge, &meters).await
+    }
+}
+
+/// The lookup's flows and its lease, with their counters.
+pub(crate) async fn dump(switch: &Switch, bridge: &str) -> Result<Vec<InstalledFlow>, SwitchError> {
+    let mut flows = switch.dump_flows(bridge, Some(COOKIE)).await?;
+    let leases = switch.dump_flows(bridge, Some(LEASE_COOKIE)).await?;
+    // An external bridge has the steering lease, which has the same cookie.
+    flows.extend(
+        leases
+            .into_iter()
+            .filter(|lease| lease.flow.table == LEASE_TABLE),
+    );
+    Ok(flows)
+}
+
+/// The meters that have an ID and the rate of the lookup's.
+pub(super) async fn installed_meters(
+    switch: &Switch,
+    bridge: &str,
+) -> Result<BTreeSet<u32>, SwitchError> {
+    let rates = switch.meter_rates(bridge).await?.into_iter();
+    let ours = rates.filter(|(meter, rate)| is_meter(*meter) && *rate == METER_RATE);
+    Ok(ours.map(|(meter, _)| meter).collect())
+}

@@ -1,0 +1,96 @@
+//! Keeps the shared lookup's flows on the integration bridge, and reports which pairs need a row.
+
+pub(crate) mod installed;
+mod task;
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+
+use neighsteer_ovn::shared_lookup::{Group, Groups, Status};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
+
+use self::task::Task;
+use crate::{
+    agent::{clock::Clock, tasks::pass_on_panic},
+    openflow::Switch,
+};
+
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The integration bridge and the groups; `None` until the agent knows which bridges it steers.
+type Wanted = Option<(Arc<str>, Groups)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    /// The external bridges whose followers use the lookup.
+    pub(crate) active: BTreeSet<Arc<str>>,
+    /// The status of all other bridges.
+    pub(crate) others: Status,
+    /// The followers' external ports, each with a neighbour that needs a row.
+    pub(crate) used: Vec<(Arc<str>, IpAddr)>,
+    /// Whether the installed flows send packet-ins, or give followers another MAC than the source's.
+    needs_mirror: bool,
+}
+
+/// The handle of the lookup's task. Dropping it leaves the flows until their lease expires, so that a restart of
+/// the agent causes no gap.
+#[derive(Debug)]
+pub(crate) struct SharedLookup {
+    wanted: watch::Sender<Wanted>,
+    pub(crate) report: watch::Receiver<Report>,
+    task: JoinSet<()>,
+}
+
+impl SharedLookup {
+    pub(crate) fn start(switch: Switch, clock: Clock) -> Self {
+        let (wanted, receiver) = watch::channel(None);
+        let (sender, report) = watch::channel(Report::default());
+        let mut task = JoinSet::new();
+        task.spawn(Task::new(switch, clock, receiver, sender).run());
+        Self {
+            wanted,
+            report,
+            task,
+        }
+    }
+
+    pub(crate) fn serve(&self, integration_bridge: Arc<str>, groups: Groups) {
+        let wanted = Some((integration_bridge, groups));
+        if *self.wanted.borrow() != wanted {
+            self.wanted.send_replace(wanted);
+        }
+    }
+
+    /// Changes each group's exceptions and muted followers.
+    pub(crate) fn update_groups(&self, update: impl Fn(&str, &mut Group)) {
+        self.wanted.send_if_modified(|wanted| {
+            let mut has_changed = false;
+            for (bridge, group) in wanted.iter_mut().flat_map(|(_, groups)| groups) {
+                let exceptions = group.exceptions.clone();
+                let muted = group.muted.clone();
+                update(bridge, group);
+                has_changed |= group.exceptions != exceptions || group.muted != muted;
+            }
+            has_changed
+        });
+    }
+
+    /// Removes what only a running agent needs or can correct: packet-ins, their meters, and kept MACs.
+    pub(crate) async fn end_mirroring(&mut self) {
+        self.update_groups(|_, group| group.end_mirroring());
+        let written = self.report.wait_for(|report| !report.needs_mirror);
+        if timeout(STOP_TIMEOUT, written).await.is_err() {
+            tracing::warn!(
+                "ovs-vswitchd has not answered in time; the shared lookup keeps old MACs until its lease expires"
+            );
+        }
+    }
+
+    /// Waits for a new report. Cancel-safe.
+    pub(crate) async fn changed(&mut self) {
+        if self.report.changed().await.is_err()
+            && let Some(Err(error)) = self.task.join_next().await
+        {
+            pass_on_panic(error);
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Writes and checks the shared lookup's flows, renews their lease, and reads their packet-ins.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use neighsteer_common::backoff::Backoff;
+use neighsteer_ovn::shared_lookup::{
+    Group, Groups, LEASE_TABLE, Lookup, LookupError, METER_RATE, State, Status, idle_timeout,
+    meters,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval, sleep},
+};
+
+use super::{
+    Report, Wanted,
+    installed::{Error, Parts, discover, installed_meters},
+};
+use crate::{
+    agent::{clock::Clock, errors::chain, write_rate::WriteRate},
+    openflow::{
+        Switch, SwitchError,
+        pipeline::Pipeline,
+        unixctl::{UnixCtl, UnixCtlError},
+    },
+};
+
+/// The interval at which the lease is renewed and a lookup is traced.
+const RENEW_INTERVAL: Duration = Duration::from_secs(15);
+/// The interval at which the mirrors get the pairs that need a row. OVN turns each batch of rows into flows, for which
+/// ovs-vswitchd revalidates its whole datapath.
+const BATCH_INTERVAL: Duration = Duration::from_secs(3);
+/// The least time between two plans once [`PLAN_BURST`] is used up.
+const PLAN_INTERVAL: Duration = Duration::from_millis(100);
+const PLAN_BURST: u32 = 20;
+/// The least time between two dumps of the meters. The segments of a large TCP packet pass a meter together, so too many
+/// packet-ins do not prove that it is gone.
+const METER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The lookup counts as starting for this many failures in a row, which take a few seconds.
+const START_ATTEMPTS: u32 = 8;
+
+pub(super) struct Task {
+    switch: Switch,
+    clock: Clock,
+    wanted: watch::Receiver<Wanted>,
+    report: watch::Sender<Report>,
+    failures: u32,
+}
+
+/// One connection to the integration bridge, and what it has shown.
+struct Connection<'a> {
+    bridge: &'a str,
+    pipeline: Pipeline,
+    lookup: Lookup,
+    meters: BTreeSet<u32>,
+    /// Whether this connection has written all flows. Those of another agent may have a timeout.
+    has_written: bool,
+}
+
+impl Task {
+    pub(super) const fn new(
+        switch: Switch,
+        clock: Clock,
+        wanted: watch::Receiver<Wanted>,
+        report: watch::Sender<Report>,
+    ) -> Self {
+        Self {
+            switch,
+            clock,
+            wanted,
+            report,
+            failures: 0,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        loop {
+            let wanted = self.wanted.borrow_and_update().clone();
+            match wanted {
+                Some((bridge, groups)) if !groups.is_empty() => {
+                    if let Err(error) = self.maintain(&bridge, groups).await {
+                        self.report_failure(&error);
+                        // A slow ovs-vswitchd says nothing against the flows.
+                        if !matches!(error, Error::Switch(SwitchError::Timeout { .. })) {
+                            self.remove(&bridge).await;
+                        }
+                        sleep(backoff(&error).wait(self.failures, fastrand::f64())).await;
+                    }
+                    continue;
+                }
+                Some((bridge, _)) => self.remove(&bridge).await,
+                None => {}
+            }
+            self.report.send_replace(Report::default());
+            if self.wanted.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn report_failure(&mut self, error: &Error) {
+        self.failures = self.failures.saturating_add(1);
+        let reason = chain(error);
+        if self.failures == START_ATTEMPTS {
+            tracing::warn!(%reason, "the shared lookup is unavailable; followers resolve neighbours on demand");
+        }
+        let state = if self.failures < START_ATTEMPTS {
+            State::Starting
+        } else {
+            State::Unavailable
+        };
+        let others = Status {
+            state,
+            reason: Some(reason),
+        };
+        self.report.send_replace(Report {
+            others,
+            ..Report::default()
+        });
+    }
+
+    /// Deletes the lookup's flows and meters, if there are any.
+    async fn remove(&self, bridge: &str) {
+        if let Ok(installed) = Parts::installed(&self.switch, bridge).await
+            && let Err(error) = installed.delete(&self.switch, bridge).await
+        {
+            tracing::warn!(error = %chain(&error), "cannot delete the shared lookup's flows; they end with their lease");
+        }
+    }
+
+    /// Keeps the flows installed until no group is wanted on this integration bridge.
+    async fn maintain(&mut self, bridge: &str, mut groups: Groups) -> Result<(), Error> {
+        let mut pipeline = Pipeline::connect(&self.switch, bridge).await?;
+        let lookup = discover(&mut pipeline, &groups).await?;
+        pipeline.watch_packet_ins().await?;
+        let mut connection = Connection {
+            bridge,
+            pipeline,
+            lookup,
+            meters: installed_meters(&self.switch, bridge).await?,
+            has_written: false,
+        };
+        let mut rate = WriteRate::new(PLAN_INTERVAL, PLAN_BURST);
+        let mut batches = interval(BATCH_INTERVAL);
+        batches.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        batches.reset();
+        let mut renew_at = Instant::now();
+        let mut check_meters_from = Instant::now();
+        let mut is_outdated = true;
+        loop {
+            for event in connection.pipeline.take_events() {
+                is_outdated |= connection.lookup.apply(event, self.clock.now().at)?;
+            }
+            if connection.lookup.take_excess() && check_meters_from <= Instant::now() {
+                let installed = installed_meters(&self.switch, bridge).await?;
+                is_outdated |= installed != connection.meters;
+                connection.meters = installed;
+                check_meters_from = Instant::now() + METER_CHECK_INTERVAL;
+            }
+            if is_outdated {
+                connection.lookup.set_groups(&groups);
+                if let Some((table, fields)) = connection.lookup.next_monitor() {
+                    connection.pipeline.monitor(table, &fields).await?;
+                    continue;
+                }
+                connection.write(&self.switch, &groups).await?;
+            }
+            if renew_at <= Instant::now() {
+                renew_at = Instant::now() + RENEW_INTERVAL;
+                connection.pipeline.resubmit(LEASE_TABLE).await?;
+                self.check(bridge, &connection.lookup).await?;
+            }
+            if std::mem::take(&mut is_outdated) {
+                self.report_flows(&connection.lookup, &groups);
+                if let Some(wait) = rate.delay(Instant::now()) {
+                    sleep(wait).await;
+                }
+            }
+            tokio::select! {
+                changed = connection.pipeline.changed() => changed?,
+                Ok(()) = self.wanted.changed() => match &*self.wanted.borrow_and_update() {
+                    Some((name, wanted)) if **name == *bridge && !wanted.is_empty() => {
+                        groups = wanted.clone();
+                        is_outdated = true;
+                    }
+                    _ => return Ok(()),
+                },
+                _ = batches.tick() => {
+                    self.failures = 0;
+                    self.report_pairs(&mut connection.lookup, &groups);
+                }
+            }
+        }
+    }
+
+    async fn check(&self, bridge: &str, lookup: &Lookup) -> Result<(), Error> {
+        let Some(check) = lookup.check(fastrand::u32(..)) else {
+            return Ok(());
+        };
+        let control = UnixCtl::of_vswitchd(self.switch.rundir())?;
+        let arguments = [bridge, &check.flow, &check.actions];
+        match control.call("ofproto/trace-packet-out", &arguments).await {
+            Err(error @ UnixCtlError::Timeout { .. }) => {
+                tracing::warn!(%error, "the trace of the shared lookup has timed out; its flows stay");
+                Ok(())
+            }
+            trace => Ok(check.judge(&trace?)?),
+        }
+    }
+
+    fn report_flows(&self, lookup: &Lookup, groups: &Groups) {
+        let active: BTreeSet<_> = lookup.bridges().cloned().collect();
+        let needs_mirror = groups.values().any(Group::needs_mirror);
+        self.report.send_if_modified(|report| {
+            let has_changed = report.active != active || report.needs_mirror != needs_mirror;
+            report.active = active;
+            report.others = Status::default();
+            report.needs_mirror = needs_mirror;
+            has_changed
+        });
+    }
+
+    fn report_pairs(&self, lookup: &mut Lookup, groups: &Groups) {
+        let used = lookup.used_pairs(self.clock.now().at);
+        // Each report makes the mirror check whether a muted follower has room for rows again.
+        let has_muted = groups.values().any(|group| !group.muted.is_empty());
+        self.report.send_if_modified(|report| {
+            let has_changed = has_muted || !report.used.is_empty() || !used.is_empty();
+            report.used = used;
+            has_changed
+        });
+    }
+}
+
+impl Connection<'_> {
+    /// Writes the flows and meters that differ from the plan.
+    async fn write(&mut self, switch: &Switch, groups: &Groups) -> Result<(), Error> {
+        let flows = self.lookup.flows(groups)?;
+        let meters = meters(&flows);
+        for meter in meters.difference(&self.meters) {
+            self.pipeline.add_meter(*meter, METER_RATE).await?;
+        }
+        // A flow keeps the meter that it was added with, even if that meter is deleted and added again.
+        let adds_all = !self.has_written || !meters.is_subset(&self.meters);
+        let (delete, add) = self.lookup.changes(&flows, adds_all);
+        if !delete.is_empty() || !add.is_empty() {
+            self.pipeline.write(&delete, &add, idle_timeout).await?;
+        }
+        if !self.has_written {
+            tracing::info!(
+                bridge = self.bridge,
+                flows = flows.len(),
+                meters = meters.len(),
+                "the shared lookup is installed"
+            );
+        }
+        let unused: Vec<u32> = self.meters.difference(&meters).copied().collect();
+        switch.delete_meters(self.bridge, &unused).await?;
+        self.lookup.installed = flows;
+        self.meters = meters;
+        self.has_written = true;
+        Ok(())
+    }
+}
+
+fn backoff(error: &Error) -> Backoff {
+    // An attempt costs ovs-vswitchd next to nothing if it ends before the dump of a router.
+    let is_cheap = matches!(
+        error,
+        Error::Lookup(LookupError::NoRouterFlows)
+            | Error::Switch(SwitchError::SocketMissing { .. } | SwitchError::Refused { .. })
+    );
+    Backoff {
+        first: Duration::from_millis(20),
+        longest: Duration::from_secs(if is_cheap { 1 } else { 30 }),
+    }
+}

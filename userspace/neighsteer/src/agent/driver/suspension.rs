@@ -1,0 +1,166 @@
+//! Suspends steering on the bridges that the agent cannot mirror for, and resumes it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use neighsteer_ovn::stand_down::Duties;
+use tokio::{
+    task::JoinSet,
+    time::{Interval, MissedTickBehavior, interval},
+};
+
+use super::Driver;
+use crate::{
+    agent::{bindings::obstacle::Obstacle, db::transact::Heartbeat, tasks::pass_on_panic},
+    ids::OfPort,
+    rows::Database,
+    topology::BridgeGroup,
+};
+
+/// The bridges on which steering is suspended, each with the reason.
+pub(super) type Suspended = BTreeMap<Arc<str>, Obstacle>;
+
+/// The ticks and the southbound heartbeat, from which the mirrors' health follows.
+#[derive(Debug)]
+pub(super) struct HealthChecks {
+    ticks: Interval,
+    heartbeat: JoinSet<Heartbeat>,
+    /// By bridge, the ports that were left out when all databases were last connected. They are no new routers.
+    left_out: BTreeMap<Arc<str>, BTreeSet<OfPort>>,
+}
+
+pub(super) enum HealthEvent {
+    Tick,
+    Heartbeat(Heartbeat),
+}
+
+impl HealthChecks {
+    pub(super) fn new() -> Self {
+        let mut ticks = interval(Duration::from_secs(1));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            ticks,
+            heartbeat: JoinSet::new(),
+            left_out: BTreeMap::new(),
+        }
+    }
+
+    /// Waits for the next tick or the end of a heartbeat. Cancel-safe.
+    pub(super) async fn next(&mut self) -> HealthEvent {
+        tokio::select! {
+            biased;
+            Some(ended) = self.heartbeat.join_next() => HealthEvent::Heartbeat(
+                ended.map_err(pass_on_panic).unwrap_or(Heartbeat::Unanswered),
+            ),
+            _ = self.ticks.tick() => HealthEvent::Tick,
+        }
+    }
+}
+
+impl Driver {
+    pub(super) fn health_event(&mut self, event: HealthEvent) {
+        let Some(mirrors) = &mut self.mirrors else {
+            return;
+        };
+        match event {
+            HealthEvent::Tick => {
+                mirrors.health.tick();
+                self.remember_left_out();
+            }
+            HealthEvent::Heartbeat(Heartbeat::Accepted) => mirrors.health.heartbeat_answered(),
+            HealthEvent::Heartbeat(Heartbeat::Refused(error)) => {
+                mirrors.health.heartbeat_answered();
+                mirrors.health.refused(error);
+            }
+            HealthEvent::Heartbeat(Heartbeat::Unanswered) => {}
+        }
+    }
+
+    fn remember_left_out(&mut self) {
+        if self.lost_database().is_some() {
+            return;
+        }
+        let managers = self.managers.borrow();
+        let left_out = self.model.topology().groups.iter().filter_map(|group| {
+            let ports = managers.get(&group.bridge)?.routers_outside(group);
+            Some((Arc::clone(&group.bridge), ports))
+        });
+        self.health_checks.left_out = left_out.collect();
+    }
+
+    /// Sends a heartbeat if one is due, and reconciles if a bridge's obstacle has come or gone.
+    pub(super) fn update_suspension(&mut self) {
+        let Some(mirrors) = &mut self.mirrors else {
+            return;
+        };
+        mirrors.update_health();
+        let heartbeat = &mut self.health_checks.heartbeat;
+        if heartbeat.is_empty() && mirrors.health.take_heartbeat() {
+            heartbeat.spawn(mirrors.heartbeat());
+        }
+        if self.find_obstacles(&self.duties.clone()) {
+            self.reconcile();
+        }
+    }
+
+    /// Updates the suspended bridges for these duties. Returns whether a bridge has joined or left them.
+    pub(super) fn find_obstacles(&mut self, duties: &Duties) -> bool {
+        let grace = self.config.gates.mirror_grace();
+        let southbound = (self.mirrors.as_ref()).and_then(|mirrors| mirrors.health.obstacle(grace));
+        let mut suspended = Suspended::new();
+        for group in &self.model.topology().groups {
+            if duties.expects_steering(&group.bridge)
+                && let Some(obstacle) = southbound.clone().or_else(|| self.obstacle_of(group))
+            {
+                suspended.insert(Arc::clone(&group.bridge), obstacle);
+            }
+        }
+        let former = std::mem::replace(&mut self.suspended, suspended);
+        if former.keys().eq(self.suspended.keys()) {
+            return false;
+        }
+        for (bridge, reason) in &self.suspended {
+            if !former.contains_key(bridge) {
+                tracing::warn!(%bridge, %reason, "the agent cannot mirror, and stops steering until it can");
+                self.neighbours.node_checks.note_steering(bridge);
+            }
+        }
+        for bridge in former.keys() {
+            if !self.suspended.contains_key(bridge) && duties.expects_steering(bridge) {
+                tracing::info!(%bridge, "the agent can mirror again, and resumes steering");
+                self.neighbours.node_checks.note_steering(bridge);
+            }
+        }
+        true
+    }
+
+    /// The obstacles that concern one bridge. A lost northbound or Open vSwitch database alone is none, because the
+    /// cached rows serve all known routers.
+    fn obstacle_of(&self, group: &BridgeGroup) -> Option<Obstacle> {
+        if !self.resolvers.is_connected(&group.bridge) {
+            return Some(Obstacle::NoPacketIns);
+        }
+        let lost = self.lost_database()?;
+        let outside = self
+            .managers
+            .borrow()
+            .get(&group.bridge)?
+            .routers_outside(group);
+        let left_out = self.health_checks.left_out.get(&group.bridge);
+        (!outside.is_subset(left_out.unwrap_or(&BTreeSet::new())))
+            .then_some(Obstacle::UnknownRouter(lost))
+    }
+
+    /// A disconnected database without which the agent does not see new routers.
+    fn lost_database(&self) -> Option<&'static str> {
+        let mut databases = [Database::OpenVSwitch.name(), Database::Northbound.name()].into_iter();
+        databases.find(|name| {
+            self.statuses
+                .get(name)
+                .is_some_and(|status| !status.connected)
+        })
+    }
+}
