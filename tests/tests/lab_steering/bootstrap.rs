@@ -56,7 +56,7 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     let preview = rig.run(&[&["agent", "--dry-run"], &STEER[..]].concat());
     let preview = String::from_utf8_lossy(&preview.stdout);
     assert!(preview.contains(WAITING), "{preview}");
-    assert!(!preview.contains("add flow"), "{preview}");
+    assert!(!preview.contains("br-ex: add flow"), "{preview}");
 
     let flags = ["--check-interval", "600", "--http", HTTP];
     let _agent = rig.agent(&[&STEER[..], &flags].concat());

@@ -4,6 +4,7 @@ mod bindings;
 mod bridges;
 mod flows;
 mod packet_ins;
+mod review;
 mod rows;
 mod streams;
 

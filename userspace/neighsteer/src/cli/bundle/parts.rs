@@ -44,6 +44,8 @@ pub(crate) const BINDINGS: &str = "rows/mac-bindings.jsonl";
 /// The `MAC_Binding` rows some seconds later, recorded only if a follower's row differed: its update may have been in flight.
 pub(crate) const LATER_BINDINGS: &str = "rows/mac-bindings-later.jsonl";
 pub(crate) const DATAPATH_PORTS: &str = "switch/dpif.txt";
+/// Our flows on the integration bridge. OVN's own flows there are too many.
+pub(crate) const SHARED_LOOKUP: &str = "switch/shared-lookup.txt";
 pub(crate) const TRACES: &str = "switch/traces.json";
 
 /// The output of `ofproto/trace`, by bridge and flow.

@@ -15,6 +15,7 @@ use super::add_part::{add, reason};
 use crate::{
     agent::{
         Connection,
+        bindings::shared_lookup::installed,
         model::Model,
         monitor::resubmits::{Tracing, trace_node_requests, trace_probes},
     },
@@ -94,6 +95,13 @@ pub(super) async fn record(
         let ports = ports.and_then(|ports| parts::encode_ports(ports).map_err(reason));
         add(bundle, &parts::ports(bridge), ports);
     }
+
+    let lookup = match &control.0 {
+        Ok(_) => installed::dump(&switch, &integration).await.map_err(reason),
+        Err(reason) => Err(reason.clone()),
+    };
+    let lookup = lookup.map(|flows| parts::encode_flows(&flows));
+    add(bundle, parts::SHARED_LOOKUP, lookup);
 
     if let Err(reason) = &control.0 {
         return add(bundle, parts::TRACES, Err(reason.clone()));

@@ -1,5 +1,6 @@
 //! `neighsteer flows`: which flows a bridge should have, and whether it has them.
 
+mod shared_lookup;
 #[cfg(test)]
 mod tests;
 
@@ -7,8 +8,10 @@ use std::{io, sync::Arc};
 
 use serde::Serialize;
 
+use self::shared_lookup::LookupFlows;
 use super::{audit::chosen, plural::count};
 use crate::{
+    agent::{chain, monitor::switch::integration_bridge},
     cli::{
         args::connection::{ConnectionArgs, StateArgs},
         client::live,
@@ -25,10 +28,12 @@ use crate::{
 Examples:
   neighsteer flows --bridge br-ex
       print the desired flows in the syntax of ovs-ofctl(8)
+  neighsteer flows --bridge br-int
+      print the flows of the shared lookup on OVN's integration bridge
   neighsteer flows --diff
       compare them with the installed flows; the exit code is 1 if they differ")]
 pub struct FlowsArgs {
-    /// Only this bridge [default: every bridge that gateway routers share]
+    /// Only this bridge [default: every bridge that gateway routers share, and the integration bridge as comments]
     #[arg(long, value_name = "NAME")]
     bridge: Option<String>,
     /// overlay: the steering flows above those of ovnkube-node. complete: all ARP and NDP flows, for bridges
@@ -56,6 +61,10 @@ struct BridgeFlows {
     /// With `--diff`: the additions and deletions that turn the installed flows into the desired ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<FlowChanges>,
+    /// The flows on the integration bridge for this bridge's followers. They are no entry of their own, because scripts
+    /// pass each entry's flows to ovs-ofctl.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shared_lookup: Option<LookupFlows>,
 }
 
 /// Prints the flows that the bridges should have with steering on, even if it is off. With `--diff`, [`Finding::Found`]
@@ -63,19 +72,34 @@ struct BridgeFlows {
 pub(crate) async fn run(args: &FlowsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let model = live::model(&connection).await?;
-    let groups = chosen(model.topology(), args.bridge.as_deref())?;
     let switch = Switch::new(&connection.ovs_run_directory);
+    if args.bridge.as_deref() == Some(&*integration_bridge(model.rows())) {
+        return shared_lookup::show(&switch, &model, args.diff, output).await;
+    }
+    let groups = chosen(model.topology(), args.bridge.as_deref())?;
     let installed = async |bridge: &str| switch.dump_flows(bridge, None).await;
-    show(&groups, args.flows, args.diff, installed, output).await
+    let mut bridges = planned(&groups, args.flows, args.diff, installed).await?;
+    if args.bridge.is_none() && !args.diff {
+        for (shown, group) in bridges.iter_mut().zip(groups) {
+            match LookupFlows::planned(&switch, &model, &[group]).await {
+                Ok(lookup) => {
+                    shown.shared_lookup = Some(lookup).filter(|lookup| !lookup.is_empty())
+                }
+                Err(error) => {
+                    tracing::warn!(error = %chain(&*error), "the flows of the shared lookup are not shown")
+                }
+            }
+        }
+    }
+    show(&bridges, output)
 }
 
-async fn show(
+async fn planned(
     groups: &[&BridgeGroup],
     install: Install,
     compare: bool,
     installed: impl AsyncFn(&str) -> Result<Vec<InstalledFlow>, SwitchError>,
-    output: &mut Output<'_>,
-) -> anyhow::Result<Finding> {
+) -> anyhow::Result<Vec<BridgeFlows>> {
     let mut bridges = Vec::new();
     for group in groups {
         let plan = plan(group, Gates::new(true, true)?, install);
@@ -93,8 +117,13 @@ async fn show(
             bridge: plan.bridge,
             flows,
             installed,
+            shared_lookup: None,
         });
     }
+    Ok(bridges)
+}
+
+fn show(bridges: &[BridgeFlows], output: &mut Output<'_>) -> anyhow::Result<Finding> {
     output.report(&bridges, |output| {
         let mut bridges = bridges.iter();
         bridges.try_for_each(|bridge| print(bridge, output))
@@ -110,7 +139,11 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     let BridgeFlows { bridge, flows, .. } = shown;
     let Some(changes) = &shown.changes else {
         writeln!(output, "# bridge {bridge}, {}", count(flows.len(), "flow"))?;
-        return output.lines("", flows);
+        output.lines("", flows)?;
+        return match &shown.shared_lookup {
+            Some(lookup) => lookup.print("# ", output),
+            None => Ok(()),
+        };
     };
     if changes.is_empty() && changes.foreign.is_empty() {
         return writeln!(

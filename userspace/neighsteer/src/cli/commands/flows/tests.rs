@@ -12,7 +12,8 @@ async fn shown(compare: bool, format: Format, installed: &str) -> (bool, String)
     let installed = async |_: &str| Ok(installed.clone());
     let mut bytes = Vec::new();
     let mut output = Output::new(format, &mut bytes);
-    let finding = show(&groups, Install::Overlay, compare, installed, &mut output).await;
+    let bridges = planned(&groups, Install::Overlay, compare, installed).await;
+    let finding = show(&bridges.unwrap(), &mut output);
     let differs = finding.unwrap() == Finding::Found;
     (differs, String::from_utf8(bytes).unwrap())
 }

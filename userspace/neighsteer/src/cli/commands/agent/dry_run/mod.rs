@@ -2,6 +2,7 @@
 
 mod nodes;
 mod rows;
+mod shared_lookup;
 
 use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc};
 
@@ -13,7 +14,7 @@ use self::{nodes::PlannedNodes, rows::Rows};
 use crate::{
     agent::{
         self, AgentConfig, NodeMode, api::answers::mirror_mode, clock::Clock, model::Model,
-        state::StateFile, steering::reconcile::Bridge,
+        monitor::switch::integration_bridge, state::StateFile, steering::reconcile::Bridge,
     },
     cli::{
         client::live,
@@ -155,6 +156,16 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
         });
     }
     let steering = config.gates.steering() && !paused;
+    let integration = integration_bridge(model.rows());
+    if let Some(changes) = report
+        .bridges
+        .iter_mut()
+        .find(|changes| changes.bridge == integration)
+    {
+        let groups = model.topology().groups.iter();
+        let mirrored = groups.filter(|group| steering && !left_to_others.contains(&group.bridge));
+        shared_lookup::add_changes(config, &model, mirrored, changes).await?;
+    }
     report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
     for group in &model.topology().groups {
         if config.hook.is_some() {
@@ -283,6 +294,13 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             ("", &bridge.static_fdb),
         ] {
             output.lines(&format!("{name}: {verb}"), changes)?;
+        }
+        let lease = format!("cookie={}", crate::plan::LEASE_COOKIE);
+        if bridge.add_flows.iter().any(|flow| flow.starts_with(&lease)) {
+            writeln!(
+                output,
+                "{name}: the flows with {lease} are the lease; they get an idle timeout, and the flows that they own end with them"
+            )?;
         }
         if let Some(mode) = &bridge.mirror {
             writeln!(output, "{name}: mirror mode {}: {}", mode.setting, mode.why)?;

@@ -1,0 +1,124 @@
+//! The part of `neighsteer flows` that is about the integration bridge.
+
+use std::{collections::BTreeSet, io, sync::Arc};
+
+use anyhow::Context as _;
+use neighsteer_ovn::shared_lookup::{self, METER_RATE};
+use serde::Serialize;
+
+use crate::{
+    agent::{
+        bindings::shared_lookup::installed::Parts, model::Model,
+        monitor::switch::integration_bridge,
+    },
+    cli::{
+        commands::audit::chosen,
+        output::{Finding, print::Output},
+    },
+    openflow::{Flow, FlowChanges, Switch},
+    plural::count,
+    topology::BridgeGroup,
+};
+
+/// The flows and meters that the shared lookup should have.
+#[derive(Serialize)]
+pub(super) struct LookupFlows {
+    bridge: Arc<str>,
+    flows: Vec<Flow>,
+    meters: BTreeSet<u32>,
+    /// With `--diff`: the additions and deletions that turn the installed flows into the desired ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changes: Option<FlowChanges>,
+}
+
+impl LookupFlows {
+    pub(super) async fn planned(
+        switch: &Switch,
+        model: &Model,
+        groups: &[&BridgeGroup],
+    ) -> anyhow::Result<Self> {
+        let bridge = integration_bridge(model.rows());
+        let planned = plan(switch, model, groups).await?;
+        Ok(Self::of(bridge, planned))
+    }
+
+    fn of(bridge: Arc<str>, parts: Parts) -> Self {
+        Self {
+            bridge,
+            flows: parts.flows,
+            meters: parts.meters,
+            changes: None,
+        }
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.flows.is_empty()
+    }
+
+    /// Prints the desired flows, each after `prefix`, or with `--diff` how the installed ones differ.
+    pub(super) fn print(&self, prefix: &str, output: &mut Output<'_>) -> io::Result<()> {
+        let bridge = &self.bridge;
+        let flows = count(self.flows.len(), "flow");
+        match &self.changes {
+            None => {
+                let meters = count(self.meters.len(), "meter");
+                writeln!(
+                    output,
+                    "# bridge {bridge}, {flows} of the shared lookup, with {meters} of {METER_RATE} packet-ins a second"
+                )?;
+                output.lines(prefix, &self.flows)
+            }
+            Some(changes) if changes.is_empty() => {
+                writeln!(output, "# bridge {bridge}: no difference in {flows}")
+            }
+            Some(changes) => {
+                writeln!(output, "--- {bridge}, installed")?;
+                writeln!(output, "+++ {bridge}, desired")?;
+                output.lines("-", &changes.delete)?;
+                output.lines("+", &changes.add)
+            }
+        }
+    }
+}
+
+/// Prints the integration bridge alone. With `compare`, [`Finding::Found`] if its flows differ.
+pub(super) async fn show(
+    switch: &Switch,
+    model: &Model,
+    compare: bool,
+    output: &mut Output<'_>,
+) -> anyhow::Result<Finding> {
+    let bridge = integration_bridge(model.rows());
+    let mut planned = plan(switch, model, &chosen(model.topology(), None)?).await?;
+    let mut changes = None;
+    if compare {
+        let installed = Parts::installed(switch, &bridge).await?;
+        planned.add_exceptions_of(&installed);
+        changes = Some(FlowChanges {
+            delete: installed.without(&planned).flows,
+            add: planned.without(&installed).flows,
+            foreign: Vec::new(),
+        });
+    }
+    let differs = changes.as_ref().is_some_and(|changes| !changes.is_empty());
+    let shown = LookupFlows {
+        changes,
+        ..LookupFlows::of(bridge, planned)
+    };
+    output.report(&[&shown], |output| shown.print("", output))?;
+    Ok(Finding::if_any(differs))
+}
+
+async fn plan(switch: &Switch, model: &Model, groups: &[&BridgeGroup]) -> anyhow::Result<Parts> {
+    let sharing = groups
+        .iter()
+        .copied()
+        .filter(|group| !group.followers.is_empty());
+    let groups = shared_lookup::groups(sharing, model.rows());
+    if groups.is_empty() {
+        return Ok(Parts::default());
+    }
+    let bridge = integration_bridge(model.rows());
+    let planned = Parts::planned(switch, &bridge, &groups).await;
+    planned.with_context(|| format!("cannot plan the shared lookup on {bridge}"))
+}
