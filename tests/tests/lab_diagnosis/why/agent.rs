@@ -161,6 +161,19 @@ fn audit_says_if_our_flows_are_there_and_no_agent_holds_the_lease() {
 }
 
 #[test]
+fn after_a_crash_audit_finds_the_fan_out_and_names_the_fallback_flows_as_ours() {
+    let lab = neighsteer_tests::lab::Lab::builder().udns(1);
+    let rig = Rig::on(
+        lab.release(neighsteer_tests::lab::Release::V1_3)
+            .start()
+            .unwrap(),
+    );
+    rig.steering_agent().kill().unwrap();
+    let words = ["fan-out to 2", "are neighsteer's fallback flows"];
+    expect(1, &words, || rig.run(&["audit"]));
+}
+
+#[test]
 fn a_request_that_the_agent_sends_passes_unless_the_bridge_keeps_it_from_the_uplink() {
     let rig = Rig::start(1, &[1]);
     let _agent = rig.steering_agent();

@@ -395,6 +395,14 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         }
         output.lines("  ", &findings)?;
         output.lines("  note: ", &report.untraced)?;
+        let fallback = format!("cookie={}", crate::plan::FALLBACK_COOKIE);
+        if findings.iter().any(|finding| finding.contains(&fallback)) {
+            writeln!(
+                output,
+                "  note: the flows with {fallback} are neighsteer's fallback flows; to do: start the agent, or run \
+                 `neighsteer cleanup`; do not delete them by hand"
+            )?;
+        }
         if report.has_only_bypasses {
             writeln!(
                 output,
