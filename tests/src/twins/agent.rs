@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use super::history::{Address, Agent, AgentStep, Host};
 use super::node::{Mode, Node, TIMEOUT};
-use crate::lab::{self, BRIDGE, node_manifest, wait_until};
+use crate::lab::{self, BRIDGE, Daemon, node_manifest, wait_until};
+use crate::rig::Holder;
 
 /// The other node's name.
 const PEER: &str = "ovn-worker2.lab";
@@ -20,7 +21,7 @@ const STEERING_COOKIE: &str = "cookie=0x6e65696768737472";
 /// By when a dead agent's steering flows must have expired.
 const MAX_EXPIRY: Duration = Duration::from_secs(30);
 /// How long that usually takes. Every lab waits this long, so that the rows of both twins have the same age.
-const USUAL_EXPIRY: Duration = Duration::from_secs(20);
+const USUAL_EXPIRY: Duration = Duration::from_secs(4);
 /// By when a continued agent has renewed its leases and its status.
 const STATUS_AGE: Duration = Duration::from_secs(1);
 
@@ -39,15 +40,29 @@ impl Node {
             }
             (Agent::Paused, AgentStep::Resume) => self.wait_for_agent(steers, |_, _| Ok(()))?,
             (Agent::Running, AgentStep::Freeze) => self.signal(Signal::SIGSTOP)?,
+            (Agent::Running, AgentStep::LoseDatabase) => {
+                self.lab.set_second_socket(Daemon::Southbound, false)?;
+            }
+            (Agent::Running, AgentStep::LoseLock) => {
+                self.lock_holder = Some(Holder::on(&self.lab, "steal"));
+            }
             (Agent::Dead | Agent::Expired, AgentStep::Start) if self.has_agent() => {
+                self.restore_southbound()?;
                 self.signal(Signal::SIGCONT)?;
                 // The status may still be that from before SIGSTOP.
                 thread::sleep(STATUS_AGE);
                 self.wait_for_agent(steers, |_, _| Ok(()))?;
             }
             (Agent::Running, AgentStep::Start)
-            | (_, AgentStep::Pause | AgentStep::Resume | AgentStep::Freeze | AgentStep::Expire) => {
-            }
+            | (
+                _,
+                AgentStep::Pause
+                | AgentStep::Resume
+                | AgentStep::Freeze
+                | AgentStep::LoseDatabase
+                | AgentStep::LoseLock
+                | AgentStep::Expire,
+            ) => {}
             (_, AgentStep::Start) => self.start_agent(steers, has_peer)?,
             (_, AgentStep::SteerOff) => self.start_agent(false, has_peer)?,
             (_, AgentStep::Stop) => self.stop_agent()?,
@@ -69,6 +84,12 @@ impl Node {
         let mut command = self.lab.neighsteer(&[verb])?;
         lab::run(command.envs(self.lab.shell_environment()))?;
         Ok(())
+    }
+
+    /// Gives the agent its southbound socket and its lock back, and returns that socket's remote.
+    fn restore_southbound(&mut self) -> Result<String> {
+        self.lock_holder = None;
+        Ok(self.lab.set_second_socket(Daemon::Southbound, true)?)
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
@@ -105,6 +126,7 @@ impl Node {
         self.stop_agent()?;
         let mut command = self.lab.neighsteer(&["agent"])?;
         command.envs(self.lab.shell_environment());
+        command.env("NEIGHSTEER_OVN_SB", self.restore_southbound()?);
         command.arg(format!("--steer={steers}"));
         self.has_observed |= !steers;
         if self.mode != Mode::Observe {
@@ -197,6 +219,7 @@ fn is_ready(status: &Value, udns: u8) -> bool {
     // A released agent in `NEIGHSTEER_BIN` may have no shared lookup.
     let lookup = status["shared_lookup"][BRIDGE]["state"].as_str();
     bridges.any(|bridge| bridge["bridge"] == BRIDGE && bridge["converged"] == true)
+        && status["settled"] == true
         && status["resolver"][BRIDGE]["lease"] == true
         && mirror["synced"] == true
         && mirror["followers"] == udns

@@ -136,8 +136,8 @@ fn play(
         match step {
             Step::Ping(address, networks, _) => play.ping(*address, networks)?,
             Step::Churn(_) => {}
-            // A frozen agent answers no query.
-            Step::Agent(AgentStep::Freeze) => {
+            // A frozen agent answers no query, and one that cannot mirror is a fault of its own.
+            Step::Agent(AgentStep::Freeze | AgentStep::LoseDatabase | AgentStep::LoseLock) => {
                 play.check_incidents()?;
                 play.step(&Step::Agent(AgentStep::Kill))?;
             }

@@ -22,9 +22,12 @@ const NOISE: [u16; 2] = [200, 800];
 
 /// Replacements of the flows a second while services change.
 const CHURN: u8 = 10;
-/// The ways in which the agent stops steering.
-const LEAVING: [AgentStep; 6] = [
+/// The ways in which the agent stops steering. A pause counts twice, because only it leads to a resume.
+const LEAVING: [AgentStep; 9] = [
+    AgentStep::Pause,
     AgentStep::Freeze,
+    AgentStep::LoseDatabase,
+    AgentStep::LoseLock,
     AgentStep::Kill,
     AgentStep::Stop,
     AgentStep::Pause,
@@ -334,7 +337,7 @@ impl Writer {
         }
     }
 
-    /// In each family, all networks follow a failover as soon as a dead agent's leases have ended.
+    /// In each family, all networks follow a failover as soon as an agent that is dead or cannot mirror has stopped steering.
     fn fail_over_soon_after(&mut self, step: AgentStep) {
         use Address::{A4, A6, Gateway4, Gateway6};
         let all: Networks = (0..=self.udns).collect();
@@ -347,7 +350,11 @@ impl Writer {
             self.push(Step::Learn(address, all.clone()));
         }
         self.end_agent_by(step);
-        self.push(Step::Wait(if step == AgentStep::Stop { 1 } else { 5 }));
+        self.push(Step::Wait(match step {
+            AgentStep::Stop => 1,
+            AgentStep::LoseDatabase | AgentStep::LoseLock => 15,
+            _ => 5,
+        }));
         for address in addresses {
             let second = self.other_host(address);
             self.push(Step::Move(address, Owner::plain(second)));
@@ -537,7 +544,7 @@ mod tests {
         let steps = "balance,connect,drain,threshold,agent kill,agent stop,replace-flows,share,leave,dispute,talk,age,wait,\
                      virtual-mac,multicast-mac,broadcast-replies,bare-replies,udns 20,fabric,learn,noise 200,\
                      noise 800,churn 10,crowd,agent pause,agent resume,agent steer-off,agent cleanup,agent expire,\
-                     agent freeze,x2,x4,x20,1-20,stray a,stray gateway,proxy";
+                     agent freeze,agent lose-database,agent lose-lock,x2,x4,x20,1-20,stray a,stray gateway,proxy";
         let words = steps.split(',').map(str::to_owned);
         let forms = Form::value_variants().iter().map(word);
         let addresses = Address::value_variants().iter().map(word);

@@ -159,6 +159,10 @@ pub(super) enum AgentStep {
     Kill,
     /// SIGSTOP, until the next step that starts or ends the agent.
     Freeze,
+    /// The agent alone loses its southbound connection, until the next step that starts or ends the agent.
+    LoseDatabase,
+    /// Another client takes the agent's southbound lock, for as long.
+    LoseLock,
     /// SIGTERM.
     Stop,
     Pause,
@@ -167,7 +171,7 @@ pub(super) enum AgentStep {
     SteerOff,
     /// SIGTERM, and `neighsteer cleanup`.
     Cleanup,
-    /// Waits until the steering flows of a dead agent have expired.
+    /// Waits until the steering flows of a dead agent are gone.
     Expire,
 }
 
@@ -179,9 +183,9 @@ pub(super) enum Agent {
     Absent,
     Running,
     Paused,
-    /// It has ended or is frozen, and its steering flows may still be there.
+    /// It has ended, is frozen or cannot mirror, and its steering flows may still be there.
     Dead,
-    /// These flows have expired. Its static bindings stay.
+    /// These flows are gone. Its static bindings stay.
     Expired,
 }
 
@@ -190,7 +194,14 @@ impl Agent {
         match (self, step) {
             (_, AgentStep::Start) | (Self::Paused, AgentStep::Resume) => Self::Running,
             (Self::Running, AgentStep::Pause) => Self::Paused,
-            (Self::Running, AgentStep::Kill | AgentStep::Freeze | AgentStep::Stop) => Self::Dead,
+            (
+                Self::Running,
+                AgentStep::Kill
+                | AgentStep::Freeze
+                | AgentStep::LoseDatabase
+                | AgentStep::LoseLock
+                | AgentStep::Stop,
+            ) => Self::Dead,
             (Self::Dead, AgentStep::Expire) => Self::Expired,
             (Self::Paused, AgentStep::Kill | AgentStep::Stop)
             | (_, AgentStep::SteerOff | AgentStep::Cleanup) => Self::Absent,

@@ -26,19 +26,18 @@ const MAX_OLD_MAC_PROBES: usize = 3;
 const LEASE: Duration = Duration::from_secs(4);
 /// The same for a dead agent's redirects.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// The same for its steering flows.
-const STEERING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for its shared lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(40);
+/// By when an agent that has lost its southbound connection or lock has stopped steering.
+const GRACE: Duration = Duration::from_secs(8);
 /// The agent probes a node's address at most once in this time.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A difference that is known, and its reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Limit {
-    /// The agent is dead, and its flows are still there. Until its leases have timed out, followers
-    /// resolve nothing and get no announcements. Then the bridge hands a unicast reply only to the
-    /// last follower that has sent a request. A redirect keeps its MAC until it times out.
+    /// The agent is dead or cannot mirror, and its flows are still there. Until they are gone, followers
+    /// resolve nothing and get no announcements. A redirect keeps its MAC until it times out.
     AgentDead,
     /// As [`Self::OnDemand`], because the shared lookup has ended with the agent.
     AgentLeft,
@@ -130,8 +129,6 @@ pub(super) struct Past {
     false_macs: BTreeMap<Address, Mac>,
     /// Followers that have sent a request only because of a limit, and so got a proxy's reply.
     proxied: BTreeMap<(Address, u8), Limit>,
-    /// Followers that have sent a request for an address.
-    resolvers: BTreeSet<(Address, u8)>,
     /// Nodes' addresses that have had another owner or claimant.
     contested: BTreeSet<Address>,
     /// Addresses of the steps during which the bridge was steered.
@@ -226,10 +223,6 @@ impl Past {
         if let Some(address) = step.address() {
             self.note_proxy(address, without, with);
         }
-        let followers = with.echoes.keys().filter(|network| **network != SOURCE);
-        for network in followers.filter(|network| !with.rows.contains_key(network)) {
-            self.resolvers.extend(step.address().zip(Some(*network)));
-        }
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
             self.unsteered.extend(with.requests.keys().flatten());
@@ -241,10 +234,10 @@ impl Past {
         self.agent = self.agent.after(step);
         if was_running != (self.agent == Agent::Running) {
             self.agent_changed = at;
-            self.lease_end = if matches!(step, AgentStep::Kill | AgentStep::Freeze) {
-                at + LEASE
-            } else {
-                at
+            self.lease_end = match step {
+                AgentStep::Kill | AgentStep::Freeze => at + LEASE,
+                AgentStep::LoseDatabase | AgentStep::LoseLock => at + GRACE,
+                _ => at,
             };
         }
         if self.agent == Agent::Running {
@@ -282,7 +275,7 @@ impl Past {
             Form::RequestForOther => !address.is_ipv6(),
             _ => true,
         };
-        let is_flooded = for_all && form != Form::UnicastReply && at >= self.lease_end;
+        let is_flooded = for_all && at >= self.lease_end;
         if self.agent == Agent::Dead && !is_flooded {
             self.unsteered.insert(address);
         } else if for_all {
@@ -399,28 +392,14 @@ impl Past {
 
     /// A follower resolves a neighbour through a dead agent's flows.
     fn no_resolver(&self, moment: &Moment<'_>) -> Option<Excuse> {
-        let Moment {
-            address,
-            network,
-            with,
-            ..
-        } = *moment;
-        if self.agent != Agent::Dead || self.mac_in_use(with, network).is_some() {
+        let Moment { network, with, .. } = *moment;
+        if self.agent != Agent::Dead
+            || with.at >= self.lease_end
+            || self.mac_in_use(with, network).is_some()
+        {
             return None;
         }
-        let expiry = moment.until(self.agent_changed + STEERING_TIMEOUT);
-        // Each reply serves one follower, which may be an earlier one in the datapath's cache.
-        let others = self
-            .resolvers
-            .iter()
-            .filter(|other| other.0 == address && other.1 != network);
-        let mut retries: Duration = others.map(|_| RETRY).sum();
-        if with.shared_lookup {
-            // The source learns from the first reply.
-            retries = retries.min(RETRY);
-        }
-        let outage = moment.until(self.lease_end) + retries;
-        Some(Limit::AgentDead.lasting(outage.min(expiry)))
+        Some(Limit::AgentDead.lasting(moment.until(self.lease_end)))
     }
 
     /// Whether the source's row is wrong, and a follower needs no request that would correct it.

@@ -26,6 +26,7 @@ use crate::lab::{
     AgentProcess, BRIDGE, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release,
     check_interrupted, wait_until,
 };
+use crate::rig::Holder;
 use crate::southbound::now;
 use crate::{redirects, vm};
 
@@ -75,6 +76,8 @@ pub struct Node {
     churn: Option<Manager>,
     threshold: u32,
     pub(super) agent: Option<AgentProcess>,
+    /// The client that has taken the agent's lock.
+    pub(super) lock_holder: Option<Holder>,
     started: Instant,
     /// Whether an agent has run since the last `cleanup`.
     pub(super) touched: bool,
@@ -128,6 +131,7 @@ impl Node {
             churn: None,
             threshold: USUAL_THRESHOLD,
             agent: None,
+            lock_holder: None,
             started: Instant::now(),
             touched: false,
             has_steered: false,
@@ -201,9 +205,13 @@ impl Node {
             return Ok(0);
         }
         let text = (self.lab).ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
-        let bands = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("0: packet_count:"));
+        // Each meter's part begins with its ID.
+        let is_ovns = |meter: &&str| {
+            let id = meter.split(' ').next().and_then(|id| id.parse().ok());
+            id.is_some_and(|id| !neighsteer_ovn::shared_lookup::is_meter(id))
+        };
+        let lines = text.split("meter:").filter(is_ovns).flat_map(str::lines);
+        let bands = lines.filter_map(|line| line.strip_prefix("0: packet_count:"));
         let drops = bands.map(|band| band.split(' ').next().unwrap_or_default().parse::<u64>());
         Ok(drops.sum::<Result<_, _>>()?)
     }
@@ -234,6 +242,7 @@ impl Node {
         );
         self.wire.state().noise = None;
         self.agent = None;
+        self.lock_holder = None;
         self.set_churn(0)?;
         if mem::take(&mut self.touched) {
             self.run("cleanup")?;

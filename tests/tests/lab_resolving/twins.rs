@@ -104,8 +104,16 @@ fn no_pod_reaches_less_after_the_agent_has_left() {
 }
 
 #[test]
-fn followers_follow_a_failover_soon_after_the_agent_has_stopped_crashed_or_frozen() {
-    let cases = ["stop; wait 1", "kill; wait 5", "freeze; wait 5"].map(|leave| {
+fn followers_follow_a_failover_soon_after_the_agent_has_stopped_crashed_frozen_or_lost_its_database()
+ {
+    let cases = [
+        "stop; wait 1",
+        "kill; wait 5",
+        "freeze; wait 5",
+        "lose-database; wait 15",
+        "lose-lock; wait 15",
+    ]
+    .map(|leave| {
         written(&format!(
             "agent start; move a4 h1; learn a4 0-2; ping gateway6 0-3; agent {leave}; \
              move a4 h2; send a4 h2 announcement; move gateway6 h2; send gateway6 h2 announcement; \
