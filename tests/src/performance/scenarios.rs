@@ -77,7 +77,7 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
 ];
 
 /// The charts and tables of docs/reference/performance.md: those that help a user decide. The HTML report has all.
-pub(super) const MANUAL: [&str; 16] = [
+pub(super) const MANUAL: [&str; 18] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
@@ -91,6 +91,8 @@ pub(super) const MANUAL: [&str; 16] = [
     "rest-stall",
     "rest-agent-cpu",
     "rest-agent-memory",
+    "busy-revalidations",
+    "busy-vswitchd",
     "failover",
     "gateway",
     "ping-churn",
@@ -213,6 +215,21 @@ pub const SCENARIOS: &[Scenario] = &[
             bars("rest-stall", "Longest stall of ovs-vswitchd", UDNS),
             bars("rest-agent-cpu", "CPU: the agent", UDNS),
             bars("rest-agent-memory", "Memory: the agent", UDNS),
+        ],
+    },
+    Scenario {
+        name: "busy",
+        aliases: &[],
+        title: "Cost on a busy node",
+        text: "A pod of the default network keeps 2,000 datapath flows alive. Each phase lasts 45 s. In the second phase, the \
+               pods of five UDNs also send to five more known hosts a second. Without an agent, their routers have the rows that \
+               the fan-out would have given them.\n\n\
+               Each change of a flow table makes ovs-vswitchd revalidate all datapath flows. The manager's sync, every 15 s, is \
+               such a change only beside a steering agent, because the sync then tries to delete the agent's flows.",
+        details: "",
+        charts: &[
+            bars("busy-revalidations", "Revalidations of the whole datapath", "phase"),
+            bars("busy-vswitchd", "CPU time of ovs-vswitchd", "phase"),
         ],
     },
     Scenario {

@@ -134,8 +134,9 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     let mut scenarios = select(&names)?;
     if args.quick && names.is_empty() && args.networks.is_empty() {
         // These do not fit into the 10 minutes.
-        scenarios
-            .retain(|name| !["hosts", "rest", "nodes", "churn", "zone", "files"].contains(name));
+        scenarios.retain(|name| {
+            !["hosts", "rest", "busy", "nodes", "churn", "zone", "files"].contains(name)
+        });
     }
     let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;
     let partial = args.folder().join(PARTIAL);

@@ -17,7 +17,7 @@ use crate::{
     machine,
     plan::{Plan, active_udns},
     scenarios::{
-        churn, files, frames, gateway, hosts, nodes, pings, programs, rest, rows, start, zone,
+        busy, churn, files, frames, gateway, hosts, nodes, pings, programs, rest, rows, start, zone,
     },
 };
 
@@ -126,6 +126,13 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
         rest::measure(&cases, runner.plan, &mut runner.run.figures)
     });
     steps.push(("rest", format!("labs: {}", plan.rest.len()), measure));
+    let measure: Measure<'_> = Box::new(|runner| {
+        runner.lab = None;
+        let lab = busy::lab(runner.plan)?;
+        runner.record_versions(&lab, true)?;
+        busy::measure(&lab, &mut runner.run.figures)
+    });
+    steps.push(("busy", "live datapath flows".to_owned(), measure));
     for &(ovn, followers, others) in &plan.nodes {
         let measure: Measure<'_> = Box::new(move |runner| {
             // Its daemons would compete with those of the next lab.

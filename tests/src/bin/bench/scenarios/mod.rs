@@ -1,5 +1,6 @@
 //! The scenarios. `neighsteer_tests::performance::SCENARIOS` has their descriptions and charts.
 
+pub(crate) mod busy;
 pub(crate) mod churn;
 pub(crate) mod files;
 pub(crate) mod frames;
