@@ -964,8 +964,7 @@ spec:
         severity: warning
     - alert: NeighsteerSilent
       annotations:
-        description: Without an agent, the fan-out of ARP and NDP is back within 20
-          s.
+        description: Without an agent, the fan-out of ARP and NDP is back within 4 s.
         runbook_url: https://github.com/neighsteer/neighsteer/blob/main/docs/troubleshooting.md#neighsteersilent
         summary: '{{ or $labels.node $labels.instance }}: the agent does not answer'
       expr: up == 0 and on (instance) last_over_time(neighsteer_build_info[1d])
