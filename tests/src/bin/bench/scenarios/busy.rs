@@ -49,7 +49,7 @@ fn add_figures(variant: &str, phases: Phases, figures: &mut Vec<Figure>) {
                 "busy-revalidations",
                 variant,
                 phase,
-                "revalidations",
+                "",
                 vec![spent.revalidations.into()],
             ),
             Figure::new(
