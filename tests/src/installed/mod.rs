@@ -239,13 +239,18 @@ impl Service<'_> {
 
     fn wait_until_all_are_counted(&self, lab: &Lab, sent: u64) -> Result<()> {
         let ours = format!("cookie={COOKIE}");
-        wait_until(TIMEOUT, "every frame to be steered and counted", || {
-            let seen = (lab.steered(&["priority=52,arp", &ours]), self.counted());
-            match &seen {
-                (Ok(steered), Ok(counted)) if (*steered, *counted) == ((sent, 1), sent) => Ok(()),
-                _ => Err(format!("{seen:?} of {sent}")),
-            }
-        })
+        // A stop removes the flows, so the last agent's flow has counted only the end of the stream.
+        wait_until(
+            TIMEOUT,
+            "every frame to be counted, and the last ones steered",
+            || {
+                let seen = (lab.steered(&["priority=52,arp", &ours]), self.counted());
+                match &seen {
+                    (Ok((1.., 1)), Ok(counted)) if *counted == sent => Ok(()),
+                    _ => Err(format!("{seen:?} of {sent}")),
+                }
+            },
+        )
     }
 
     /// Steered ARP replies that the program has counted.
