@@ -47,7 +47,7 @@ fn seconds_after_a_crash_only_the_fallback_flows_are_left() {
     }
 }
 
-/// All leases expire at once. Without the spacer, ovs-vswitchd aborts.
+/// All leases expire at once, which is the case that the spacer is for.
 #[test]
 fn after_a_stall_of_ovs_vswitchd_the_flows_come_back_and_do_not_count_as_removed() {
     let rig = start(Release::V1_3);
