@@ -121,8 +121,10 @@ impl<'a> BusyNode<'a> {
         let (sent, phases) = beside(
             |stop| self.keep_flows_alive(stop),
             || {
+                // The first round of packets creates the datapath flows, and is not measured.
                 thread::sleep(ROUND);
                 let steady = self.spent_during(|| {
+                    // The length of the measured phase is the input.
                     thread::sleep(Duration::from_secs(seconds.into()));
                     Ok(())
                 })?;
@@ -141,6 +143,7 @@ impl<'a> BusyNode<'a> {
             for host in hosts {
                 pod.send_to(&[0], (*host, DISCARD_PORT))?;
             }
+            // The packet rate is the input.
             thread::sleep(ROUND / STEPS);
         }
         Ok(())
@@ -150,6 +153,7 @@ impl<'a> BusyNode<'a> {
         for host in self.hosts.iter().take(seconds.try_into()?) {
             for pod in self.pods.iter().skip(1) {
                 pod.send_to(&[0], (*host, DISCARD_PORT))?;
+                // The rate of first contacts is the input.
                 thread::sleep(CONTACT_INTERVAL);
             }
         }

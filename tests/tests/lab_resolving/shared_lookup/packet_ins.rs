@@ -35,6 +35,7 @@ fn stream(
             socket.send_to(PAYLOAD, (*host, PORT)).unwrap();
             sent.fetch_add(1, Ordering::Relaxed);
         }
+        // The stream's packet rate is the input.
         thread::sleep(interval);
     }
 }

@@ -26,6 +26,7 @@ pub(crate) fn lab(plan: &Plan) -> anyhow::Result<Lab> {
 }
 
 pub(crate) fn measure(lab: &Lab, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    // New routers announce their addresses on OVN's timer, which must not count for the baseline.
     thread::sleep(node::ANNOUNCEMENTS);
     say(variant::LEGACY);
     let phases = BusyNode::new(lab, LIVE_FLOWS, true)?.measure(SECONDS)?;
