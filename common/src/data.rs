@@ -10,10 +10,10 @@ const PROTOCOL_ESP: u8 = 50;
 const IPV4_PLAIN: u8 = 0x45;
 const IPV4_HEADER: usize = 20;
 const IPV4_PROTOCOL: usize = 9;
-const IPV4_SOURCE: usize = 12;
+pub(crate) const IPV4_SOURCE: usize = 12;
 const IPV4_DESTINATION: usize = 16;
 const IPV4_FRAGMENT_OFFSET: u16 = 0x1fff;
-const IPV6_DESTINATION: usize = 24;
+pub(crate) const IPV6_DESTINATION: usize = 24;
 const ICMP_ECHO_REQUEST: u8 = 8;
 const ICMP_ECHO_REPLY: u8 = 0;
 const ICMPV6_ECHO_REQUEST: u8 = 128;
@@ -202,14 +202,14 @@ impl Transport {
 
 /// Makes every bit of the result depend on the high and the low bits of a number.
 #[inline(always)]
-const fn mix(number: u64) -> u64 {
+pub(crate) const fn mix(number: u64) -> u64 {
     let product = (number ^ number >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ product >> 29
 }
 
 /// The Ethernet type behind at most one tag in the frame, and the offset of the body.
 #[inline(always)]
-fn header<F: Frame>(frame: &F) -> Option<(u16, usize)> {
+pub(crate) fn header<F: Frame>(frame: &F) -> Option<(u16, usize)> {
     let [outer0, outer1, _, _, inner0, inner1] = frame.load(wire::ETHERNET_TYPE_OFFSET)?;
     Some(match u16::from_be_bytes([outer0, outer1]) {
         tag if wire::is_tag(tag) => (

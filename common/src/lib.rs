@@ -25,6 +25,8 @@ mod node_addresses;
 #[cfg(feature = "std")]
 pub mod plain_file;
 mod policy;
+#[doc(hidden)]
+pub mod reachability;
 #[cfg(not(without_released))]
 mod released;
 pub mod verdict;

@@ -8,6 +8,7 @@ pub mod events;
 pub mod log;
 pub mod mac_changes;
 pub mod packet;
+pub mod reachability;
 pub mod recognise;
 pub mod settings;
 

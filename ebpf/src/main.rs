@@ -21,6 +21,7 @@ use neighsteer_common::{
 use neighsteer_ebpf::{
     account, attempts, events, mac_changes, mac_number,
     packet::{Context, Linear, Packet, Walked},
+    reachability,
     recognise::{forget_path, forget_reasons},
     settings::settings,
 };
@@ -38,9 +39,25 @@ pub fn tc_ingress(context: TcContext) -> i32 {
         && let Some([_, _, _, _, _, _, source @ ..]) = frame.load::<12>(0)
         && !attempts::is_awaited(source)
     {
-        return TC_ACT_UNSPEC;
+        return tc_note_path(context, false);
     }
-    tc_inspect(context)
+    let skb = context.skb.skb;
+    match tc_inspect(context) {
+        kind @ (IS_DATA | IS_ATTEMPT) => tc_note_path(TcContext::new(skb), kind == IS_ATTEMPT),
+        action => action,
+    }
+}
+
+/// What [`tc_inspect`] returns in place of a tc action if the frame is neither ARP nor NDP.
+const IS_DATA: i32 = -2;
+/// The same for a TCP SYN or an echo request, or the answer to one.
+const IS_ATTEMPT: i32 = -3;
+
+/// Passes a data packet to [`reachability`]. It is no part of [`tc_inspect`], because both together need too much stack.
+#[inline(never)]
+fn tc_note_path(context: TcContext, is_attempt: bool) -> i32 {
+    reachability::note_packet(&Packet(&context), is_attempt);
+    TC_ACT_UNSPEC
 }
 
 /// The slow path of `tc_ingress`. It is not inlined, so that the fast path saves no registers.
@@ -64,7 +81,7 @@ fn tc_inspect(context: TcContext) -> i32 {
             return TC_ACT_SHOT;
         }
     } else {
-        note_data(&context);
+        return note_data(&context).map_or(IS_DATA, |()| IS_ATTEMPT);
     }
     TC_ACT_UNSPEC
 }
@@ -139,6 +156,9 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
         }
         // Only an uplink has a policy.
         if !is_leaving && settings.policy_set != 0 {
+            if vlan == settings.gateway_vlan {
+                reachability::note_reply(verdict.kind, &sender);
+            }
             mac_changes::note(context, verdict, vlan, &sender);
         }
     }

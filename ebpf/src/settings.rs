@@ -22,3 +22,13 @@ pub fn settings() -> Settings {
     // SAFETY: a reference is valid; volatile, because the loader changes what the compiler sees.
     unsafe { core::ptr::read_volatile(&raw const SETTINGS_V5) }
 }
+
+/// The bridge's MAC as a number, and the gateway VLAN. [`settings`] copies all fields, which is too slow for data packets.
+#[inline(always)]
+pub fn mac_and_vlan() -> (u64, u16) {
+    let words = (&raw const SETTINGS_V5).cast::<u32>();
+    // SAFETY: the settings begin with these eight bytes, and are aligned like `u32`.
+    let [low, high] = unsafe { [words.read_volatile(), words.add(1).read_volatile()] };
+    let mac = u64::from(low) | u64::from(high & 0xffff) << 32;
+    (mac, (high >> 16) as u16)
+}

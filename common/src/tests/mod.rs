@@ -10,6 +10,7 @@ mod check;
 mod data;
 mod ndp;
 mod neighbour;
+mod reachability;
 mod vlan;
 
 extern crate std;

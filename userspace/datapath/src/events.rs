@@ -51,7 +51,7 @@ impl Event {
 }
 
 /// Removes the first `N` bytes from `rest`, and returns them.
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+pub(crate) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 

@@ -14,12 +14,13 @@
 //! | `mac_changes` | Unread frames whose sender is new or has changed its MAC |
 //! | `mac_losses` | The number of such frames that did not fit into `mac_changes` |
 //! | `last_macs` | Each address's last reported MAC, and whether it was announced. A re-attach clears it |
+//! | `paths`, `path_scope`, `path_reports`, `probed` | The evidence for healing. A re-attach clears it |
 //! | `program` | The attached program |
 //! | `link` | The TCX or XDP link. The program stays attached while this file exists |
 //!
-//! The members of a bond share `mac_changes`, `mac_losses` and `last_macs`.
+//! The members of a bond share the maps from `mac_changes` to `probed`.
 //!
-//! Attaching takes over the pins of an older or newer ABI version, except these three. The existing link gets the new
+//! Attaching takes over the pins of an older or newer ABI version, except these maps. The existing link gets the new
 //! program, and a map with the same definition keeps its counts. So a version that changes the meaning of a key or a
 //! value must change the map's definition or the name of its pin.
 //!
@@ -47,6 +48,8 @@ pub mod netlink;
 mod other_versions;
 mod owners;
 pub mod packet;
+#[doc(hidden)]
+pub mod paths;
 pub mod pins;
 pub mod read;
 mod refusal;

@@ -14,6 +14,7 @@ use aya::{
 use neighsteer_common::{
     NodeAddresses, Policy, Validate,
     abi::{self, Direction, Settings},
+    reachability::{PATH_REPORTS, PATHS, PROBED},
 };
 use nix::errno::Errno;
 
@@ -71,10 +72,17 @@ pub(crate) fn load(
     let mut loader = EbpfLoader::new();
     loader.override_global(abi::SETTINGS, settings, true);
     if settings.policy_set == 0 {
-        // Only an uplink's program reports MACs. Each virtual machine's port would cost 2.5 MiB for nothing. aya rounds
+        // Only an uplink's program reports MACs and paths. Each virtual machine's port would cost 3 MiB for nothing. aya rounds
         // a ring buffer up to a page.
-        loader.map_max_entries(abi::LAST_MACS, 1);
-        loader.map_max_entries(abi::MAC_CHANGES, 1);
+        for name in [
+            abi::LAST_MACS,
+            abi::MAC_CHANGES,
+            PATHS,
+            PATH_REPORTS,
+            PROBED,
+        ] {
+            loader.map_max_entries(name, 1);
+        }
     }
     for (name, pin) in kept {
         check_shape(object, name, pin)?;

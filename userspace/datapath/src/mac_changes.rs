@@ -11,7 +11,7 @@ use std::{
 };
 
 use aya::maps::{Array, HashMap, Map, MapData, MapInfo, RingBuf};
-use neighsteer_common::{Bytes, Recognised, abi};
+use neighsteer_common::{Bytes, Recognised, abi, reachability};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::{
@@ -20,8 +20,16 @@ use crate::{
     read,
 };
 
-/// The names of the maps for MAC changes. The objects of earlier releases lack them.
-pub(crate) const MAPS: [&str; 3] = [abi::MAC_CHANGES, abi::MAC_LOSSES, abi::LAST_MACS];
+/// The names of the maps that the members of a bond share. The objects of earlier releases lack some or all.
+pub(crate) const MAPS: [&str; 7] = [
+    abi::MAC_CHANGES,
+    abi::MAC_LOSSES,
+    abi::LAST_MACS,
+    reachability::PATHS,
+    reachability::PATH_SCOPE,
+    reachability::PATH_REPORTS,
+    reachability::PROBED,
+];
 
 /// The offset of a VLAN tag in a frame: after the two MACs.
 const TAG_OFFSET: usize = 12;

@@ -1,0 +1,275 @@
+//! The evidence for healing: whether IP packets come back on the paths that this node sends on.
+//!
+//! Times are ticks of 67 ms. A slot is written at most once a tick for each direction, so most packets only read it.
+//! Each attachment creates these maps again, so their layout may change between releases.
+#![cfg_attr(
+    feature = "user",
+    expect(unsafe_code, reason = "`aya::Pod` is an unsafe trait")
+)]
+
+use crate::{Frame, data, wire};
+
+/// Name of the array of [`PathSet`].
+pub const PATHS: &str = "PATHS";
+/// Number of sets in [`PATHS`].
+pub const PATH_SETS: usize = 4_096;
+/// Name of the array whose only entry is the [`Scope`].
+pub const PATH_SCOPE: &str = "PATH_SCOPE";
+/// Name of the ring buffer of [`Report`].
+pub const PATH_REPORTS: &str = "PATH_REPORTS";
+/// Size of [`PATH_REPORTS`] in bytes: room for some 4,600 reports.
+pub const PATH_REPORTS_BYTES: usize = 256 << 10;
+/// Name of the map from each address that the agent probes to the MAC that it probes.
+pub const PROBED: &str = "PROBED";
+/// Capacity of [`PROBED`]. The agent's rate limit allows far fewer probes at a time.
+pub const PROBED_MAX_ENTRIES: usize = 512;
+
+/// A tick is 2 to this power of nanoseconds.
+pub const TICK_SHIFT: u32 = 26;
+/// A packet this soon after an answer needs no answer itself: it may be the last ACK of a connection.
+const ACK_TICKS: u32 = 3;
+/// The time from the first unanswered packet until a further packet is reported.
+const FIRST_REPORT_TICKS: u32 = 8;
+/// The least time between two reports of a path.
+const REPORT_TICKS: u32 = 14;
+/// The time without a packet after which another path may take a slot.
+const IDLE_TICKS: u32 = 60;
+
+/// An IP address as two numbers in the frame's byte order; IPv4 as `::ffff:a.b.c.d`.
+pub type Address = [u64; 2];
+/// The second half of `::ffff:0.0.0.0`.
+const MAPPED: u64 = 0xffff_0000;
+
+/// Converts an address from its bytes.
+#[inline(always)]
+#[must_use]
+pub const fn address(bytes: [u8; 16]) -> Address {
+    let number = u128::from_le_bytes(bytes);
+    [number as u64, (number >> 64) as u64]
+}
+
+/// The node's address and its subnet's mask in one IP family.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct Subnet {
+    /// The node's address.
+    pub node: Address,
+    /// The subnet's mask.
+    pub mask: Address,
+}
+
+impl Subnet {
+    /// Whether an address is on-link.
+    #[inline(always)]
+    #[must_use]
+    pub const fn contains(&self, [high, low]: Address) -> bool {
+        (high ^ self.node[0]) & self.mask[0] | (low ^ self.node[1]) & self.mask[1] == 0
+    }
+
+    /// Whether a packet's local address may be an EgressIP: it is on-link, and not the node's address.
+    #[inline(always)]
+    #[must_use]
+    pub const fn may_be_egress_ip(&self, [high, low]: Address) -> bool {
+        (high ^ self.node[0]) | (low ^ self.node[1]) != 0 && self.contains([high, low])
+    }
+}
+
+/// Which paths the program tracks. The agent writes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct Scope {
+    /// The random seed of the hash, so that a tenant cannot aim at another's slot. With 0, nothing is tracked.
+    pub seed: u64,
+    /// 1 to track neighbours. An observer tracks only EgressIPs.
+    pub has_neighbours: u64,
+    /// The IPv4 subnet.
+    pub ipv4: Subnet,
+    /// The IPv6 subnet.
+    pub ipv6: Subnet,
+}
+
+/// Where a path's slot is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PathKey {
+    /// The index in [`PATHS`].
+    pub set: u32,
+    /// [`PathSlot::id`]; never 0.
+    pub id: u32,
+}
+
+impl PathKey {
+    /// The key of the packets to `address` at `mac`. The unspecified address stands for all off-link addresses of its
+    /// family, and the bridge's MAC for the packets from an address of this node.
+    #[inline(always)]
+    #[must_use]
+    pub const fn new(seed: u64, [high, low]: Address, mac: u64) -> Self {
+        let hash = data::mix(data::mix(data::mix(seed ^ high) ^ low) ^ mac);
+        Self {
+            set: (hash >> (64 - PATH_SETS.ilog2())) as u32,
+            id: hash as u32 | 1,
+        }
+    }
+}
+
+/// The traffic of one path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct PathSlot {
+    /// A hash of the path; 0 for a free slot.
+    pub id: u32,
+    /// The tick of the last outgoing packet.
+    pub sent: u32,
+    /// The tick of the last incoming packet; 0 for never.
+    pub answered: u32,
+    /// The number of ticks with an incoming packet.
+    pub answers: u32,
+    /// The tick of the first unanswered packet, if that is after `answered`.
+    pub silent_since: u32,
+    /// The earliest tick for the next report.
+    pub next_report: u32,
+}
+
+/// The slots of the paths that share an index in [`PATHS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct PathSet {
+    /// The slots, in no order.
+    pub slots: [PathSlot; 4],
+}
+
+impl PathSet {
+    /// The slot of a path, if it has one.
+    #[inline(always)]
+    pub fn find(&mut self, id: u32) -> Option<&mut PathSlot> {
+        self.slots.iter_mut().find(|slot| slot.id == id)
+    }
+
+    /// Notes an outgoing packet. Returns whether to report the path as unanswered. An attempt is a TCP SYN or an echo
+    /// request.
+    #[inline(always)]
+    pub fn note_sent(&mut self, id: u32, is_attempt: bool, now: u32) -> bool {
+        let Some(slot) = self.find(id) else {
+            self.insert(id, now);
+            return false;
+        };
+        if slot.sent == now {
+            return false;
+        }
+        slot.sent = now;
+        if slot.silent_since <= slot.answered {
+            if is_attempt || now > slot.answered.wrapping_add(ACK_TICKS) {
+                slot.silent_since = now;
+                slot.next_report = now.wrapping_add(FIRST_REPORT_TICKS);
+            }
+            return false;
+        }
+        if now < slot.next_report {
+            return false;
+        }
+        slot.next_report = now.wrapping_add(REPORT_TICKS);
+        true
+    }
+
+    /// Notes an incoming packet. It takes no slot, so other hosts cannot fill the map.
+    #[inline(always)]
+    pub fn note_received(&mut self, id: u32, now: u32) {
+        if let Some(slot) = self.find(id)
+            && slot.answered != now
+        {
+            slot.answered = now;
+            slot.answers = slot.answers.wrapping_add(1);
+        }
+    }
+
+    /// Gives a path the slot that has been idle longest. A path in use keeps its slot, whatever a tenant scans.
+    #[inline(always)]
+    fn insert(&mut self, id: u32, now: u32) {
+        if let Some(oldest) = self.slots.iter_mut().min_by_key(|slot| slot.sent)
+            && now >= oldest.sent.wrapping_add(IDLE_TICKS)
+        {
+            *oldest = PathSlot {
+                id,
+                sent: now,
+                answered: 0,
+                answers: 0,
+                silent_since: now,
+                next_report: now.wrapping_add(FIRST_REPORT_TICKS),
+            };
+        }
+    }
+}
+
+/// An entry of [`PATH_REPORTS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Report {
+    /// The neighbour's address, which is unspecified for routed packets.
+    pub remote: Address,
+    /// The packet's source, for [`Report::UNANSWERED_SOURCE`].
+    pub local: Address,
+    /// The neighbour's MAC, in the first six bytes.
+    pub mac: u64,
+    /// One of this type's constants.
+    pub kind: u64,
+}
+
+impl Report {
+    /// Packets go to `remote` at `mac`, and none comes back from there.
+    pub const UNANSWERED: u64 = 0;
+    /// Packets leave from `local`, and none comes back to that address.
+    pub const UNANSWERED_SOURCE: u64 = 1;
+    /// An ARP reply or a unicast NA names `mac` for an address in [`PROBED`].
+    pub const REPLY: u64 = 2;
+    /// A gratuitous ARP or a multicast NA does so.
+    pub const ANNOUNCEMENT: u64 = 3;
+}
+
+/// The addresses of an IP packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    /// The source address.
+    pub source: Address,
+    /// The destination address.
+    pub destination: Address,
+    /// Whether the packet is IPv4.
+    pub is_ipv4: bool,
+}
+
+impl Addresses {
+    /// Reads an IP packet behind at most one VLAN tag.
+    #[inline(always)]
+    pub fn of<F: Frame>(frame: &F) -> Option<Self> {
+        match data::header(frame)? {
+            (wire::ETHERTYPE_IPV4, ip) => {
+                let both = u64::from_le_bytes(frame.load(ip + data::IPV4_SOURCE)?);
+                Some(Self {
+                    source: [0, both << 32 | MAPPED],
+                    destination: [0, both >> 32 << 32 | MAPPED],
+                    is_ipv4: true,
+                })
+            }
+            (wire::ETHERTYPE_IPV6, ip) => Some(Self {
+                source: address(frame.load(ip + wire::IPV6_SOURCE)?),
+                destination: address(frame.load(ip + data::IPV6_DESTINATION)?),
+                is_ipv4: false,
+            }),
+            _ => None,
+        }
+    }
+
+    /// The unspecified address of the packet's family.
+    #[inline(always)]
+    #[must_use]
+    pub const fn unspecified(&self) -> Address {
+        [0, if self.is_ipv4 { MAPPED } else { 0 }]
+    }
+}
+
+const _: () = assert!(size_of::<Scope>() == 80 && size_of::<PathSet>() == 96);
+
+#[cfg(feature = "user")]
+// SAFETY: `repr(C)`, integers only, no padding (asserted above).
+unsafe impl aya::Pod for Scope {}
+#[cfg(feature = "user")]
+// SAFETY: `repr(C)`, integers only, no padding (asserted above).
+unsafe impl aya::Pod for PathSet {}

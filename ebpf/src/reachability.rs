@@ -1,0 +1,137 @@
+//! Reports the paths on which no packet comes back, and the replies to the agent's probes.
+
+use core::ptr;
+
+use aya_ebpf::{
+    bindings::BPF_RB_AVAIL_DATA,
+    btf_maps::{Array, HashMap, RingBuf},
+    helpers::{bpf_ktime_get_coarse_ns, bpf_ringbuf_query},
+    macros::btf_map,
+};
+use neighsteer_common::{
+    Act, Frame, Kind, Sender, data,
+    reachability::{
+        Addresses, PATH_REPORTS_BYTES, PATH_SETS, PROBED_MAX_ENTRIES, PathKey, PathSet, Report,
+        Scope, TICK_SHIFT, address,
+    },
+};
+
+use crate::{mac_number, settings::mac_and_vlan};
+
+#[btf_map]
+static PATH_SCOPE: Array<Scope, 1> = Array::new();
+
+#[btf_map]
+static PATHS: Array<PathSet, PATH_SETS> = Array::new();
+
+#[btf_map]
+static PROBED: HashMap<[u8; 16], u64, PROBED_MAX_ENTRIES> = HashMap::new();
+
+// Without a size of values, as `EVENTS`.
+#[btf_map]
+static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
+
+/// Notes a unicast IP packet from or to the bridge's MAC on the routers' VLAN. The frame must not be NDP.
+///
+/// The MACs give the direction, because a hairpinned packet looks like an incoming one at egress.
+#[inline(always)]
+pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
+    let scope = PATH_SCOPE.get(0).filter(|scope| scope.seed != 0)?;
+    let (bridge_mac, vlan) = mac_and_vlan();
+    let destination_mac = u64::from_le_bytes(frame.load(0)?) << 16 >> 16;
+    let source_mac = u64::from_le_bytes(frame.load(4)?) >> 16;
+    if !data::is_on_vlan(frame, vlan) {
+        return None;
+    }
+    let packet = Addresses::of(frame)?;
+    let is_sent = destination_mac != bridge_mac;
+    let (local, mut remote, mac) = if !is_sent {
+        (packet.destination, packet.source, source_mac)
+    } else if source_mac == bridge_mac && destination_mac & 1 == 0 {
+        (packet.source, packet.destination, destination_mac)
+    } else {
+        return None;
+    };
+    let subnet = if packet.is_ipv4 {
+        &scope.ipv4
+    } else {
+        &scope.ipv6
+    };
+    if !subnet.contains(remote) {
+        remote = packet.unspecified();
+    }
+    let unanswered = |kind| Report {
+        remote,
+        local,
+        mac,
+        kind,
+    };
+    if scope.has_neighbours != 0
+        && note_path(PathKey::new(scope.seed, remote, mac), is_sent, is_attempt)
+    {
+        report(unanswered(Report::UNANSWERED), false);
+    }
+    if subnet.may_be_egress_ip(local)
+        && note_path(
+            PathKey::new(scope.seed, local, bridge_mac),
+            is_sent,
+            is_attempt,
+        )
+    {
+        report(unanswered(Report::UNANSWERED_SOURCE), false);
+    }
+    Some(())
+}
+
+/// Returns whether to report the path as unanswered.
+#[inline(always)]
+fn note_path(key: PathKey, is_sent: bool, is_attempt: bool) -> bool {
+    let Some(set) = PATHS.get_ptr_mut(key.set) else {
+        return false;
+    };
+    // SAFETY: an array's values stay in memory. If two CPUs write at once, the next tick corrects the slot.
+    let set = unsafe { &mut *set };
+    // SAFETY: a helper without arguments.
+    let now = (unsafe { bpf_ktime_get_coarse_ns() } >> TICK_SHIFT) as u32;
+    if is_sent {
+        return set.note_sent(key.id, is_attempt, now);
+    }
+    set.note_received(key.id, now);
+    false
+}
+
+/// Reports a reply or an announcement for an address that the agent probes. The frame must be valid, and come in by
+/// the uplink on the routers' VLAN.
+#[inline(always)]
+pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
+    let kind = match (kind, sender.act) {
+        (Kind::ArpReply, _) | (Kind::NeighborAdvertisement, Act::Answers) => Report::REPLY,
+        (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
+        _ => return None,
+    };
+    // SAFETY: the map's values stay in memory while the program runs.
+    let probed = unsafe { *PROBED.get_ptr_mut(sender.address)? };
+    let mac = mac_number(sender.mac);
+    let reply = Report {
+        remote: address(sender.address),
+        local: [0; 2],
+        mac,
+        kind,
+    };
+    report(reply, mac == probed)
+}
+
+/// Half of the ring buffer is reserved for the replies of probed MACs, so that no flood makes a live MAC look silent.
+#[inline(always)]
+fn report(report: Report, is_from_probed_mac: bool) -> Option<()> {
+    let ring = ptr::from_ref(&PATH_REPORTS).cast_mut().cast();
+    // SAFETY: the pointer is that of a ring buffer, and the helper only reads.
+    let unread = unsafe { bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA.into()) };
+    if !is_from_probed_mac && unread > PATH_REPORTS_BYTES as u64 / 2 {
+        return None;
+    }
+    let mut entry = PATH_REPORTS.reserve_untyped::<Report>(0)?;
+    entry.write(report);
+    entry.submit(0);
+    Some(())
+}

@@ -1,0 +1,171 @@
+//! The evidence for healing on one uplink: unanswered paths, and the replies to probes.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    hash::{BuildHasher as _, RandomState},
+    net::{IpAddr, Ipv6Addr},
+    os::fd::{AsRawFd, RawFd},
+    path::Path,
+};
+
+use aya::maps::{Array, HashMap, MapData, RingBuf};
+use neighsteer_common::{
+    ids::Mac,
+    reachability::{self as abi, PathKey, PathSet, PathSlot, Report, Scope, Subnet},
+};
+
+use crate::{DatapathError, error::cannot, events::take, read};
+
+/// A report of the eBPF program. A neighbour's unspecified address stands for all off-link addresses of its family.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PathReport {
+    /// Packets go to this address and MAC, and none comes back from there.
+    Unanswered(IpAddr, Mac),
+    /// Packets leave from the first address, the last one for this neighbour, and none comes back to that address.
+    UnansweredSource(IpAddr, (IpAddr, Mac)),
+    /// A reply for a probed address names this MAC.
+    Reply(IpAddr, Mac),
+    /// An announcement of a probed address names this MAC.
+    Announcement(IpAddr, Mac),
+}
+
+/// The open maps of an uplink. There must be only one reader at a time.
+pub struct Paths {
+    reports: RingBuf<MapData>,
+    sets: Array<MapData, PathSet>,
+    scope: Array<MapData, Scope>,
+    probed: HashMap<MapData, [u8; 16], u64>,
+    /// The content of `probed`.
+    written: BTreeMap<IpAddr, Mac>,
+    seed: u64,
+}
+
+impl Paths {
+    /// Opens the maps of the uplink that `interface` belongs to.
+    ///
+    /// # Errors
+    /// If nothing is attached, the program has no policy or is of an earlier release, or a map cannot be read.
+    pub fn open(interface: &str, bpffs: &Path) -> Result<Self, DatapathError> {
+        let mut paths = Self {
+            reports: read::open(interface, bpffs, abi::PATH_REPORTS, TryFrom::try_from)?,
+            sets: read::open(interface, bpffs, abi::PATHS, TryFrom::try_from)?,
+            scope: read::open(interface, bpffs, abi::PATH_SCOPE, TryFrom::try_from)?,
+            probed: read::open(interface, bpffs, abi::PROBED, TryFrom::try_from)?,
+            written: BTreeMap::new(),
+            seed: RandomState::new().hash_one(interface) | 1,
+        };
+        let former: Vec<_> = paths.probed.keys().flatten().collect();
+        for key in former {
+            let removed = paths.probed.remove(&key);
+            removed.map_err(cannot("clear the probed addresses"))?;
+        }
+        Ok(paths)
+    }
+
+    /// Makes the program track EgressIPs, and with `has_neighbours` also neighbours. `subnets` has the node's address and
+    /// its prefix length for each family.
+    ///
+    /// # Errors
+    /// If the map cannot be written.
+    pub fn track(
+        &mut self,
+        subnets: &[(IpAddr, u8)],
+        has_neighbours: bool,
+    ) -> Result<(), DatapathError> {
+        let subnet = |is_ipv4: bool| {
+            let found = subnets.iter().find(|(ip, _)| ip.is_ipv4() == is_ipv4);
+            let (ip, length) = *found.unwrap_or(&(Ipv6Addr::UNSPECIFIED.into(), 128));
+            let width: u8 = if ip.is_ipv4() { 32 } else { 128 };
+            let mask = u128::MAX.unbounded_shl(width.saturating_sub(length).into());
+            Subnet {
+                node: abi::address(octets(ip)),
+                mask: abi::address(mask.to_be_bytes()),
+            }
+        };
+        let scope = Scope {
+            seed: self.seed,
+            has_neighbours: has_neighbours.into(),
+            ipv4: subnet(true),
+            ipv6: subnet(false),
+        };
+        let written = self.scope.set(0, scope, 0);
+        written.map_err(cannot("write the node's subnets to the eBPF program"))
+    }
+
+    /// Makes the program report the replies for these addresses, and no others. Each has the MAC that gets the probe.
+    ///
+    /// # Errors
+    /// If the map cannot be written.
+    pub fn set_probed(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> Result<(), DatapathError> {
+        let failed = || cannot("write the probed addresses to the eBPF program");
+        for (ip, _) in self
+            .written
+            .extract_if(.., |ip, _| !probed.contains_key(ip))
+        {
+            self.probed.remove(&octets(ip)).map_err(failed())?;
+        }
+        for (&ip, &mac) in probed {
+            if self.written.get(&ip) != Some(&mac) {
+                self.probed
+                    .insert(octets(ip), number(mac), 0)
+                    .map_err(failed())?;
+                self.written.insert(ip, mac);
+            }
+        }
+        Ok(())
+    }
+
+    /// The traffic to an address at a MAC, as for [`PathKey::new`]; `None` if the path has no slot.
+    #[must_use]
+    pub fn slot(&self, ip: IpAddr, mac: Mac) -> Option<PathSlot> {
+        let key = PathKey::new(self.seed, abi::address(octets(ip)), number(mac));
+        self.sets.get(&key.set, 0).ok()?.find(key.id).copied()
+    }
+
+    /// Takes the oldest report. The descriptor becomes readable again only after this has returned `None`.
+    pub fn next_report(&mut self) -> Option<PathReport> {
+        loop {
+            if let Some(report) = decode(&self.reports.next()?) {
+                return Some(report);
+            }
+        }
+    }
+}
+
+fn decode(mut bytes: &[u8]) -> Option<PathReport> {
+    let remote = Ipv6Addr::from(take::<16>(&mut bytes)?).to_canonical();
+    let local = Ipv6Addr::from(take::<16>(&mut bytes)?).to_canonical();
+    let [mac @ .., _, _] = take::<8>(&mut bytes)?;
+    let mac = Mac(mac);
+    match u64::from_ne_bytes(take(&mut bytes)?) {
+        Report::UNANSWERED => Some(PathReport::Unanswered(remote, mac)),
+        Report::UNANSWERED_SOURCE => Some(PathReport::UnansweredSource(local, (remote, mac))),
+        Report::REPLY => Some(PathReport::Reply(remote, mac)),
+        Report::ANNOUNCEMENT => Some(PathReport::Announcement(remote, mac)),
+        _ => None,
+    }
+}
+
+const fn octets(ip: IpAddr) -> [u8; 16] {
+    match ip {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+        IpAddr::V6(ip) => ip.octets(),
+    }
+}
+
+const fn number(Mac([a, b, c, d, e, f]): Mac) -> u64 {
+    u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+}
+
+impl AsRawFd for Paths {
+    fn as_raw_fd(&self) -> RawFd {
+        self.reports.as_raw_fd()
+    }
+}
+
+impl fmt::Debug for Paths {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Paths").finish_non_exhaustive()
+    }
+}
