@@ -156,6 +156,15 @@ impl FrameWatch {
         self.session.send(Request::Output { to, frame }).map(drop)
     }
 
+    /// Like [`Self::output`], to the bridge's own port.
+    ///
+    /// # Errors
+    /// If the frame is too long for a message.
+    #[doc(hidden)]
+    pub fn output_local(&mut self, frame: &[u8]) -> Result<(), SwitchError> {
+        self.session.send(Request::OutputLocal(frame)).map(drop)
+    }
+
     /// Queues a packet-out that resubmits the frame to a table. It is sent while [`Watch::next`] is
     /// awaited.
     ///

@@ -46,6 +46,7 @@ const ANY: u32 = u32::MAX;
 /// The reserved port `OFPP_NORMAL` of OpenFlow 1.0.
 const NORMAL: u16 = 0xfffa;
 const CONTROLLER: u16 = 0xfffd;
+const LOCAL: u16 = 0xfffe;
 const CONTROLLER_1_3: u32 = 0xffff_fffd;
 
 /// A message to a bridge. Each variant names the OpenFlow version that it needs.
@@ -73,6 +74,8 @@ pub(crate) enum Request<'a> {
     Switch { from: OfPort, frame: &'a [u8] },
     /// A packet-out to this port (1.0).
     Output { to: OfPort, frame: &'a [u8] },
+    /// A packet-out to the bridge's own port (1.0).
+    OutputLocal(&'a [u8]),
     /// A packet-out that resubmits the frame to this table (1.0 and 1.3).
     Resubmit { table: u8, frame: &'a [u8] },
     /// List the meters' statistics (1.3).
@@ -182,7 +185,13 @@ impl Request<'_> {
             (Self::Probe, _) => 2,
             (Self::EchoReply(_), _) => 3,
             (Self::SendEvents, _) => 9,
-            (Self::Switch { .. } | Self::Output { .. } | Self::Resubmit { .. }, _) => 13,
+            (
+                Self::Switch { .. }
+                | Self::Output { .. }
+                | Self::OutputLocal(_)
+                | Self::Resubmit { .. },
+                _,
+            ) => 13,
             (Self::NoFlood { .. }, _) => 15,
             (Self::Ports, _) => 16,
             (Self::Barrier, Version::V1_0)
@@ -265,6 +274,7 @@ impl Request<'_> {
             }
             Self::Switch { from, frame } => put_frame(from.get(), NORMAL, frame, to),
             Self::Output { to: port, frame } => put_frame(CONTROLLER, port.get(), frame, to),
+            Self::OutputLocal(frame) => put_frame(CONTROLLER, LOCAL, frame, to),
             Self::Resubmit { table, frame } => {
                 to.put_u32(ANY);
                 match version {
