@@ -40,6 +40,7 @@ fn each_folder_of_ovn_uses_only_those_below_it() {
         "steering",
         "mirroring",
         "resolving",
+        "healing",
         "diagnosis",
     ];
     for (folder, above) in (1..order.len()).map(|next| (order[next - 1], order[next..].join("|"))) {

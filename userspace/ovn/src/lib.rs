@@ -7,6 +7,7 @@
 //! | folder | modules |
 //! | --- | --- |
 //! | `diagnosis` | [`incidents`], [`why`], [`audit`] |
+//! | `healing` | the prober, and the healing of stale MACs |
 //! | `resolving` | the resolver, [`scans`] |
 //! | `mirroring` | [`mirror`], the shared lookup, [`statics`], [`writer`] |
 //! | `steering` | [`plan`], [`redirect`], [`stand_down`] |
@@ -19,6 +20,8 @@ mod base;
 pub mod diagnosis;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
+#[doc(hidden)]
+pub mod healing;
 mod mirroring;
 mod model;
 #[cfg(not(without_released))]

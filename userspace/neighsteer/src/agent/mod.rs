@@ -9,6 +9,7 @@ pub mod dpu;
 mod driver;
 pub mod ebpf;
 pub(crate) mod errors;
+pub(crate) mod healing;
 pub(crate) mod messages;
 pub mod mode;
 pub mod model;

@@ -75,7 +75,14 @@ impl Neighbour {
     #[doc(hidden)]
     #[must_use]
     pub fn probe(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Vec<u8>> {
-        let request = Self {
+        let mut frame = Self::request(group, ip)?.to_frame().ok()?;
+        *frame.first_chunk_mut()? = mac.0;
+        Some(frame)
+    }
+
+    /// The node's ARP request or NS for `ip`; `None` if the node has no address of that family.
+    pub(crate) fn request(group: &BridgeGroup, ip: IpAddr) -> Option<Self> {
+        Some(Self {
             message: match ip {
                 IpAddr::V4(_) => Message::ArpRequest,
                 IpAddr::V6(_) => Message::NeighborSolicitation,
@@ -85,10 +92,7 @@ impl Neighbour {
             node_mac: group.bridge_mac,
             to: ip,
             vlan: group.gateway_vlan,
-        };
-        let mut frame = request.to_frame().ok()?;
-        *frame.first_chunk_mut()? = mac.0;
-        Some(frame)
+        })
     }
 
     /// The frame with `mac` as its only receiver. An NS then goes to its target's address, as in neighbour

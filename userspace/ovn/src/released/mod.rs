@@ -4,6 +4,7 @@
 mod any_cause;
 pub mod incidents;
 mod mirror_mode;
+mod probe_rounds;
 pub mod relay;
 mod request_drops;
 mod server_clock;
@@ -100,6 +101,7 @@ pub(crate) mod shared_lookup {
 }
 
 pub(crate) mod statics {
+    pub use super::probe_rounds::Step;
     pub use crate::mirroring::writer::{BatchId, Errors, Failure, FailureKind, Guard};
 }
 
@@ -119,6 +121,10 @@ mod methods {
     };
 
     impl Mirror {
+        /// Does nothing: the mirror has no timeouts for probes any more.
+        #[doc(hidden)]
+        pub const fn delay_probes(&mut self, _: Now) {}
+
         /// See [`Self::request`].
         #[deprecated(note = "renamed to `request`")]
         pub fn ask(&mut self, port: &str, ip: IpAddr, is_probe: bool, now: Now) -> Option<Mac> {

@@ -23,6 +23,7 @@ use crate::{
         },
         config::AgentConfig,
         ebpf::drop_support::why_tc_cannot_drop,
+        healing,
         mode::NodeMode,
         model::{Desired, Model},
         steering::{BridgeSteering, Statuses, lasting::Lasting},
@@ -127,6 +128,9 @@ pub(crate) struct AgentStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) shared_lookup: ByBridge<shared_lookup::Status>,
+    /// The healing of stale MACs, by bridge.
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) healing: BTreeMap<Arc<str>, healing::Status>,
 }
 
 /// A value for each bridge; `None` on the host of a DPU, and from an older agent.

@@ -15,6 +15,7 @@ use prometheus_client::{
 
 use super::agent_status::AgentStatus;
 use crate::agent::bindings::resolvers;
+use crate::agent::healing;
 #[cfg(not(without_released))]
 pub use crate::released::metrics::*;
 
@@ -176,6 +177,21 @@ const REDIRECTS_SKIPPED: Metric = counter(
     &["bridge"],
     "Announcements of another MAC that got no redirect: the address flaps, a limit is reached, or a MAC is not a host's",
 );
+const HEALING: Metric = gauge(
+    "neighsteer_healing",
+    &["bridge"],
+    "1 while the agent heals stale MACs: healing is on, not paused, and the uplink gives evidence",
+);
+const HEALING_REPAIRS: Metric = counter(
+    "neighsteer_healing_repairs",
+    &["bridge", "kind"],
+    "Stale MACs that the agent has healed. The kind is `neighbor` or `egress-ip`",
+);
+const HEALING_FRAMES: Metric = counter(
+    "neighsteer_healing_frames",
+    &["bridge", "kind"],
+    "The agent's own ARP and NDP frames. The kind is `probe` (to one MAC), `request` (to all hosts) or `announcement`",
+);
 const RESOLVER_LEASE: Metric = gauge(
     "neighsteer_resolver_lease",
     &["bridge"],
@@ -245,6 +261,9 @@ pub const METRICS: &[Metric] = &[
     REDIRECTS,
     REDIRECTS_STARTED,
     REDIRECTS_SKIPPED,
+    HEALING,
+    HEALING_REPAIRS,
+    HEALING_FRAMES,
     MEMORY,
     CPU,
     RESOLVER_LEASE,
@@ -312,6 +331,9 @@ impl Samples {
             samples.add(REDIRECTS_STARTED, bridge, redirects.started as f64);
             samples.add(REDIRECTS_SKIPPED, bridge, redirects.skipped as f64);
         }
+        for (bridge, healing) in &status.healing {
+            samples.add_healing(bridge, healing);
+        }
         for (bridge, resolver) in status.resolver.iter().flatten() {
             samples.add_resolver(bridge, resolver);
         }
@@ -320,6 +342,23 @@ impl Samples {
             samples.add(MEMORY, [], memory);
         }
         samples
+    }
+
+    fn add_healing(&mut self, bridge: &str, status: &healing::Status) {
+        self.add(
+            HEALING,
+            [bridge],
+            f64::from(status.state == healing::State::Active),
+        );
+        for (metric, kind, count) in [
+            (HEALING_REPAIRS, "neighbor", status.neighbor_repairs),
+            (HEALING_REPAIRS, "egress-ip", status.egress_ip_repairs),
+            (HEALING_FRAMES, "probe", status.probes),
+            (HEALING_FRAMES, "request", status.requests),
+            (HEALING_FRAMES, "announcement", status.announcements),
+        ] {
+            self.add(metric, [bridge, kind], count as f64);
+        }
     }
 
     /// Adds the metrics of one bridge's resolver.

@@ -193,7 +193,7 @@ impl NodeBindings {
         }
     }
 
-    /// Waits for a change of the Node objects or the lock, a due probe, or the end of a transaction, probe or survey,
+    /// Waits for a change of the Node objects or the lock, a due probe, or the end of a transaction or survey,
     /// whose result it applies. Returns whether to call `plan` again. Cancel-safe.
     ///
     /// # Errors
@@ -205,9 +205,7 @@ impl NodeBindings {
                 self.rows.settle(done);
                 Ok(false)
             }
-            moved = self.probes.next() => {
-                Ok(moved.inspect(|ip| self.rows.expedite(*ip)).is_some())
-            }
+            () = self.probes.due() => Ok(false),
             Some(ended) = self.survey.join_next() => {
                 let Ok(Some(found)) = ended.map_err(pass_on_panic) else {
                     return Ok(false);

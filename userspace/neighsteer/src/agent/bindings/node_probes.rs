@@ -1,43 +1,42 @@
-//! Sends the probes of nodes whose address another MAC claims. [`Failovers`] decides.
-//!
-//! Replies are read from the eBPF program's map, and not from packet-ins: those are metered, so a forger could hide
-//! the node's reply in a flood.
+//! Passes the MACs that claim a node's address to the prober, one after the other. [`Failovers`] decides.
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{mem, net::IpAddr, sync::Arc};
 
-use anyhow::Context as _;
-use tokio::{
-    task::{JoinSet, spawn_blocking},
-    time::{sleep, sleep_until},
-};
+use tokio::time::sleep_until;
 
 use crate::{
-    agent::{
-        clock::Clock,
-        config::AgentConfig,
-        errors::chain,
-        tasks::{if_any, pass_on_panic},
-    },
-    datapath::read::{answered, now_ns},
-    frames::Neighbour,
-    ids::{Mac, OfPort},
-    openflow::Switch,
-    statics::{Failovers, Probe, Step, WantedBindings},
-    topology::{BridgeGroup, Topology},
+    agent::{clock::Clock, config::AgentConfig, tasks::if_any},
+    ids::Mac,
+    statics::{Failovers, Probe, WantedBindings},
 };
-
-/// How long a bridge may take for a packet-out.
-const PACKET_OUT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The running probes of nodes, and the MACs that finished probes have found.
 #[derive(Debug)]
 pub(crate) struct Probes {
     pub(crate) failovers: Failovers,
     clock: Clock,
-    switch: Switch,
-    /// `None` without an eBPF program: then no reply is seen, and nothing is probed.
-    bpffs: Option<PathBuf>,
-    tasks: JoinSet<(Probe, anyhow::Result<Option<Mac>>)>,
+    /// Without an eBPF program nothing is probed. Packet-ins are metered, so a forger could hide a node's reply in a flood.
+    has_program: bool,
+    running: Vec<Running>,
+}
+
+#[derive(Debug)]
+struct Running {
+    probe: Probe,
+    /// How many of the probe's MACs are unreachable.
+    failures: usize,
+    /// Whether the prober has been given the next MAC.
+    is_requested: bool,
+}
+
+impl Running {
+    fn mac(&self) -> Option<Mac> {
+        self.probe.macs.get(self.failures).copied()
+    }
+
+    fn awaits(&self, bridge: &str, ip: IpAddr, mac: Mac) -> bool {
+        *self.probe.bridge == *bridge && self.probe.ip == ip && self.mac() == Some(mac)
+    }
 }
 
 impl Probes {
@@ -45,10 +44,8 @@ impl Probes {
         Self {
             failovers: Failovers::default(),
             clock,
-            switch: Switch::new(&config.connection.ovs_run_directory)
-                .with_timeout(PACKET_OUT_TIMEOUT),
-            bpffs: config.hook.map(|_| config.bpffs.clone()),
-            tasks: JoinSet::new(),
+            has_program: config.hook.is_some(),
+            running: Vec::new(),
         }
     }
 
@@ -59,8 +56,16 @@ impl Probes {
         wanted: &WantedBindings,
         has_rows: impl Fn(&str) -> bool,
     ) -> WantedBindings {
-        let is_watched = |bridge: &str| self.bpffs.is_some() && has_rows(bridge);
-        self.failovers.plan(wanted, is_watched, self.clock.now().at)
+        let is_watched = |bridge: &str| self.has_program && has_rows(bridge);
+        let wanted = self.failovers.plan(wanted, is_watched, self.clock.now().at);
+        self.running.retain(|Running { probe, .. }| {
+            let is_wanted = self.failovers.mac(&probe.bridge, probe.ip).is_some();
+            if !is_wanted {
+                self.failovers.settle(probe, None);
+            }
+            is_wanted
+        });
+        wanted
     }
 
     /// Records that a frame has just claimed `ip` for `mac`.
@@ -68,109 +73,72 @@ impl Probes {
         self.failovers.claim(bridge, ip, mac, self.clock.now().at);
     }
 
-    /// Starts the probes that are due.
-    pub(crate) fn pump(&mut self, topology: &Topology) {
+    /// Waits until a probe is due. Cancel-safe.
+    pub(crate) async fn due(&self) {
+        let due = self.failovers.next_deadline();
+        if_any(due.map(|due| sleep_until(self.clock.instant(due).into()))).await;
+    }
+
+    /// The MACs to pass to the prober now, each with its bridge and address.
+    pub(crate) fn take_requests(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
         while let Some(probe) = self.failovers.take_probe(self.clock.now().at) {
-            let known = topology.group(&probe.bridge).zip(self.bpffs.clone());
-            let wire = known.and_then(|(group, bpffs)| Wire::of(group, probe.ip, bpffs));
-            let switch = self.switch.clone();
-            self.tasks.spawn(async move {
-                let winner = match wire {
-                    Some(wire) => Arc::new(wire).run(&switch, &probe).await,
-                    None => Ok(None),
-                };
-                (probe, winner)
+            self.running.push(Running {
+                probe,
+                failures: 0,
+                is_requested: false,
             });
         }
+        let mut requests = Vec::new();
+        for running in &mut self.running {
+            if !mem::replace(&mut running.is_requested, true)
+                && let Some(mac) = running.mac()
+            {
+                requests.push((Arc::clone(&running.probe.bridge), running.probe.ip, mac));
+            }
+        }
+        requests
     }
 
-    /// Waits until a probe ends or is due. Returns the probed address if its rows need another MAC, else `None`.
-    /// Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<IpAddr> {
-        let due = self
-            .failovers
-            .next_deadline()
-            .map(|at| self.clock.instant(at));
-        let ended = tokio::select! {
-            Some(ended) = self.tasks.join_next() => ended,
-            () = if_any(due.map(|due| sleep_until(due.into()))) => return None,
-        };
-        let (probe, winner) = ended.map_err(pass_on_panic).ok()?;
-        let (bridge, ip) = (&probe.bridge, probe.ip);
-        let winner = winner.unwrap_or_else(|error| {
-            // `status` says why a bridge does not answer, or nothing is attached.
-            tracing::debug!(%bridge, %ip, error = %chain(&*error), "cannot probe a node");
-            None
+    /// Makes [`take_requests`](Self::take_requests) return the running probes again, because a prober may have lost them.
+    pub(crate) fn request_again(&mut self) {
+        for running in &mut self.running {
+            running.is_requested = false;
+        }
+    }
+
+    /// Whether a probe waits for the result for this MAC.
+    pub(crate) fn awaits(&self, bridge: &str, ip: IpAddr, mac: Mac) -> bool {
+        self.running
+            .iter()
+            .any(|running| running.awaits(bridge, ip, mac))
+    }
+
+    /// Applies the prober's result for a MAC. Returns whether the rows of `ip` need another MAC.
+    pub(crate) fn settle(
+        &mut self,
+        bridge: &str,
+        ip: IpAddr,
+        mac: Mac,
+        is_reachable: bool,
+    ) -> bool {
+        let mut is_changed = false;
+        self.running.retain_mut(|running| {
+            if !running.awaits(bridge, ip, mac) {
+                return true;
+            }
+            if !is_reachable {
+                running.failures += 1;
+                running.is_requested = false;
+                if running.mac().is_some() {
+                    return true;
+                }
+            }
+            is_changed |= self.failovers.settle(&running.probe, running.mac());
+            false
         });
-        let is_changed = self.failovers.settle(&probe, winner);
-        if let Some(mac) = winner.filter(|_| is_changed) {
+        if is_changed && is_reachable {
             tracing::info!(%bridge, %ip, %mac, "static bindings follow the MAC that answers for a node");
         }
-        is_changed.then_some(ip)
-    }
-}
-
-/// What probing one address needs: the ARP request or NS, the uplink to send it on, and the interfaces whose eBPF
-/// programs count the replies.
-struct Wire {
-    uplink: OfPort,
-    interfaces: Vec<Arc<str>>,
-    /// The VLAN of the replies on these interfaces.
-    vlan: u16,
-    bpffs: PathBuf,
-    request: Vec<u8>,
-}
-
-impl Wire {
-    /// The way to probe `ip` on a group's bridge; `None` if this node has no address of that IP
-    /// family.
-    fn of(group: &BridgeGroup, ip: IpAddr, bpffs: PathBuf) -> Option<Self> {
-        Some(Self {
-            uplink: group.uplink.ofport,
-            interfaces: group.counted_interfaces().cloned().collect(),
-            vlan: group.wire_vlan().unwrap_or_default(),
-            bpffs,
-            request: Neighbour::probe(group, ip, Mac::BROADCAST)?,
-        })
-    }
-
-    /// Runs the rounds of a probe. Returns the MAC that has the address, or `None` if none has
-    /// answered.
-    async fn run(self: Arc<Self>, switch: &Switch, probe: &Probe) -> anyhow::Result<Option<Mac>> {
-        let (request, since) = (&self.request, now_ns());
-        let unicast =
-            |to: Mac| Vec::from_iter(to.0.into_iter().chain(request.iter().copied().skip(6)));
-        // Nothing is sent if no reply could be seen.
-        let mut replies = self.replies(probe, since).await?;
-        let mut rounds = 0;
-        loop {
-            let frames: Vec<_> = match probe.step(rounds, &replies) {
-                Step::Done(winner) => return Ok(winner),
-                Step::Send(macs) => macs.into_iter().map(unicast).collect(),
-            };
-            switch.output(&probe.bridge, self.uplink, &frames).await?;
-            sleep(Duration::from_millis(Probe::ROUND_MS)).await;
-            // The map may evict an entry between two rounds.
-            replies.extend(self.replies(probe, since).await?);
-            rounds += 1;
-        }
-    }
-
-    async fn replies(self: &Arc<Self>, probe: &Probe, since_ns: u64) -> anyhow::Result<Vec<Mac>> {
-        let (wire, macs) = (Arc::clone(self), probe.macs.clone());
-        let target = (self.vlan, probe.ip);
-        let read = move || {
-            let read =
-                |interface: &Arc<str>| answered(interface, &wire.bpffs, target, &macs, since_ns);
-            let replies = wire.interfaces.iter().map(read);
-            replies.collect::<Result<Vec<_>, _>>()
-        };
-        let replies = spawn_blocking(read).await?;
-        let replies = replies.context("cannot read the eBPF program's count of replies")?;
-        anyhow::ensure!(
-            !replies.is_empty(),
-            "no eBPF program counts this bridge's frames"
-        );
-        Ok(replies.concat())
+        is_changed
     }
 }

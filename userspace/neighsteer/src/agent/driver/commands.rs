@@ -58,7 +58,7 @@ impl Driver {
                         .collect(),
                 })?
             }
-            Command::Events(number) => serde_json::to_value(self.neighbours.events(number))?,
+            Command::Events(number) => serde_json::to_value(self.neighbours.logged_events(number))?,
             Command::Rates => serde_json::to_value(&self.neighbours.rates)?,
             Command::Metrics => {
                 let mut samples = Samples::of(&self.status());
@@ -121,6 +121,7 @@ impl Driver {
             need: Some(self.neighbours.node_checks.needs.verdicts()),
             lasting_flows: Some(self.losses.verdicts(&steering, is_lasting, Instant::now())),
             shared_lookup: Some(lookups),
+            healing: self.healing_status(),
             suspended: suspended
                 .map(|(bridge, reason)| (Arc::clone(bridge), reason.to_string()))
                 .collect(),
@@ -134,9 +135,9 @@ impl Driver {
 pub(super) fn log_pause(paused: bool) {
     if paused {
         tracing::warn!(
-            "paused: the agent removes its flows, and those of its no-flood flags and FDB entries that ovnkube-node does not need, and mirrors nothing until `neighsteer resume`"
+            "paused: the agent removes its flows, and those of its no-flood flags and FDB entries that ovnkube-node does not need, and neither mirrors nor heals until `neighsteer resume`"
         );
     } else {
-        tracing::info!("resumed: the agent steers and mirrors again if it has --steer");
+        tracing::info!("resumed: the agent steers and heals again, as far as its settings say so");
     }
 }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod databases;
+mod healing;
 mod host;
 mod monitor;
 mod nodes;
@@ -35,6 +36,7 @@ use super::{
     db::connect::Databases,
     dpu::representors::HostSide,
     ebpf::attach::Attachments,
+    healing::{Healers, RepairLog},
     model::Model,
     monitor::Neighbours,
     process::{lock, watchdog::Activity},
@@ -74,6 +76,8 @@ struct Driver {
     reporter: Option<Reporter>,
     resolvers: Resolvers,
     redirector: Redirector,
+    healers: Healers,
+    repairs: RepairLog,
     /// The routes of the gateway routers, for the redirects and the incidents.
     routing: Routing,
     scans: Scans,
@@ -125,6 +129,7 @@ impl Driver {
                 }
                 event = self.resolvers.next() => self.resolver_event(event),
                 () = self.redirector.due() => self.update_redirects(None),
+                () = self.healers.ready() => {}
                 done = if_any(self.mirrors.as_mut().map(Mirrors::finished)) => {
                     if let Some(mirrors) = &mut self.mirrors {
                         mirrors.settle(done);
@@ -144,7 +149,10 @@ impl Driver {
                     self.host_read();
                 }
                 () = if_any(due.map(|due| sleep_until(due.into()))) => {}
-                Some(outcome) = self.attachments.finished() => self.attachments.note(outcome),
+                Some(outcome) = self.attachments.finished() => {
+                    self.attachments.note(outcome);
+                    self.serve_healers();
+                }
                 () = self.neighbours.ready() => self.update_monitor(),
                 due = self.scans.due() => {
                     due?;
@@ -167,10 +175,11 @@ impl Driver {
     }
 
     /// Runs after each event: updates the resolvers, reconciles if the static bindings need a new plan, and sends the
-    /// transactions and node probes that are due.
+    /// transactions and probes that are due.
     fn pump(&mut self) {
         let _activity = Activity::begin("making transactions");
         self.update_suspension();
+        self.run_healers();
         self.update_resolvers();
         self.update_lookup_groups();
         if let Some(mirrors) = &mut self.mirrors {
@@ -181,7 +190,6 @@ impl Driver {
         }
         if let Some(nodes) = &mut self.nodes {
             nodes.rows.pump();
-            nodes.probes.pump(self.model.topology());
         }
     }
 }

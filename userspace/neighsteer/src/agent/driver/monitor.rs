@@ -19,6 +19,7 @@ impl Driver {
             self.neighbours.note_probe(&probe);
         }
         self.neighbours.redirects = self.redirector.status();
+        self.hold_back_incidents();
         let topology = self.model.topology();
         let known = Known {
             topology,

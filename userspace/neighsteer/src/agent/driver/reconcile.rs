@@ -111,6 +111,7 @@ impl Driver {
             self.desired.send_replace(Arc::new(wanted));
         }
         self.duties = duties;
+        self.serve_healers();
         self.serve_lookup();
         self.apply_lookup_report();
         self.choose_redirected_bridges();

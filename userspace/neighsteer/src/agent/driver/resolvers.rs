@@ -17,6 +17,7 @@ impl Driver {
             ResolverEvent::Connection => self.reconcile(),
             ResolverEvent::Report(bridge, report) => {
                 self.mirror_report(&bridge, &report);
+                self.healers.note_replies(&bridge, report.replies());
                 let mirror = (self.mirrors.as_ref()).and_then(|all| all.of_bridge(&bridge));
                 let mut announcements = report.announcements();
                 announcements.retain(|frame| mirror.is_none_or(|mirror| !mirror.rejects(frame)));
@@ -68,31 +69,11 @@ impl Driver {
         }
     }
 
-    /// Sends the probes that are due. A probe that waits in a busy ovs-vswitchd does not time out.
-    fn send_probes(&mut self) {
-        let Some(mirrors) = &mut self.mirrors else {
-            return;
-        };
-        let now = mirrors.now();
-        for (bridge, mirror) in mirrors.iter_mut() {
-            if self.resolvers.has_unsent_probes(bridge) {
-                mirror.delay_probes(now);
-                continue;
-            }
-            let probes = mirror.take_probes(now);
-            if !probes.is_empty() {
-                self.resolvers.probe(bridge, &probes);
-            }
-        }
-    }
-
-    /// Passes the resolvers the sources' new bindings that followers wait for and the probes that are due, and updates
-    /// the resolvers' leases.
+    /// Passes the resolvers the sources' new bindings that followers wait for, and updates the resolvers' leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
             (self.resolvers).row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
-        self.send_probes();
         self.resolvers.set_managers(&self.managers.borrow());
         let steering = self.steering.borrow();
         let can_write = self.mirrors.as_ref().is_some_and(Mirrors::can_write);

@@ -29,6 +29,7 @@ use crate::{
             representors::{self, HostSide},
         },
         ebpf::{attach::Attachments, drop_support::warn_if_tc_cannot_drop},
+        healing::{Healers, RepairLog},
         mode::NodeMode,
         model::Model,
         monitor::Neighbours,
@@ -132,6 +133,7 @@ pub(crate) async fn run_with(
     let clock = Clock::start();
     let resolvers = Resolvers::start(&switch).context("cannot start the resolver's thread")?;
     let redirector = Redirector::new(&switch, clock.clone());
+    let healers = Healers::new(&switch, clock.clone());
     let lookup = SharedLookup::start(switch.clone(), clock.clone());
     let duties = duties_of(&model, &config, &state, &Statuses::new());
     let wanted = desired_of(&model, &duties, &Suspended::new());
@@ -187,6 +189,8 @@ pub(crate) async fn run_with(
         reporter,
         resolvers,
         redirector,
+        healers,
+        repairs: RepairLog::default(),
         attachments,
         desired,
         steering,

@@ -81,6 +81,7 @@ impl Neighbours {
             found
         }));
         self.unrepaired = unrepaired;
+        findings.retain(|finding| !self.may_heal(finding));
         let mut meters = std::mem::take(&mut self.meters);
         findings.extend(meters.assess(&Vec::from_iter(self.inspections(known)), &findings));
         self.meters = meters;

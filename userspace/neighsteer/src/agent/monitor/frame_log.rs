@@ -1,7 +1,8 @@
-//! The last ARP and NDP events: first frames of a neighbour, frames that failed a check, and redirects.
+//! The last ARP and NDP events: first frames of a neighbour, frames that failed a check, redirects and repairs.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Deref, sync::Arc};
 
+use neighsteer_ovn::healing::Repair;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -30,7 +31,7 @@ pub struct KeptEvent {
     /// The frame's direction: `ingress` into the node, `egress` out of it.
     #[serde(deserialize_with = "word::one")]
     pub direction: Word,
-    /// The kind of frame, such as `arp-reply`; or `redirect-start` or `redirect-end`.
+    /// The kind of frame, such as `arp-reply`; or `redirect-start`, `redirect-end` or `repair`.
     #[serde(deserialize_with = "word::one")]
     pub kind: Word,
     /// The classifier's decision: what steering flows would do with the frame, whether or not they are installed.
@@ -51,10 +52,29 @@ pub struct KeptEvent {
     pub redirect: Option<redirect::Event>,
 }
 
-/// The last [`MAX_EVENTS`] entries of `neighsteer events`: reported frames, and starts and ends of redirects.
+/// An entry of `neighsteer events`. [`KeptEvent`] is released, and can get no further field.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LoggedEvent {
+    #[serde(flatten)]
+    pub(crate) event: KeptEvent,
+    /// The healing of a stale MAC. Such an event has no frame.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) repair: Option<Repair>,
+}
+
+impl Deref for LoggedEvent {
+    type Target = KeptEvent;
+
+    fn deref(&self) -> &KeptEvent {
+        &self.event
+    }
+}
+
+/// The last [`MAX_EVENTS`] entries of `neighsteer events`.
 #[derive(Debug, Default)]
 pub(super) struct Events {
-    kept: VecDeque<KeptEvent>,
+    kept: VecDeque<LoggedEvent>,
     last: u64,
 }
 
@@ -98,19 +118,31 @@ impl Events {
         });
     }
 
-    fn push(&mut self, event: KeptEvent) {
+    /// Stores a repair.
+    pub(super) fn take_repair(&mut self, bridge: Arc<str>, repair: Repair, now: Now) {
+        let logged = self.push(KeptEvent {
+            at_ms: now.wall_ms,
+            bridge,
+            kind: "repair",
+            ..KeptEvent::default()
+        });
+        logged.repair = Some(repair);
+    }
+
+    fn push(&mut self, mut event: KeptEvent) -> &mut LoggedEvent {
         self.last += 1;
         if self.kept.len() >= MAX_EVENTS {
             self.kept.pop_front();
         }
-        self.kept.push_back(KeptEvent {
-            number: self.last,
-            ..event
-        });
+        event.number = self.last;
+        self.kept.push_back_mut(LoggedEvent {
+            event,
+            repair: None,
+        })
     }
 
     /// The events whose sequence number is above `number`.
-    pub(super) fn after(&self, number: u64) -> impl Iterator<Item = &KeptEvent> {
+    pub(super) fn after(&self, number: u64) -> impl Iterator<Item = &LoggedEvent> {
         let first = self.kept.partition_point(|event| event.number <= number);
         self.kept.range(first..)
     }

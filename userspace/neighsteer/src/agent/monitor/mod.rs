@@ -7,6 +7,7 @@ mod entries;
 mod findings;
 mod flow_check;
 pub(crate) mod frame_log;
+mod healing;
 mod host_interfaces;
 mod incident_log;
 pub(crate) mod kernel;
@@ -20,7 +21,11 @@ mod services;
 mod southbound;
 pub(crate) mod switch;
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use neighsteer_ovn::node_checks::{Budget, Daemon, Read, Urgency, not_mirrored};
 
@@ -121,6 +126,8 @@ pub struct Neighbours {
     unrepaired: BTreeMap<Arc<str>, Unrepaired>,
     /// The status of each bridge's redirects, as of this update.
     pub(super) redirects: BTreeMap<String, redirect::Status>,
+    /// The addresses that are being healed, each with its bridge, as of this update.
+    pub(super) healing: BTreeSet<(Arc<str>, IpAddr)>,
     pub(super) incidents: Incidents,
     log: IncidentLog,
     events: Events,
@@ -151,6 +158,7 @@ impl Neighbours {
             unrepaired: BTreeMap::new(),
             missed: Missed::new(),
             redirects: BTreeMap::new(),
+            healing: BTreeSet::new(),
             incidents: Incidents::default(),
             log: IncidentLog::default(),
             events: Events::default(),
@@ -393,7 +401,10 @@ impl Neighbours {
     /// The stored ARP and NDP events whose number is above `number`.
     #[must_use]
     pub fn events(&self, number: u64) -> Vec<&KeptEvent> {
-        self.events.after(number).collect()
+        self.events
+            .after(number)
+            .map(|logged| &logged.event)
+            .collect()
     }
 
     /// Adds the start or end of a redirect to the events.

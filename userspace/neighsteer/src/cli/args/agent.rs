@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use clap::builder::RangedU64ValueParser as Ranged;
+use clap::builder::{RangedU64ValueParser as Ranged, Resettable};
 use neighsteer_common::Validate;
 
 use super::{
@@ -28,6 +28,10 @@ use crate::{
 pub struct AgentSettings {
     #[command(flatten)]
     gates: GateArgs,
+    /// Heal stale MACs: probe a neighbour from which nothing comes back, and announce an EgressIP to which nothing comes
+    /// back. Without --steer, this writes no flow and no row [default: on if the agent steers]
+    #[arg(long, env = "NEIGHSTEER_HEAL", switch(), default_value = Resettable::Reset, help_heading = "Feature gates")]
+    heal: Option<bool>,
     /// overlay: install steering flows above those of ovnkube-node. complete: install all ARP and NDP flows,
     /// for bridges without a manager
     #[arg(
@@ -253,6 +257,7 @@ impl AgentSettings {
         );
         let gates = self
             .gates()?
+            .with_healing(self.heal)
             .with_lasting_flows(!self.no_lasting_flows)
             .with_shared_lookup(!self.mirror.no_shared_lookup)
             .with_mirror_grace(self.mirror.mirror_grace);
@@ -305,6 +310,28 @@ mod tests {
     struct Agent {
         #[command(flatten)]
         settings: AgentSettings,
+    }
+
+    #[test]
+    fn healing_follows_steering_unless_its_flag_is_set() {
+        for (flags, is_on) in [
+            ("", false),
+            ("--heal", true),
+            ("--steer", true),
+            (
+                "--enable-network-segmentation --disable-udn-arp-ndp-flood",
+                true,
+            ),
+            ("--steer --heal=false", false),
+            ("--steer=false --heal", true),
+        ] {
+            let args = Agent::parse_from(format!("agent {flags}").split_whitespace());
+            assert_eq!(
+                args.settings.config().unwrap().gates.healing(),
+                is_on,
+                "{flags}"
+            );
+        }
     }
 
     #[test]

@@ -38,6 +38,11 @@ pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     (is_gate && matches.value_source(STEER) >= matches.value_source(id)).then_some(steers)
 }
 
+/// Whether the agent steers, which is also the default of `--heal`.
+pub(crate) fn steers(matches: &ArgMatches) -> bool {
+    set_by_steer(matches, STEERING).unwrap_or_else(|| matches.get_flag(STEERING))
+}
+
 /// The default of `--node-bindings`: `static` if `--disable-udn-arp-ndp-flood` is on and `--steer` is unset, so that an
 /// upgrade keeps an earlier release's static bindings. Otherwise `asked`.
 pub(crate) fn default_node_bindings(matches: &ArgMatches) -> Strategy {

@@ -13,8 +13,9 @@ use super::{
 };
 
 /// The settings that `-h` shows for a command that has all of the agent's.
-const COMMON_SETTINGS: [&str; 8] = [
+const COMMON_SETTINGS: [&str; 9] = [
     "config",
+    "heal",
     "steer",
     "nodes",
     "kubeconfig",

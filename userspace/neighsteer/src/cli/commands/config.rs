@@ -101,8 +101,10 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
         .or_else(|| typed::<u64>(given, id))
         .or_else(|| typed::<Strategy>(given, id))
         .or(values)
-        .or_else(|| {
-            (id == "node_bindings").then(|| gates::default_node_bindings(given).to_string())
+        .or_else(|| match id {
+            "node_bindings" => Some(gates::default_node_bindings(given).to_string()),
+            "heal" => Some(gates::steers(given).to_string()),
+            _ => None,
         });
     let from = match given.value_source(id) {
         Some(ValueSource::CommandLine) => "command line".to_owned(),

@@ -10,7 +10,7 @@ use super::classify::addresses::Addresses;
 use crate::{
     agent::{
         api::socket::{Command, request_as},
-        monitor::frame_log::KeptEvent,
+        monitor::frame_log::LoggedEvent,
     },
     cli::{
         args::connection::StateArgs,
@@ -27,8 +27,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// The flags of `neighsteer events`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An event is the first frame of a host with a given address and MAC, a frame that fails a check, or the
-start or end of a redirect after a failover. The agent keeps the last 2,000.
+An event is the first frame of a host with a given address and MAC, a frame that fails a check, the repair
+of a stale MAC, or the start or end of a redirect after a failover. The agent keeps the last 2,000.
 
 Examples:
   neighsteer events
@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     let mut stop = pin!(signals::ended_or_stdout_closed()?);
     let mut last = 0;
     loop {
-        let events: Vec<Answer<KeptEvent>> =
+        let events: Vec<Answer<LoggedEvent>> =
             request_as(&args.state.state_dir, Command::Events(last)).await?;
         for event in &events {
             last = event.number;
@@ -78,13 +78,12 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     }
 }
 
-/// Writes an event's frame to a pcapng file, with the event's line of text as the comment. Skips a failover redirect.
+/// Writes an event's frame to a pcapng file, with the event's line of text as the comment. Skips an event without a frame.
 pub(super) fn write_frame(
     file: &mut Pcapng<impl std::io::Write>,
-    event: &KeptEvent,
+    event: &LoggedEvent,
 ) -> std::io::Result<()> {
-    // A redirect is an event without a frame.
-    if event.redirect.is_some() {
+    if event.redirect.is_some() || event.repair.is_some() {
         return Ok(());
     }
     let (bytes, text) = describe(event);
@@ -94,7 +93,7 @@ pub(super) fn write_frame(
 }
 
 /// Returns an event's frame as bytes, and the event's line of text.
-fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
+fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     let digits = event.frame.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Vec<u8> = digits.map_while(byte).collect();
@@ -106,6 +105,9 @@ fn describe(event: &KeptEvent) -> (Vec<u8>, String) {
             bytes,
             format!("{at} on {} {}: {redirect}", event.bridge, event.kind),
         );
+    }
+    if let Some(repair) = &event.repair {
+        return (bytes, format!("{at} on {} repair: {repair}", event.bridge));
     }
     let (interface, kind, decision) = (&event.interface, event.kind, event.decision);
     let way = match event.direction {

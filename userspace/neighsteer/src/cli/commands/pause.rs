@@ -28,8 +28,8 @@ const POLL: Duration = Duration::from_millis(20);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A paused agent removes its flows, meters and scan limits, the static bindings of node IPs, and the no-flood flags and
-FDB entries that only it needs. It mirrors nothing. The eBPF program keeps counting. The agent stays paused when it
-restarts, until `resume` or a reboot of the node.
+FDB entries that only it needs. It neither mirrors nor heals. The eBPF program keeps counting. The agent stays
+paused when it restarts, until `resume` or a reboot of the node.
 
 Both commands wait up to 15 seconds for the change to take effect. The exit code is 1 if it has not.
 

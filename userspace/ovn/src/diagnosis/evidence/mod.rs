@@ -25,7 +25,6 @@ pub(super) use self::{
     dispute::{Dispute, DisputeKind},
     neighbor_table::MAX_NEIGHBOURS,
     node_objects::{disagreements, is_link_local},
-    reply_balance::are_forwarders,
     request_table::{RETRY_MS, Series, Target},
     router_bindings::BindingIndex,
 };
@@ -44,3 +43,4 @@ pub use self::{
     router_bindings::{BindingTable, Bindings},
     uplink_counts::{InterfaceSenders, UplinkCounts},
 };
+pub(super) use crate::model::gateway::known_macs::are_forwarders;

@@ -7,10 +7,10 @@ use std::{
 };
 
 use super::{
-    Claim, SenderCounts,
+    Claim, SenderCounts, are_forwarders,
     claim::RECENT_MS,
     dispute::{Broadcast, Dispute, DisputeKind, SETTLED_MS},
-    reply_balance::{Replies, are_forwarders},
+    reply_balance::Replies,
 };
 use crate::{base::time::Millis, ids::Mac};
 

@@ -8,6 +8,7 @@ use super::{Claim, RequestCounts, VlanAddress};
 use crate::{
     base::time::Millis,
     ids::Mac,
+    model::gateway::known_macs::are_forwarders,
     model::gateway::{Form, Received},
 };
 
@@ -20,8 +21,6 @@ const PROMPT_MS: u64 = 100;
 const REQUESTS_PER_SURPLUS: u64 = 4;
 /// Maximum number of pairs of MAC and interface whose replies a probe counts.
 const MAX_REPLIERS: usize = 16;
-/// The prefixes of the virtual MACs of Cisco's GLBP, and of H3C's and HPE's VRRP with load balancing.
-const FORWARDER_PREFIXES: [&[u8]; 2] = [&[0x00, 0x07, 0xb4], &[0x00, 0x0f, 0xe2, 0xff]];
 
 /// How the new ARP replies or NAs for one address compare with this node's requests, in one reading of the eBPF maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,12 +199,4 @@ impl ProbeReplies {
     pub fn is_duplicate(&self) -> bool {
         self.repliers().len() > 1 && self.surplus() > 1
     }
-}
-
-/// Whether two MACs are virtual forwarders of one group of routers that share load.
-pub(crate) fn are_forwarders(Mac(one): Mac, Mac(other): Mac) -> bool {
-    let is_virtual = FORWARDER_PREFIXES
-        .iter()
-        .any(|prefix| one.starts_with(prefix));
-    is_virtual && one.first_chunk::<5>() == other.first_chunk::<5>()
 }

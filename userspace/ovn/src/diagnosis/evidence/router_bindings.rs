@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    ids::Mac,
+    ids::{Mac, OfPort},
     mirroring::mirror::{BindingRow, Mirror, RouterRows, Table},
     model::topology::{BridgeGroup, GatewayRouter},
     ovsdb::Uuid,
@@ -150,6 +150,24 @@ impl<'a> Bindings<'a> {
             Origin::Mirror(mirror) => mirror.table(),
             Origin::Table(table, _) => &table.table,
         }
+    }
+
+    /// The distinct MACs in the rows for an address. These may include rows of another bridge.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn macs(self, address: IpAddr) -> BTreeSet<Mac> {
+        self.table().macs(address)
+    }
+
+    /// The MAC that each router of `group` has for an address, by the router's port on the bridge.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn macs_by_port(self, group: &BridgeGroup, address: IpAddr) -> BTreeMap<OfPort, Mac> {
+        let macs: BTreeMap<_, _> = self.index().macs(address).into_iter().collect();
+        let routers = group.routers();
+        routers
+            .filter_map(|router| Some((router.ofport, *macs.get(&router.external_port)?)))
+            .collect()
     }
 
     /// Builds a lookup by address. This takes a pass over the routers, so build it once for many addresses.

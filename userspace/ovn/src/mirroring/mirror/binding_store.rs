@@ -150,6 +150,11 @@ impl Table {
         rows.map(|(slot, row)| (*slot, row.mac))
     }
 
+    /// The distinct MACs in the rows for a neighbour.
+    pub(crate) fn macs(&self, ip: IpAddr) -> std::collections::BTreeSet<Mac> {
+        self.rows_for(ip).filter_map(|(_, mac)| mac).collect()
+    }
+
     /// The neighbours for which any port has a row.
     pub(crate) fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.rows.ips()

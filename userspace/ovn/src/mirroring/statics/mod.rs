@@ -49,7 +49,7 @@ pub use confirm::Confirmations;
 pub(crate) use keep_or_delete::Known;
 pub use machine::{InTheWay, StaticBindings};
 pub use mark::{Owner, marked_mac, marked_uuid};
-pub use node_failover::{Failover, Failovers, Probe, Step};
+pub use node_failover::{Failover, Failovers, Probe};
 pub use recompute::{in_the_way, recompute};
 pub use static_row::{COLUMNS, StaticRow, TABLE};
 pub use static_settings::{Mode, Settings};

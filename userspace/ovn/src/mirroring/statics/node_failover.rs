@@ -16,10 +16,8 @@ use crate::{base::time::Millis, ids::Mac};
 const HOLD_OFF_MS: u64 = 2_000;
 /// The most probes that run at the same time.
 const MAX_PROBES: usize = 16;
-/// After this many probe rounds without a reply from a node's MAC, another MAC that replies may replace it.
-const SILENT_ROUNDS: u32 = 3;
-/// Rounds after which a probe ends without a result.
-const MAX_ROUNDS: u32 = 5;
+/// About how long a probe without a result takes, ms.
+const PROBE_MS: u64 = 600;
 /// The pauses before a probe without a result is repeated, ms. A bond may announce a MAC before it
 /// answers there.
 const RETRIES_MS: [u64; 5] = [500, 1_000, 2_000, 4_000, 8_000];
@@ -60,8 +58,8 @@ impl Address {
     }
 }
 
-/// Unicast ARP requests or NS for one address, in rounds. Of the `macs` that reply, the first in the list gets the
-/// address, whichever replies sooner.
+/// The MACs to probe for one address, one after the other. The first that replies gets the address. So a claimant gets a
+/// request only once it may win: its reply would put a forged MAC into the source's row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// The bridge.
@@ -72,41 +70,9 @@ pub struct Probe {
     /// claimant's.
     pub macs: Vec<Mac>,
     /// How many of `macs` held the address before the claim.
-    holders: usize,
+    pub(crate) holders: usize,
     claimant: Option<Mac>,
     started: Millis,
-}
-
-/// What a probe does next.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Send a request to each of these MACs, and wait [`Probe::ROUND_MS`].
-    Send(Vec<Mac>),
-    /// The probe has ended, with the MAC that has the address, or with `None` if none has answered.
-    Done(Option<Mac>),
-}
-
-impl Probe {
-    /// How long each round waits for replies, ms.
-    pub const ROUND_MS: u64 = 60;
-
-    /// The next step, after `rounds` rounds in which the MACs in `answered` have replied.
-    #[must_use]
-    pub fn step(&self, rounds: u32, answered: &[Mac]) -> Step {
-        let first = self.macs.iter().position(|mac| answered.contains(mac));
-        if first == Some(0) || (first.is_some() && rounds >= SILENT_ROUNDS) || rounds >= MAX_ROUNDS
-        {
-            return Step::Done(first.and_then(|at| self.macs.get(at).copied()));
-        }
-        // The claimant's reply would put a forged MAC into the source's row: it gets a request only once it may win.
-        let candidates = if rounds + 1 < SILENT_ROUNDS {
-            self.holders
-        } else {
-            self.macs.len()
-        };
-        let silent = first.map_or(candidates, |at| at.min(candidates));
-        Step::Send(self.macs.iter().take(silent).copied().collect())
-    }
 }
 
 /// A node's address that answers at another MAC than its Node object has.
@@ -209,6 +175,14 @@ impl Failovers {
         is_changed
     }
 
+    /// The MAC that the static bindings of an address have, if it is watched.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mac(&self, bridge: &Arc<str>, ip: IpAddr) -> Option<Mac> {
+        let address = self.addresses.get(&(Arc::clone(bridge), ip))?;
+        Some(address.wire.unwrap_or(address.node))
+    }
+
     /// The addresses that are watched, with their bridges.
     pub fn addresses(&self) -> impl Iterator<Item = &(Arc<str>, IpAddr)> {
         self.addresses.keys()
@@ -279,7 +253,7 @@ impl Failovers {
             // A newer claim has a probe of its own.
             let claimant = probe.claimant.filter(|_| address.claimant.is_none());
             if let Some((mac, pause)) = claimant.zip(RETRIES_MS.get(address.retries)) {
-                let ended = probe.started.after(u64::from(MAX_ROUNDS) * Probe::ROUND_MS);
+                let ended = probe.started.after(PROBE_MS);
                 address.retries += 1;
                 address.queue(key, mac, ended.after(*pause), &mut self.waiting);
             }
@@ -324,7 +298,7 @@ mod tests {
         wanted.bridges["breth0"].bindings[&IP.parse().unwrap()]
     }
 
-    /// Claims the address, and runs the probe that is due on a wire with these MACs. Returns its requests.
+    /// Claims the address, and runs the probe that is due on a wire with these MACs. Returns the probed MACs.
     fn claim(failovers: &mut Failovers, mac: Mac, now: u64, alive: &[Mac]) -> Vec<Mac> {
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), mac, Millis(now));
         run(failovers, now, alive)
@@ -332,23 +306,12 @@ mod tests {
 
     /// The same without a claim.
     fn run(failovers: &mut Failovers, now: u64, alive: &[Mac]) -> Vec<Mac> {
-        let (mut sent, mut answered) = (Vec::new(), Vec::new());
         let Some(probe) = failovers.take_probe(Millis(now)) else {
-            return sent;
+            return Vec::new();
         };
-        for round in 0.. {
-            match probe.step(round, &answered) {
-                Step::Send(macs) => {
-                    answered.extend(macs.iter().filter(|mac| alive.contains(mac)));
-                    sent.extend(macs);
-                }
-                Step::Done(winner) => {
-                    failovers.settle(&probe, winner);
-                    break;
-                }
-            }
-        }
-        sent
+        let winner = probe.macs.iter().position(|mac| alive.contains(mac));
+        failovers.settle(&probe, winner.map(|at| probe.macs[at]));
+        probe.macs[..=winner.unwrap_or(probe.macs.len() - 1)].to_vec()
     }
 
     fn started() -> Failovers {
@@ -371,12 +334,12 @@ mod tests {
     fn a_claim_that_is_reported_after_the_probe_of_another_mac_gets_its_own_probe() {
         let mut failovers = started();
         claim(&mut failovers, FORGED, 1, &[]);
-        assert!(!run(&mut failovers, 801, &[MAC_B]).is_empty());
+        assert!(!run(&mut failovers, 1_101, &[MAC_B]).is_empty());
         // The monitor reads a unicast reply only some time after its arrival.
         failovers.claim(&"breth0".into(), IP.parse().unwrap(), MAC_B, Millis(700));
-        run(&mut failovers, 2_801, &[MAC_B]);
+        run(&mut failovers, 3_101, &[MAC_B]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 2_801),
+            planned(&mut failovers, MAC_A, 3_101),
             Wanted::Binding(MAC_B)
         );
     }
@@ -396,10 +359,7 @@ mod tests {
     #[test]
     fn rows_follow_a_mac_that_answers_in_place_of_a_silent_one_and_go_back() {
         let mut failovers = started();
-        assert_eq!(
-            claim(&mut failovers, MAC_B, 1, &[MAC_B]),
-            [MAC_A, MAC_A, MAC_A, MAC_B]
-        );
+        assert_eq!(claim(&mut failovers, MAC_B, 1, &[MAC_B]), [MAC_A, MAC_B]);
         assert_eq!(planned(&mut failovers, MAC_A, 1), Wanted::Binding(MAC_B));
         assert_eq!(failovers.active().count(), 1);
 
@@ -420,11 +380,11 @@ mod tests {
     #[test]
     fn a_claimant_that_does_not_answer_gets_nothing_and_is_probed_five_more_times() {
         let mut failovers = started();
-        assert_eq!(claim(&mut failovers, MAC_B, 1, &[]).len(), 8);
+        assert_eq!(claim(&mut failovers, MAC_B, 1, &[]).len(), 2);
         let retries = (2..60_000).filter(|now| !run(&mut failovers, *now, &[]).is_empty());
         assert_eq!(
             retries.collect::<Vec<_>>(),
-            [801, 2_101, 4_401, 8_701, 17_001]
+            [1_101, 2_701, 5_301, 9_901, 18_501]
         );
         assert_eq!(
             planned(&mut failovers, MAC_A, 60_000),
@@ -439,8 +399,11 @@ mod tests {
     fn rows_follow_a_mac_that_answers_only_some_time_after_its_announcement() {
         let mut failovers = started();
         claim(&mut failovers, MAC_B, 1, &[]);
-        run(&mut failovers, 801, &[MAC_B]);
-        assert_eq!(planned(&mut failovers, MAC_A, 801), Wanted::Binding(MAC_B));
+        run(&mut failovers, 1_101, &[MAC_B]);
+        assert_eq!(
+            planned(&mut failovers, MAC_A, 1_101),
+            Wanted::Binding(MAC_B)
+        );
         assert_eq!(failovers.next_deadline(), None);
     }
 
@@ -448,12 +411,12 @@ mod tests {
     fn a_new_claim_does_not_wait_for_the_backoff_of_an_earlier_one() {
         let mut failovers = started();
         claim(&mut failovers, FORGED, 1, &[]);
-        for now in 2..11_000 {
+        for now in 2..12_000 {
             run(&mut failovers, now, &[]);
         }
-        claim(&mut failovers, MAC_B, 11_000, &[MAC_B]);
+        claim(&mut failovers, MAC_B, 12_000, &[MAC_B]);
         assert_eq!(
-            planned(&mut failovers, MAC_A, 11_000),
+            planned(&mut failovers, MAC_A, 12_000),
             Wanted::Binding(MAC_B)
         );
         assert_eq!(failovers.next_deadline(), None);

@@ -104,7 +104,9 @@ impl Gateway {
         self
     }
 
-    pub(crate) fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    /// The addresses of the bridge's own interface.
+    #[doc(hidden)]
+    pub fn host_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.host_addresses.iter().copied()
     }
 

@@ -176,6 +176,33 @@ impl Routing {
         self.next_hops.iter().copied()
     }
 
+    /// The next hops on a group's external network, except the made-up one of the masquerade subnet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_hops_on(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
+        let on_link = &group.on_link;
+        let hops = self
+            .next_hops()
+            .map(|(hop, _)| hop)
+            .chain(on_link.next_hops());
+        hops.filter(|hop| on_link.contains(*hop) && !on_link.is_masquerade(*hop))
+            .collect()
+    }
+
+    /// The external addresses of the SNAT rules of a group's routers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn snat_addresses(&self, group: &BridgeGroup) -> BTreeSet<IpAddr> {
+        let names: BTreeSet<_> = group.routers().map(|router| &router.name).collect();
+        let routers = self
+            .routes
+            .routers
+            .values()
+            .filter(|router| names.contains(&router.name));
+        let rules = routers.flat_map(|router| self.routes.snat_of(router));
+        rules.map(|rule| rule.outside).collect()
+    }
+
     pub(crate) fn is_next_hop(&self, ip: IpAddr) -> bool {
         self.next_hops
             .range((ip, false)..=(ip, true))

@@ -88,6 +88,16 @@ impl Report {
         self.claims.values().copied().collect()
     }
 
+    /// The senders whose last frame was a unicast reply, which may answer a probe of the agent.
+    #[doc(hidden)]
+    pub fn replies(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
+        let replies = self
+            .claims
+            .values()
+            .filter(|claim| claim.is_unicast_reply());
+        replies.map(Announcement::sender)
+    }
+
     /// The senders whose last frame was no unicast reply, and so answered no probe of the agent.
     pub fn unsolicited(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let claims = self.claims.values();

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use neighsteer_common::backoff::Backoff;
-use neighsteer_ovn::resolver::{PacketOut, Resolver};
+use neighsteer_ovn::resolver::{PacketOut, Resolver, RowEvent};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until},
@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     Status,
-    channels::{Bridge, FromMirror, ResolverEvent, Setup},
+    channels::{Bridge, ResolverEvent, Setup},
     flood_bypasses::Bypasses,
     leases::{Holder, MAX_BACKLOG, RENEW_INTERVAL, is_keeping_up},
     mac_change_reader::Reader,
@@ -58,7 +58,7 @@ pub(super) struct Task {
     bypasses: Bypasses,
     mac_changes: Reader,
     setup: watch::Receiver<Setup>,
-    from_mirror: mpsc::Receiver<FromMirror>,
+    from_mirror: mpsc::Receiver<RowEvent>,
     events: mpsc::Sender<ResolverEvent>,
     status: watch::Sender<Status>,
 }
@@ -67,7 +67,7 @@ impl Task {
     pub(super) fn new(
         switch: &Switch,
         bridge: &Bridge,
-        from_mirror: mpsc::Receiver<FromMirror>,
+        from_mirror: mpsc::Receiver<RowEvent>,
         events: mpsc::Sender<ResolverEvent>,
     ) -> Self {
         let group = Arc::clone(&bridge.setup.borrow().group);
@@ -116,7 +116,6 @@ impl Task {
                     let Err(error) = self.serve(&mut connections).await else {
                         return self.stop(&mut connections).await;
                     };
-                    self.end_probes();
                     self.release_leases().await;
                     tracing::debug!(%bridge, error = %chain(&error), "the OpenFlow connection for packet-ins has ended");
                     last_connected = Instant::now();
@@ -159,14 +158,7 @@ impl Task {
                     self.take_mac_changes(&changes);
                     Vec::new()
                 }
-                Some(event) = self.from_mirror.recv() => match event {
-                    FromMirror::Row(event) => self.resolver.row_event(event, self.clock.now().at),
-                    FromMirror::Probes(probes) => {
-                        self.send(probes, &mut connections.requests)?;
-                        connections.requests.barrier()?;
-                        Vec::new()
-                    }
-                },
+                Some(event) = self.from_mirror.recv() => self.resolver.row_event(event, self.clock.now().at),
                 () = if_any(resend_at.map(sleep_until)) => self.resolver.resend(self.clock.now().at),
                 Ok(permit) = self.events.clone().reserve_owned(), if self.resolver.has_report() => {
                     let report = self.resolver.take_report();
@@ -260,16 +252,7 @@ impl Task {
                 self.take_mac_changes(&changes);
                 self.resolver.ingress(in_port, bytes.into(), now)
             }
-            Input::BarrierReply => {
-                self.end_probes();
-                Vec::new()
-            }
         }
-    }
-
-    fn end_probes(&self) {
-        self.status
-            .send_modify(|status| status.has_unsent_probes = false);
     }
 
     fn take_mac_changes(&mut self, changes: &[MacChange]) {
@@ -305,13 +288,11 @@ impl Task {
     }
 }
 
-/// A packet-in, by the connection that it came on, or the reply to a barrier request.
+/// A packet-in, by the connection that it came on.
 enum Input {
     Request(OfPort, Arc<[u8]>),
     Copy(OfPort, Arc<[u8]>),
     Ingress(FrameCopy),
-    /// ovs-vswitchd has sent the probes.
-    BarrierReply,
 }
 
 impl Connections {
@@ -319,10 +300,7 @@ impl Connections {
     async fn next(&mut self) -> Result<Input, SwitchError> {
         loop {
             let (FrameCopy { in_port, bytes }, is_copy) = tokio::select! {
-                request = self.requests.next_or_barrier() => match request? {
-                    Some(request) => (request, false),
-                    None => return Ok(Input::BarrierReply),
-                },
+                request = self.requests.next() => (request?, false),
                 copy = self.copies.next() => (copy?, true),
                 frame = self.ingress.next() => return Ok(Input::Ingress(frame?)),
             };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use neighsteer_ovn::resolver::{PacketOut, Report, RowEvent};
+use neighsteer_ovn::resolver::{Report, RowEvent};
 use tokio::sync::{mpsc, watch};
 
 use super::resolver_status::Status;
@@ -31,17 +31,10 @@ pub(super) struct Setup {
     pub(super) flows_added: u64,
 }
 
-/// What a bridge's mirror sends to its resolver.
-#[derive(Debug)]
-pub(super) enum FromMirror {
-    Row(RowEvent),
-    Probes(Vec<PacketOut>),
-}
-
 #[derive(Debug)]
 pub(super) struct Bridge {
     /// Dropping this sender ends the bridge's task.
     pub(super) setup: watch::Sender<Setup>,
-    pub(super) from_mirror: mpsc::Sender<FromMirror>,
+    pub(super) from_mirror: mpsc::Sender<RowEvent>,
     pub(super) status: watch::Sender<Status>,
 }

@@ -10,9 +10,9 @@ mod leases;
 mod mac_change_reader;
 mod resolver_status;
 
-use std::{collections::BTreeMap, io, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use neighsteer_ovn::resolver::{PacketOut, RowEvent};
+use neighsteer_ovn::resolver::RowEvent;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -21,7 +21,7 @@ use tokio::{
 
 use self::{
     bridge_task::Task,
-    channels::{Bridge, FromMirror, Setup},
+    channels::{Bridge, Setup},
 };
 pub(crate) use self::{channels::ResolverEvent, resolver_status::Status};
 use crate::{
@@ -29,14 +29,12 @@ use crate::{
         ebpf::attach::Reporting, process::task_thread::TaskThread, steering::Managers,
         tasks::pass_on_panic,
     },
-    frames::Neighbour,
-    ids::Mac,
     openflow::Switch,
     plan::ManagerSigns,
     topology::BridgeGroup,
 };
 
-/// The most `MAC_Binding` events and probes that are queued for one bridge's resolver; further ones are dropped.
+/// The most `MAC_Binding` events that are queued for one bridge's resolver; further ones are dropped.
 const MAX_ROW_EVENTS: usize = 4_096;
 /// How long a bridge may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -128,38 +126,12 @@ impl Resolvers {
         for (_, bridge) in
             bridges.filter(|(name, _)| bridge.is_none_or(|wanted| wanted == &***name))
         {
-            if bridge.from_mirror.try_send(FromMirror::Row(event)).is_err() {
+            if bridge.from_mirror.try_send(event).is_err() {
                 bridge
                     .status
                     .send_modify(|status| status.dropped_row_events += 1);
             }
         }
-    }
-
-    /// Sends a unicast ARP request or NS for each address to its MAC, as the source would. A full queue drops and counts them.
-    pub(crate) fn probe(&self, bridge: &str, neighbours: &[(IpAddr, Mac)]) {
-        let Some(bridge) = self.bridges.get(bridge) else {
-            return;
-        };
-        let group = Arc::clone(&bridge.setup.borrow().group);
-        let probes: Vec<_> = neighbours
-            .iter()
-            .filter_map(|&(ip, mac)| Neighbour::probe(&group, ip, mac))
-            .map(|frame| PacketOut::Request(group.source.ofport, frame.into()))
-            .collect();
-        let count = probes.len() as u64;
-        bridge.status.send_modify(|status| {
-            match bridge.from_mirror.try_send(FromMirror::Probes(probes)) {
-                Ok(()) => status.has_unsent_probes = true,
-                Err(_) => status.dropped_packet_outs += count,
-            }
-        });
-    }
-
-    /// Whether ovs-vswitchd has yet to send the bridge's last probes.
-    pub(crate) fn has_unsent_probes(&self, bridge: &str) -> bool {
-        let bridge = self.bridges.get(bridge);
-        bridge.is_some_and(|bridge| bridge.status.borrow().has_unsent_probes)
     }
 
     /// Updates which requests would reach the followers without steering.

@@ -23,7 +23,4 @@ pub(crate) struct Status {
     /// Whether the bridge has accepted no OpenFlow connection for at least `OUTAGE`.
     #[serde(skip)]
     pub(super) is_down: bool,
-    /// Whether ovs-vswitchd has yet to confirm that it has sent the last probes.
-    #[serde(skip)]
-    pub(super) has_unsent_probes: bool,
 }

@@ -3,6 +3,7 @@
 //!
 //! A helper thread runs one job at a time: an attempt to attach, or a survey of what is attached.
 
+mod path_maps;
 mod reporting;
 mod survey;
 #[cfg(test)]
@@ -21,8 +22,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-pub(crate) use self::reporting::Reporting;
 use self::survey::Survey;
+pub(crate) use self::{path_maps::PathMaps, reporting::Reporting};
 use crate::{
     agent::{config::AgentConfig, ebpf::datapath_status::DatapathStatus, errors::chain},
     datapath::{

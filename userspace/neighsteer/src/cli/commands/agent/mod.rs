@@ -15,8 +15,10 @@ use crate::cli::{
 Examples:
   neighsteer agent
       observe: attach to the uplink of every bridge that gateway routers share, and count
+  neighsteer agent --heal
+      also heal stale MACs, and write no flow and no row
   neighsteer agent --steer
-      steer unicast ARP and NDP to the source, and mirror its bindings to the followers
+      also steer unicast ARP and NDP to the source, and mirror its bindings to the followers
   neighsteer agent --steer --nodes kubernetes --node-bindings static
       also give every follower static bindings of the other nodes
   neighsteer agent --steer --dry-run

@@ -18,7 +18,7 @@ use crate::{
         },
         clock::Clock,
         model::Model,
-        monitor::{frame_log::KeptEvent, kernel},
+        monitor::{frame_log::LoggedEvent, kernel},
     },
     cli::{
         args::parse::Parsed,
@@ -117,7 +117,7 @@ async fn agent(bundle: &mut Bundle, state_dir: &Path) {
 fn pcapng(events: Value) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut file = Pcapng::new(&mut bytes)?;
-    for event in serde_json::from_value::<Vec<KeptEvent>>(events)? {
+    for event in serde_json::from_value::<Vec<LoggedEvent>>(events)? {
         events::write_frame(&mut file, &event)?;
     }
     Ok(bytes)

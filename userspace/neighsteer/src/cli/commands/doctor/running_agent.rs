@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, problems::problems, socket::ControlError},
-        chain,
+        chain, healing,
         process::lock,
         state::StateFile,
     },
@@ -128,6 +128,15 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
         match lookup.state {
             State::Unavailable => report.warn(check, describe_lookup(lookup), advice),
             _ => report.ok(check, describe_lookup(lookup)),
+        }
+    }
+    for (bridge, healing) in &status.healing {
+        let check = format!("healing on {bridge}");
+        if healing.state == healing::State::Unavailable {
+            let advice = "remove that cause, or set --heal=false; `neighsteer why` corrects a stale MAC on demand";
+            report.warn(check, healing.to_string(), advice);
+        } else {
+            report.ok(check, healing.to_string());
         }
     }
     if other_mode.is_none() && !other_gate {

@@ -56,22 +56,51 @@ impl Mirror {
         }
     }
 
-    /// The MACs that are due to get a unicast ARP request or NS, each with its address. Also moves the rows of the
-    /// addresses whose old MAC has not answered.
+    /// The old MACs to probe, each with its address. Pass the results to [`Self::probe_result`].
     #[doc(hidden)]
     pub fn take_probes(&mut self, now: Now) -> Vec<(IpAddr, Mac)> {
         let mut probes = Vec::new();
         while let Some(ip) = self.macs.timers.pop(now.at) {
             self.mac_event(ip, MacEvent::Timeout, now);
-            probes.extend(self.macs.probed(ip).map(|mac| (ip, mac)));
+            probes.extend(self.macs.request_probe(ip, now.at).map(|mac| (ip, mac)));
         }
         probes
     }
 
-    /// Replaces [`Self::take_probes`] while earlier probes have not left the node: no probe times out.
+    /// Whether rows wait for the result of a probe of this MAC.
     #[doc(hidden)]
-    pub fn delay_probes(&mut self, now: Now) {
-        self.macs.delay_timers(now.at);
+    #[must_use]
+    pub fn awaits_probe(&self, ip: IpAddr, mac: Mac) -> bool {
+        self.macs.probed(ip) == Some(mac)
+    }
+
+    /// Applies the result of a probe, if rows wait for it.
+    #[doc(hidden)]
+    pub fn probe_result(&mut self, ip: IpAddr, mac: Mac, is_reachable: bool, now: Now) {
+        if self.awaits_probe(ip, mac) {
+            let event = if is_reachable {
+                MacEvent::Reply(mac)
+            } else {
+                MacEvent::Unreachable
+            };
+            self.mac_event(ip, event, now);
+        }
+    }
+
+    /// Notes the agent's own request for a neighbour. Its replies must not move rows like replies that routers get without
+    /// the agent.
+    #[doc(hidden)]
+    pub fn note_own_request(&mut self, ip: IpAddr, is_unicast: bool, now: Now) {
+        let is_split = self.macs.is_disputed(ip) && self.macs.probed(ip).is_none();
+        if !is_unicast || is_split {
+            self.macs.expect_replies(ip, now.at);
+        }
+    }
+
+    /// Gives all rows of a neighbour the MAC that healing has found.
+    #[doc(hidden)]
+    pub fn heal(&mut self, ip: IpAddr, mac: Mac, now: Now) {
+        self.mac_event(ip, MacEvent::Claim(mac), now);
     }
 
     /// Whether a probe keeps the sender's MAC out of the rows. Such a frame must start no redirect.

@@ -13,7 +13,7 @@ pub(crate) use states::{MacEvent, Stray};
 
 use self::{
     flaps::Moves,
-    states::{LATE_WRITE_MS, REPLY_MS, State, TIMEOUT_MS},
+    states::{LATE_WRITE_MS, REPLY_MS, State},
 };
 use crate::{base::time::Millis, ids::Mac, mirroring::writer::Wakes};
 
@@ -21,8 +21,8 @@ use crate::{base::time::Millis, ids::Mac, mirroring::writer::Wakes};
 const KEPT_MS: u64 = 30_000;
 /// The interval of probes while the followers keep another MAC than the source, ms.
 const SPLIT_MS: u64 = 150_000;
-/// How soon a postponed timer is due again, ms.
-const RECHECK_MS: u64 = 20;
+/// The interval at which a probe without a result is requested again, ms.
+const REQUEST_MS: u64 = 1_000;
 /// The most addresses that keep their old MAC. Further addresses follow a stray frame at once.
 const MAX_KEPT: usize = 4_096;
 
@@ -74,14 +74,7 @@ impl NeighbourMacs {
             return false;
         };
         match (state, next) {
-            // The running probe keeps its timer.
-            (State::Probing { .. }, State::Probing { .. }) => {
-                self.timers.no_later(ip, now.after(TIMEOUT_MS))
-            }
-            // A flood of stray frames gets one probe for each timeout.
-            (State::Kept { .. } | State::Split { .. }, State::Probing { .. }) => {
-                self.timers.no_later(ip, since.after(TIMEOUT_MS));
-            }
+            (State::Probing { .. }, State::Probing { .. }) => {}
             (_, State::Probing { .. }) => self.timers.no_later(ip, now),
             (_, State::Split { .. }) => {
                 self.timers.cancel(ip);
@@ -102,14 +95,15 @@ impl NeighbourMacs {
         true
     }
 
-    /// Postpones the timers that are due.
-    pub(super) fn delay_timers(&mut self, now: Millis) {
-        while let Some(ip) = self.timers.pop(now) {
-            self.timers.no_later(ip, now.after(RECHECK_MS));
-        }
+    /// The MAC to probe for a neighbour, if any. Sets the timer for requesting that probe again.
+    pub(super) fn request_probe(&mut self, ip: IpAddr, now: Millis) -> Option<Mac> {
+        let mac = self.probed(ip)?;
+        self.timers.cancel(ip);
+        self.timers.no_later(ip, now.after(REQUEST_MS));
+        Some(mac)
     }
 
-    /// Records a request that a follower sends only because of steering.
+    /// Records a request that is sent only because of the agent.
     pub(super) fn expect_replies(&mut self, ip: IpAddr, now: Millis) {
         self.requested.insert(ip, now);
     }
@@ -130,10 +124,10 @@ impl NeighbourMacs {
         state.source_mac().map(|_| *since)
     }
 
-    /// The MAC that has got a probe and has not answered yet.
+    /// The MAC whose probe has no result yet.
     pub(super) fn probed(&self, ip: IpAddr) -> Option<Mac> {
         match self.state(ip) {
-            State::Probing { old, sent: 1.., .. } => Some(old),
+            State::Probing { old, .. } => Some(old),
             _ => None,
         }
     }
@@ -151,7 +145,7 @@ impl NeighbourMacs {
     /// Until when no row may change to `mac`: during a probe, or while the MAC keeps changing.
     pub(super) fn delay(&self, ip: IpAddr, mac: Mac, now: Millis) -> Option<Millis> {
         match self.state(ip) {
-            State::Probing { .. } => Some(now.after(TIMEOUT_MS)),
+            State::Probing { .. } => Some(now.after(REQUEST_MS)),
             _ => self.flaps.holds_back(ip, mac, now),
         }
     }

@@ -16,7 +16,7 @@
 //! | any but probing | OVN writes another MAC into the source's row, a second or more later | following |
 //! | probing | the old MAC answers | kept; split if the source learns the frame without steering |
 //! | probing | an announcement names another MAC | kept, with that MAC |
-//! | probing | three probes time out | moved |
+//! | probing | the old MAC is unreachable | moved |
 //! | moved | the old MAC answers late | kept |
 //! | kept | OVN writes the rejected MAC, a second or more later | probing |
 //! | split | an announcement or a later reply names either MAC | claimed |
@@ -25,10 +25,8 @@
 
 use crate::ids::Mac;
 
-/// How many probes the old MAC gets.
-const PROBES: u8 = 3;
-/// The timeout of one probe, ms.
-pub(super) const TIMEOUT_MS: u64 = 80;
+/// For how long the eBPF program and a packet-in may report the same stray frame, ms.
+const SAME_FRAME_MS: u64 = 80;
 /// For how long after a request a reply counts as its answer, ms. Linux delays a proxy's reply by
 /// up to 800 ms.
 pub(super) const REPLY_MS: u64 = 2_000;
@@ -66,6 +64,8 @@ pub(crate) enum MacEvent {
     /// The source's row has got this MAC; `None` if the MAC is unreadable.
     SourceRow(Option<Mac>),
     SourceRowDeleted,
+    /// The probed MAC has not answered.
+    Unreachable,
     Timeout,
 }
 
@@ -76,7 +76,7 @@ impl MacEvent {
             Self::Claim(mac) | Self::Reply(mac) | Self::Stray(mac, _) | Self::Solicitation(mac) => {
                 Some(mac)
             }
-            Self::SourceRow(_) | Self::SourceRowDeleted | Self::Timeout => None,
+            Self::SourceRow(_) | Self::SourceRowDeleted | Self::Unreachable | Self::Timeout => None,
         }
     }
 }
@@ -93,7 +93,6 @@ pub(super) enum State {
         old: Mac,
         new: Mac,
         frame: Stray,
-        sent: u8,
     },
     Moved {
         old: Mac,
@@ -136,31 +135,30 @@ impl State {
     /// state is `age` ms old.
     #[rustfmt::skip]
     pub(super) fn next(self, event: MacEvent, current: Mac, age: u64) -> Option<Self> {
-        use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout};
+        use MacEvent::{Claim, Reply, Solicitation, SourceRow, SourceRowDeleted, Timeout, Unreachable};
         use MacEvent::Stray as StrayFrame;
         use State::{Claimed, Following, Kept, Moved, Probing, Split};
         use Stray::{ForSource, NsForOtherHost};
 
         let claimed = |mac| Claimed { mac, solicitor: None };
-        let probing = |new, frame| Probing { old: current, new, frame, sent: 0 };
+        let probing = |new, frame| Probing { old: current, new, frame };
         let answered = |new, frame| match frame {
             ForSource => Split { old: current, new },
             _ => Kept { old: current, new, frame },
         };
         Some(match (self, event) {
-            (Probing { old, new, frame, sent }, event) => match event {
+            (Probing { old, new, frame }, event) => match event {
                 Claim(mac) | StrayFrame(mac, ForSource) if mac == old => claimed(old),
                 Reply(mac) | StrayFrame(mac, _) if mac == old => answered(new, frame),
                 // In a graceful handover, the former owner still answers our probe.
                 Claim(mac) | Reply(mac) => Kept { old: mac, new: old, frame: Stray::Reply },
                 StrayFrame(mac, kind) if mac == new && kind <= frame => return None,
-                StrayFrame(new, frame) => Probing { old, new, frame, sent },
+                StrayFrame(new, frame) => Probing { old, new, frame },
                 SourceRow(mac) if mac == Some(new) && frame == NsForOtherHost => {
-                    Probing { old, new, frame: ForSource, sent }
+                    Probing { old, new, frame: ForSource }
                 }
-                Timeout if sent < PROBES => Probing { old, new, frame, sent: sent + 1 },
-                Timeout => Moved { old, new },
-                Solicitation(_) | SourceRow(_) | SourceRowDeleted => return None,
+                Unreachable => Moved { old, new },
+                Solicitation(_) | SourceRow(_) | SourceRowDeleted | Timeout => return None,
             },
 
             (Moved { old, new }, StrayFrame(mac, Stray::Reply)) if mac == old && age < REPLY_MS => {
@@ -172,7 +170,7 @@ impl State {
             | (Kept { new, .. }, StrayFrame(mac, Stray::Reply))
                 if mac == new && age < REPLY_MS => return None,
             (Kept { new, frame, .. }, StrayFrame(mac, kind))
-                if mac == new && kind <= frame && age < TIMEOUT_MS => return None,
+                if mac == new && kind <= frame && age < SAME_FRAME_MS => return None,
             (Kept { old, new, frame }, SourceRow(Some(mac))) if mac == new => match frame {
                 NsForOtherHost => Split { old, new },
                 _ if age < LATE_WRITE_MS => return None,

@@ -14,6 +14,11 @@ impl Bench {
         self.event(MacEvent::Claim(mac));
     }
 
+    fn fail_probe(&mut self, mac: Mac) {
+        self.mirror
+            .probe_result(IP.parse().unwrap(), mac, false, self.now);
+    }
+
     fn macs(&self) -> [Option<Mac>; 3] {
         ["source", "one", "two"].map(|port| self.row(port, IP)?.mac)
     }
@@ -172,30 +177,25 @@ fn repeated_replies_move_the_rows_although_the_old_mac_answers_each_probe() {
 }
 
 #[test]
-fn the_followers_move_after_three_unanswered_probes_and_the_source_does_not_wait() {
+fn the_followers_move_once_the_old_mac_is_unreachable_and_the_source_does_not_wait() {
     let mut bench = doubted(Stray::UnicastNs);
     bench.learn("source", IP, MAC_B);
-    for probes in [1, 1, 0] {
-        assert_eq!(bench.settle(), []);
-        bench.pass(80);
-        assert_eq!(bench.mirror.next_deadline(), Some(bench.now.at));
-        assert_eq!(bench.mirror.take_probes(bench.now).len(), probes);
-    }
+    assert_eq!(bench.settle(), []);
+    bench.fail_probe(MAC_C);
+    assert_eq!(bench.settle(), []);
+    bench.fail_probe(MAC_A);
     bench.settle();
     assert_eq!(bench.macs(), [Some(MAC_B); 3]);
 }
 
 #[test]
-fn a_probe_that_has_not_left_the_node_does_not_time_out() {
+fn a_probe_without_a_result_is_requested_again_and_moves_no_row() {
     let mut bench = doubted(Stray::UnicastNs);
     for _ in 0..20 {
-        bench.pass(80);
-        bench.mirror.delay_probes(bench.now);
-        assert!(bench.mirror.next_deadline() > Some(bench.now.at));
+        bench.pass(1_000);
+        assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
         assert_eq!(bench.settle(), []);
     }
-    bench.pass(80);
-    assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
 }
 
 #[test]
@@ -235,10 +235,9 @@ fn the_source_keeps_a_mac_that_it_learns_without_steering_too() {
         assert_eq!(bench.mirror.shared_mac(IP.parse().unwrap()), Some(MAC_A));
 
         // The old MAC has left.
-        for ms in [50_000, 80, 80, 80] {
-            bench.pass(ms);
-            bench.mirror.take_probes(bench.now);
-        }
+        bench.pass(50_000);
+        assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
+        bench.fail_probe(MAC_A);
         bench.settle();
         assert_eq!(bench.macs(), [Some(MAC_B); 3]);
         assert_eq!(bench.mirror.kept_macs().count(), 0);
@@ -248,10 +247,7 @@ fn the_source_keeps_a_mac_that_it_learns_without_steering_too() {
 #[test]
 fn on_a_busy_node_a_late_reply_of_the_old_mac_wins_against_a_second_responder() {
     let mut bench = doubted(Stray::Reply);
-    for _ in 0..3 {
-        bench.pass(80);
-        bench.mirror.take_probes(bench.now);
-    }
+    bench.fail_probe(MAC_A);
     bench.settle();
     bench.event(MacEvent::Stray(MAC_A, Stray::Reply));
     bench.event(MacEvent::Stray(MAC_B, Stray::Reply));

@@ -1,0 +1,183 @@
+//! Connects the healers with the mirrors, the static bindings and the monitor.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+use neighsteer_ovn::{
+    healing::{Frame, Outcome, Repair, Requester},
+    resolver::RowEvent,
+};
+
+use super::Driver;
+use crate::{
+    agent::{
+        healing::{Sources, State, Status, node_event},
+        monitor::Known,
+    },
+    frames::Neighbour,
+    ids::Mac,
+    mirror::Mirror,
+    redirect::Announcement,
+    rows::Database,
+    stand_down::Steerer,
+    time::Now,
+};
+
+/// The [`Sources`] of a bridge. A method would borrow the driver's healers too.
+macro_rules! sources {
+    ($driver:ident, $bridge:expr) => {
+        Sources {
+            known: Known {
+                topology: $driver.model.topology(),
+                mirrors: $driver.mirrors.as_ref(),
+                nodes: $driver.nodes.as_ref(),
+            },
+            monitor: &$driver.neighbours,
+            routing: &$driver.routing,
+            has_northbound: $driver.is_connected(Database::Northbound),
+            has_southbound: $driver.is_connected(Database::Southbound),
+            is_mirrored: $driver.duties.mirrors($bridge)
+                && !$driver.suspended.contains_key($bridge),
+            is_steered_by_other: $driver.duties.steerers.get($bridge) == Some(&Steerer::Other),
+        }
+    };
+}
+
+impl Driver {
+    fn is_connected(&self, database: Database) -> bool {
+        self.statuses
+            .get(database.name())
+            .is_some_and(|status| status.connected)
+    }
+
+    /// Passes the groups, the eBPF programs and a pause to the healers.
+    pub(super) fn serve_healers(&mut self) {
+        let wanted = if !self.config.gates.healing() {
+            State::Off
+        } else if self.state.paused() {
+            State::Paused
+        } else {
+            State::Active
+        };
+        self.healers
+            .serve(&self.model.topology().groups, &self.attachments, wanted);
+        if let Some(nodes) = &mut self.nodes {
+            nodes.probes.request_again();
+        }
+    }
+
+    /// Runs the healers that have work, and applies their results.
+    pub(super) fn run_healers(&mut self) {
+        self.request_probes();
+        let mut outputs = Vec::new();
+        for group in &self.model.topology().groups {
+            let sources = sources!(self, &group.bridge);
+            if let Some(output) = self.healers.run(group, sources) {
+                outputs.push((Arc::clone(&group.bridge), output));
+            }
+        }
+        for (bridge, output) in outputs {
+            for frame in output.frames {
+                if let Frame::Probe(ip, _) | Frame::Request(ip) = frame
+                    && let Some((mirror, now)) = self.mirror_of(&bridge)
+                {
+                    mirror.note_own_request(ip, frame != Frame::Request(ip), now);
+                }
+            }
+            for outcome in output.outcomes {
+                match outcome {
+                    Outcome::Reachable(ip, mac) => self.probe_ended(&bridge, ip, mac, true),
+                    Outcome::Unreachable(ip, mac) => self.probe_ended(&bridge, ip, mac, false),
+                    Outcome::Resolved(ip, mac) => self.resolved(&bridge, ip, mac),
+                    Outcome::Repaired(repair) => self.repaired(&bridge, repair),
+                }
+            }
+            self.request_probes();
+        }
+    }
+
+    fn request_probes(&mut self) {
+        if let Some(mirrors) = &mut self.mirrors {
+            let now = mirrors.now();
+            for (bridge, mirror) in mirrors.iter_mut() {
+                for target in mirror.take_probes(now) {
+                    self.healers.probe(bridge, target, Requester::Mirror);
+                }
+            }
+        }
+        if let Some(nodes) = &mut self.nodes {
+            for (bridge, ip, mac) in nodes.probes.take_requests() {
+                self.healers
+                    .probe(&bridge, (ip, mac), Requester::StaticBindings);
+            }
+        }
+    }
+
+    fn mirror_of(&mut self, bridge: &str) -> Option<(&mut Mirror, Now)> {
+        let mirrors = self.mirrors.as_mut()?;
+        let now = mirrors.now();
+        Some((mirrors.of_bridge_mut(bridge)?, now))
+    }
+
+    fn probe_ended(&mut self, bridge: &str, ip: IpAddr, mac: Mac, is_reachable: bool) {
+        if let Some((mirror, now)) = self.mirror_of(bridge) {
+            mirror.probe_result(ip, mac, is_reachable, now);
+        }
+        if let Some(nodes) = &mut self.nodes
+            && nodes.probes.settle(bridge, ip, mac, is_reachable)
+        {
+            nodes.rows.expedite(ip);
+            self.nodes_changed();
+        }
+    }
+
+    /// Treats the MAC that healing has found like an announced one.
+    fn resolved(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac) {
+        let Some((mirror, now)) = self.mirror_of(bridge) else {
+            return;
+        };
+        mirror.heal(ip, mac, now);
+        // The resolver may have cached a proxy's reply.
+        self.resolvers
+            .row_event(Some(bridge), RowEvent::Deleted(ip));
+        if let Some(nodes) = &mut self.nodes {
+            nodes.probes.claim(bridge, ip, mac);
+        }
+        if let Some(group) = self.model.topology().group(bridge)
+            && let Ok(reply) = Neighbour::answer(group, ip, mac).to_frame()
+        {
+            self.update_redirects(Some((bridge, Announcement::parse(&reply).as_slice())));
+        }
+    }
+
+    fn repaired(&mut self, bridge: &Arc<str>, repair: Repair) {
+        self.neighbours.note_repair(Arc::clone(bridge), repair);
+        if self.repairs.log(bridge, &repair)
+            && let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
+            && let Some(node) = nodes.own_name(self.model.topology())
+        {
+            reporter.report(node_event(&repair, &node));
+        }
+    }
+
+    /// Passes the monitor the addresses that are being healed.
+    pub(super) fn hold_back_incidents(&mut self) {
+        self.neighbours.healing.clear();
+        for group in &self.model.topology().groups {
+            let sources = sources!(self, &group.bridge);
+            for ip in self.healers.expected_silence(group, sources) {
+                self.neighbours
+                    .healing
+                    .insert((Arc::clone(&group.bridge), ip));
+            }
+        }
+    }
+
+    pub(super) fn healing_status(&self) -> BTreeMap<Arc<str>, Status> {
+        let groups = self.model.topology().groups.iter();
+        let statuses = groups.filter_map(|group| {
+            let status = self.healers.status(group, sources!(self, &group.bridge))?;
+            Some((Arc::clone(&group.bridge), status))
+        });
+        statuses.collect()
+    }
+}

@@ -1,0 +1,74 @@
+//! Whether the programs of an uplink give the evidence that healing needs.
+
+use std::path::PathBuf;
+
+use super::Attachments;
+use crate::{
+    datapath::{DatapathError, Hook, MacChangeMaps, Warning, paths::Paths},
+    topology::BridgeGroup,
+};
+
+/// Identifies the maps that an uplink's programs share. The value changes with each attachment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PathMaps {
+    interface: String,
+    bpffs: PathBuf,
+    ids: MacChangeMaps,
+}
+
+impl PathMaps {
+    pub(crate) fn open(&self) -> Result<Paths, DatapathError> {
+        Paths::open(&self.interface, &self.bpffs)
+    }
+}
+
+impl Attachments {
+    /// The maps of a group's uplink.
+    ///
+    /// # Errors
+    /// With the reason, unless each interface of the uplink has a program that uses these maps.
+    pub(crate) fn path_maps(&self, group: &BridgeGroup) -> Result<PathMaps, String> {
+        if self.hook.is_none() {
+            return Err("--datapath none is set".to_owned());
+        }
+        let mut maps = None;
+        for interface in group.counted_interfaces() {
+            let missing = || format!("the eBPF program is not attached to {interface}");
+            let ids = self
+                .attempts
+                .get(&**interface)
+                .and_then(|attempt| attempt.maps)
+                .ok_or_else(missing)?;
+            let first = maps.get_or_insert_with(|| PathMaps {
+                interface: interface.to_string(),
+                bpffs: self.bpffs.clone(),
+                ids,
+            });
+            if first.ids != ids {
+                return Err(missing());
+            }
+        }
+        let not_counted = group
+            .uplink_path
+            .as_ref()
+            .and_then(|path| path.not_counted.as_deref());
+        maps.ok_or_else(|| not_counted.unwrap_or("it has no interface").to_owned())
+    }
+
+    /// Why the attached programs of a group's uplink do not see all IP packets in both directions.
+    pub(crate) fn path_blind_spot(&self, group: &BridgeGroup) -> Option<&'static str> {
+        let attached = group
+            .counted_interfaces()
+            .filter_map(|name| self.attempts.get(&**name)?.result.as_ref().ok());
+        let mut warnings = attached.flat_map(|attached| &attached.warnings);
+        if self.has_hardware_offload {
+            Some("with hardware offload, packets bypass the eBPF program")
+        } else if self.hook == Some(Hook::Xdp) {
+            Some("--datapath xdp sees no outgoing packets")
+        } else if warnings.any(|warning| matches!(warning, Warning::LeavingNotCounted { .. })) {
+            Some("the eBPF program is not attached to its egress")
+        } else {
+            None
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads the unanswered paths and the replies that the eBPF program of an uplink reports.
+
+use std::{
+    collections::BTreeMap,
+    iter,
+    net::IpAddr,
+    task::{Context, Poll},
+};
+
+use neighsteer_ovn::healing::{Path, Traffic};
+use tokio::io::{Interest, unix::AsyncFd};
+
+use crate::{
+    agent::{
+        ebpf::attach::{Attachments, PathMaps},
+        errors::chain,
+    },
+    datapath::paths::{PathReport, Paths},
+    ids::Mac,
+    topology::BridgeGroup,
+};
+
+/// The most reports of one read. The ring buffer holds fewer, so a read gets all that came before it.
+const MAX_REPORTS: usize = 8_192;
+
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    open: Option<(PathMaps, AsyncFd<Paths>)>,
+    /// Whether the last read has stopped before the ring buffer's end.
+    has_backlog: bool,
+}
+
+impl Evidence {
+    /// Opens the maps of a group's uplink if they have changed, and sets what the program tracks.
+    ///
+    /// # Errors
+    /// With the reason why the uplink gives no evidence of unanswered packets. Replies may still be reported.
+    pub(super) fn follow(
+        &mut self,
+        group: &BridgeGroup,
+        attachments: &Attachments,
+        has_neighbours: bool,
+    ) -> Result<(), String> {
+        let maps = attachments.path_maps(group);
+        self.open
+            .take_if(|(open, _)| maps.as_ref().ok() != Some(open));
+        let maps = maps?;
+        if self.open.is_none() {
+            let paths = maps.open().map_err(|error| chain(&error))?;
+            #[expect(
+                deprecated,
+                reason = "its successor is unsafe, for a rule that `Paths` keeps: it owns one descriptor for life"
+            )]
+            let paths = AsyncFd::with_interest(paths, Interest::READABLE);
+            self.open = Some((maps, paths.map_err(|error| chain(&error))?));
+        }
+        let blind_spot = attachments.path_blind_spot(group);
+        if let Some((_, paths)) = &mut self.open {
+            let tracked = match blind_spot {
+                Some(_) => paths.get_mut().track(&[], false),
+                None => paths.get_mut().track(&subnets(group), has_neighbours),
+            };
+            tracked.map_err(|error| chain(&error))?;
+        }
+        blind_spot.map_or(Ok(()), |reason| Err(reason.to_owned()))
+    }
+
+    /// Whether to call [`take_reports`](Self::take_reports). If not, the task is woken at the next report.
+    pub(super) fn has_reports(&self, context: &mut Context<'_>) -> bool {
+        if let Some((_, paths)) = &self.open
+            && let Poll::Ready(Ok(mut ready)) = paths.poll_read_ready(context)
+        {
+            ready.clear_ready();
+            return true;
+        }
+        self.has_backlog
+    }
+
+    pub(super) fn take_reports(&mut self) -> Vec<PathReport> {
+        let reports = iter::from_fn(|| {
+            let (_, paths) = self.open.as_mut()?;
+            paths.get_mut().next_report()
+        });
+        let reports: Vec<_> = reports.take(MAX_REPORTS).collect();
+        self.has_backlog = reports.len() == MAX_REPORTS;
+        reports
+    }
+
+    /// Makes the program report the replies for these addresses. Returns `false` if that has failed.
+    pub(super) fn set_probed(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> bool {
+        if let Some((_, paths)) = &mut self.open
+            && let Err(error) = paths.get_mut().set_probed(probed)
+        {
+            tracing::debug!(error = %chain(&error), "probes wait, because their replies would be missed");
+            return false;
+        }
+        true
+    }
+
+    pub(super) fn traffic(&self, (ip, mac): Path) -> Traffic {
+        let slot = self
+            .open
+            .as_ref()
+            .and_then(|(_, paths)| paths.get_ref().slot(ip, mac));
+        slot.map(Traffic::from).unwrap_or_default()
+    }
+}
+
+/// The node's addresses with the lengths of their subnets.
+fn subnets(group: &BridgeGroup) -> Vec<(IpAddr, u8)> {
+    let length = |ip| {
+        let network = group
+            .on_link
+            .networks()
+            .find(|network| network.contains(ip));
+        network.map_or(u8::MAX, |network| network.length)
+    };
+    group
+        .node_addresses
+        .iter()
+        .map(|ip| (*ip, length(*ip)))
+        .collect()
+}

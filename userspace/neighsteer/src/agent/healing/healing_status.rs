@@ -1,0 +1,90 @@
+//! The state and the counters of healing on one bridge.
+
+use std::fmt;
+
+use neighsteer_ovn::{
+    healing::{Frame, Repair, SilentEgressIp},
+    lenient::or_default,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::plural::count;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum State {
+    #[default]
+    Off,
+    Paused,
+    /// Healing is on, but the uplink gives no evidence.
+    Unavailable,
+    Active,
+}
+
+impl fmt::Display for State {
+    /// The same name as in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// Healing on one bridge. The counters begin at the agent's start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status {
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) state: State,
+    /// Why the uplink gives no evidence, also if healing is off.
+    pub(crate) reason: Option<String>,
+    /// Unicast ARP requests and NS, including those for the mirror and the static bindings.
+    pub(crate) probes: u64,
+    /// ARP requests and NS to all hosts.
+    pub(crate) requests: u64,
+    /// Gratuitous ARP requests and unsolicited NAs.
+    pub(crate) announcements: u64,
+    pub(crate) neighbor_repairs: u64,
+    pub(crate) egress_ip_repairs: u64,
+    pub(crate) last_repair: Option<Repair>,
+    pub(crate) silent_egress_ips: Vec<SilentEgressIp>,
+}
+
+impl Status {
+    pub(super) fn count_frames(&mut self, frames: &[Frame]) {
+        for frame in frames {
+            match frame {
+                Frame::Probe(..) => self.probes += 1,
+                Frame::Request(_) | Frame::OwnerRequest(_) => self.requests += 1,
+                Frame::Announcement(_) => self.announcements += 1,
+                Frame::ReplyToRouter(..) | Frame::ReplyToHost(..) => {}
+            }
+        }
+    }
+
+    pub(super) const fn count_repair(&mut self, repair: Repair) {
+        if repair.is_egress_ip {
+            self.egress_ip_repairs += 1;
+        } else {
+            self.neighbor_repairs += 1;
+        }
+        self.last_repair = Some(repair);
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.state)?;
+        if let Some(reason) = &self.reason {
+            write!(f, "; the uplink gives no evidence of stale MACs: {reason}")?;
+        }
+        if let Some(last) = &self.last_repair {
+            let repairs = self.neighbor_repairs + self.egress_ip_repairs;
+            write!(
+                f,
+                "; {}, the last for {}",
+                count(repairs as usize, "repair"),
+                last.address
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! Runs the [`Healer`] of each bridge on the main thread, which has the rows that it reads.
+
+mod evidence;
+mod healing_status;
+mod node_view;
+mod repair_log;
+mod sender;
+
+use std::{collections::BTreeMap, future::poll_fn, mem, net::IpAddr, sync::Arc, task::Poll};
+
+use neighsteer_ovn::healing::{Healer, Outcome, Output, Requester};
+use tokio::{sync::mpsc, task::JoinSet, time::sleep_until};
+
+use self::{evidence::Evidence, sender::PacketOuts};
+pub(crate) use self::{
+    healing_status::{State, Status},
+    node_view::Sources,
+    repair_log::{RepairLog, node_event},
+};
+use super::{
+    clock::Clock,
+    ebpf::attach::Attachments,
+    tasks::{if_any, pass_on_panic},
+};
+use crate::{
+    datapath::paths::PathReport, ids::Mac, openflow::Switch, time::Millis, topology::BridgeGroup,
+};
+
+/// The least time between two reads of an uplink's reports, ms. A flood of reports cannot keep the main loop busy.
+const READ_INTERVAL_MS: u64 = 20;
+
+/// The healers of all bridges.
+#[derive(Debug)]
+pub(crate) struct Healers {
+    clock: Clock,
+    switch: Switch,
+    bridges: BTreeMap<Arc<str>, Bridge>,
+    senders: JoinSet<()>,
+    next_read: Millis,
+}
+
+#[derive(Debug)]
+struct Bridge {
+    healer: Healer,
+    evidence: Evidence,
+    /// Dropping this ends the bridge's sender.
+    frames: mpsc::Sender<PacketOuts>,
+    confirmations: mpsc::Receiver<bool>,
+    /// When the healer must run; the start of time after an input.
+    due: Option<Millis>,
+    probed: BTreeMap<IpAddr, Mac>,
+    /// The replies that packet-ins have reported since the last run. They also come from ports without an eBPF program.
+    packet_ins: BTreeMap<IpAddr, Mac>,
+    status: Status,
+}
+
+impl Healers {
+    pub(crate) fn new(switch: &Switch, clock: Clock) -> Self {
+        Self {
+            clock,
+            switch: switch.clone(),
+            bridges: BTreeMap::new(),
+            senders: JoinSet::new(),
+            next_read: Millis::default(),
+        }
+    }
+
+    /// Keeps a healer for each group, and follows the eBPF programs. `wanted` is the state of a bridge that has evidence.
+    pub(crate) fn serve(
+        &mut self,
+        groups: &[BridgeGroup],
+        attachments: &Attachments,
+        wanted: State,
+    ) {
+        self.bridges
+            .retain(|name, _| groups.iter().any(|group| group.bridge == *name));
+        for group in groups {
+            let bridge = self
+                .bridges
+                .entry(Arc::clone(&group.bridge))
+                .or_insert_with(|| {
+                    let (frames, receiver) = mpsc::channel(1);
+                    let (confirm, confirmations) = mpsc::channel(1);
+                    self.senders.spawn(sender::run(
+                        self.switch.clone(),
+                        Arc::clone(&group.bridge),
+                        receiver,
+                        confirm,
+                    ));
+                    Bridge {
+                        healer: Healer::default(),
+                        evidence: Evidence::default(),
+                        frames,
+                        confirmations,
+                        due: None,
+                        probed: BTreeMap::new(),
+                        packet_ins: BTreeMap::new(),
+                        status: Status::default(),
+                    }
+                });
+            let reason = bridge
+                .evidence
+                .follow(group, attachments, wanted == State::Active)
+                .err();
+            let state = if wanted == State::Active && reason.is_some() {
+                State::Unavailable
+            } else {
+                wanted
+            };
+            if state != bridge.status.state {
+                tracing::info!(bridge = %group.bridge, reason, "healing is {state}");
+            }
+            bridge.healer.set_healing(state == State::Active);
+            bridge.status.state = state;
+            bridge.status.reason = reason;
+            bridge.due = Some(Millis::default());
+        }
+    }
+
+    /// Starts a probe for the mirror or the static bindings.
+    pub(crate) fn probe(&mut self, bridge: &str, (ip, mac): (IpAddr, Mac), requester: Requester) {
+        if let Some(bridge) = self.bridges.get_mut(bridge) {
+            bridge.healer.probe(ip, mac, requester, self.clock.now().at);
+            bridge.due = Some(Millis::default());
+        }
+    }
+
+    /// Notes the replies that the resolver has got as packet-ins.
+    pub(crate) fn note_replies(
+        &mut self,
+        bridge: &str,
+        replies: impl Iterator<Item = (IpAddr, Mac)>,
+    ) {
+        let Some(bridge) = self.bridges.get_mut(bridge) else {
+            return;
+        };
+        for (ip, mac) in replies.filter(|(ip, _)| bridge.probed.contains_key(ip)) {
+            bridge.packet_ins.insert(ip, mac);
+            bridge.due = Some(Millis::default());
+        }
+    }
+
+    /// Waits until a healer has work. Cancel-safe.
+    pub(crate) async fn ready(&mut self) {
+        let may_read = self.clock.now().at >= self.next_read;
+        let deadlines = self.bridges.values().filter_map(|bridge| bridge.due);
+        let due = deadlines
+            .chain(Some(self.next_read).filter(|_| !may_read))
+            .min();
+        let input = poll_fn(|context| {
+            let mut poll = Poll::Pending;
+            for bridge in self.bridges.values_mut() {
+                if let Poll::Ready(Some(is_sent)) = bridge.confirmations.poll_recv(context) {
+                    bridge.healer.confirm(is_sent, self.clock.now().at);
+                } else if !may_read || !bridge.evidence.has_reports(context) {
+                    continue;
+                }
+                bridge.due = Some(Millis::default());
+                poll = Poll::Ready(());
+            }
+            poll
+        });
+        tokio::select! {
+            biased;
+            () = input => {}
+            () = if_any(due.map(|due| sleep_until(self.clock.instant(due).into()))) => {}
+            Some(Err(error)) = self.senders.join_next() => pass_on_panic(error),
+        }
+    }
+
+    /// Runs a group's healer if it has work, and sends its frames.
+    pub(crate) fn run(&mut self, group: &BridgeGroup, sources: Sources<'_>) -> Option<Output> {
+        // The time comes before the reports, so that no probe times out whose reply is unread.
+        let now = self.clock.now().at;
+        let bridge = self.bridges.get_mut(&group.bridge)?;
+        bridge.due.filter(|due| *due <= now)?;
+        let mut reports = bridge.evidence.take_reports();
+        if !reports.is_empty() {
+            self.next_read = now.after(READ_INTERVAL_MS);
+        }
+        let packet_ins = mem::take(&mut bridge.packet_ins).into_iter();
+        reports.extend(packet_ins.map(|(ip, mac)| PathReport::Reply(ip, mac)));
+        let node = sources.view(group, &bridge.evidence);
+        let healer = &mut bridge.healer;
+        for report in reports {
+            match report {
+                PathReport::Unanswered(ip, mac) => healer.unanswered((ip, mac), &node, now),
+                PathReport::UnansweredSource(ip, path) => {
+                    healer.unanswered_source(ip, path, &node, now)
+                }
+                // A switch with ARP suppression answers for our EgressIP with our MAC.
+                PathReport::Reply(_, mac) | PathReport::Announcement(_, mac)
+                    if mac == group.bridge_mac => {}
+                PathReport::Reply(ip, mac) => healer.reply(ip, mac, false, now),
+                PathReport::Announcement(ip, mac) => healer.reply(ip, mac, true, now),
+            }
+        }
+        let output = healer.poll(&node, now);
+        bridge.probed = healer.probed();
+        let sees_replies = bridge.evidence.set_probed(&bridge.probed);
+        if !output.frames.is_empty() {
+            let frames = output.frames.iter().filter_map(|frame| frame.build(group));
+            if sees_replies && bridge.frames.try_send(frames.collect()).is_ok() {
+                bridge.status.count_frames(&output.frames);
+            } else {
+                healer.confirm(false, now);
+            }
+        }
+        for outcome in &output.outcomes {
+            if let Outcome::Repaired(repair) = outcome {
+                bridge.status.count_repair(*repair);
+            }
+        }
+        bridge.due = healer.next_deadline();
+        Some(output)
+    }
+
+    /// The addresses on a group's bridge whose silence is no incident: neighbours that are being healed, and EgressIPs.
+    pub(crate) fn expected_silence(
+        &mut self,
+        group: &BridgeGroup,
+        sources: Sources<'_>,
+    ) -> Vec<IpAddr> {
+        let Some(bridge) = self.bridges.get_mut(&group.bridge) else {
+            return Vec::new();
+        };
+        let node = sources.view(group, &bridge.evidence);
+        bridge
+            .healer
+            .healing(&node, self.clock.now().at)
+            .into_iter()
+            .collect()
+    }
+
+    pub(crate) fn status(&self, group: &BridgeGroup, sources: Sources<'_>) -> Option<Status> {
+        let bridge = self.bridges.get(&group.bridge)?;
+        let node = sources.view(group, &bridge.evidence);
+        Some(Status {
+            silent_egress_ips: bridge.healer.silent_egress_ips(&node, self.clock.now().at),
+            ..bridge.status.clone()
+        })
+    }
+}

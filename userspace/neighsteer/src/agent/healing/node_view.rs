@@ -1,0 +1,138 @@
+//! Gives a healer read access to the other parts of the agent.
+
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use neighsteer_ovn::healing::{Node, OtherClaim, Path, Traffic};
+
+use super::evidence::Evidence;
+use crate::{
+    agent::monitor::{Known, Neighbours},
+    diagnosis::incidents::Bindings,
+    ids::{Mac, OfPort},
+    mirror::Mirror,
+    redirect::Routing,
+    topology::BridgeGroup,
+};
+
+/// The parts of the agent that a bridge's healer reads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sources<'a> {
+    pub(crate) known: Known<'a>,
+    pub(crate) monitor: &'a Neighbours,
+    pub(crate) routing: &'a Routing,
+    /// Whether `routing` is current.
+    pub(crate) has_northbound: bool,
+    /// Whether the rows are current.
+    pub(crate) has_southbound: bool,
+    /// Whether this agent steers and mirrors the bridge.
+    pub(crate) is_mirrored: bool,
+    /// Whether another program steers the bridge.
+    pub(crate) is_steered_by_other: bool,
+}
+
+pub(super) struct View<'a> {
+    sources: Sources<'a>,
+    group: &'a BridgeGroup,
+    evidence: &'a Evidence,
+    mirror: Option<&'a Mirror>,
+    bindings: Option<Bindings<'a>>,
+    has_all_rows: OnceCell<bool>,
+    egress_ips: OnceCell<BTreeSet<IpAddr>>,
+}
+
+impl<'a> Sources<'a> {
+    pub(super) fn view(self, group: &'a BridgeGroup, evidence: &'a Evidence) -> View<'a> {
+        View {
+            sources: self,
+            group,
+            evidence,
+            mirror: self
+                .known
+                .mirrors
+                .and_then(|mirrors| mirrors.of_bridge(&group.bridge)),
+            bindings: self
+                .monitor
+                .bindings(group, self.known)
+                .filter(|_| self.has_southbound),
+            has_all_rows: OnceCell::new(),
+            egress_ips: OnceCell::new(),
+        }
+    }
+}
+
+impl Node for View<'_> {
+    fn group(&self) -> &BridgeGroup {
+        self.group
+    }
+
+    fn is_mirrored(&self) -> bool {
+        self.sources.is_mirrored
+    }
+
+    fn fans_out(&self) -> bool {
+        !self.sources.is_mirrored && !self.sources.is_steered_by_other
+    }
+
+    fn traffic(&self, path: Path) -> Traffic {
+        self.evidence.traffic(path)
+    }
+
+    fn next_hops(&self) -> BTreeSet<IpAddr> {
+        self.sources.routing.next_hops_on(self.group)
+    }
+
+    fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac> {
+        let mut macs = self.bindings.map(|rows| rows.macs(ip)).unwrap_or_default();
+        macs.extend(self.mirror.and_then(|mirror| mirror.shared_mac(ip)));
+        if let Some(nodes) = self.sources.known.nodes {
+            macs.extend(nodes.probes.failovers.mac(&self.group.bridge, ip));
+        }
+        let has_all_rows = || {
+            self.bindings
+                .is_some_and(|rows| rows.routers_not_read() == 0)
+        };
+        if !self.has_all_rows.get_or_init(has_all_rows) {
+            // An unread row can have any MAC that a frame has named.
+            macs.extend(
+                self.sources
+                    .monitor
+                    .claims(self.group, ip)
+                    .map(|(mac, _)| mac),
+            );
+        }
+        macs
+    }
+
+    fn rows(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac> {
+        self.bindings
+            .map(|rows| rows.macs_by_port(self.group, ip))
+            .unwrap_or_default()
+    }
+
+    fn is_egress_ip(&self, ip: IpAddr) -> bool {
+        let egress_ips = self.egress_ips.get_or_init(|| {
+            // The default network's EgressIPs have SNAT rules, and those of UDNs are addresses of the host.
+            let mut addresses = self.sources.routing.snat_addresses(self.group);
+            addresses.extend(self.sources.monitor.host_addresses(&self.group.bridge));
+            addresses
+        });
+        self.sources.has_northbound
+            && egress_ips.contains(&ip)
+            && !self.group.node_addresses.contains(&ip)
+    }
+
+    fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim> {
+        self.sources.monitor.other_claim(self.group, ip, mac)
+    }
+
+    fn awaits(&self, ip: IpAddr, mac: Mac) -> bool {
+        let nodes = self.sources.known.nodes;
+        self.mirror
+            .is_some_and(|mirror| mirror.awaits_probe(ip, mac))
+            || nodes.is_some_and(|nodes| nodes.probes.awaits(&self.group.bridge, ip, mac))
+    }
+}

@@ -1,0 +1,73 @@
+//! Sends a healer's frames as packet-outs.
+
+use std::{sync::Arc, time::Duration};
+
+use neighsteer_ovn::healing::Via;
+use tokio::{sync::mpsc, time::timeout};
+
+use crate::{
+    agent::errors::chain,
+    openflow::{FrameWatch, Port, Switch, SwitchError},
+};
+
+/// Controller ID of the connection. No flow has it, so the connection gets no packet-in.
+const CONTROLLER_ID: u16 = 0x6e7f;
+/// An idle connection is closed after this time, before ovs-vswitchd would send an echo request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+pub(super) type PacketOuts = Vec<(Via, Vec<u8>)>;
+
+/// Sends each batch, and then reports whether ovs-vswitchd has processed it. Ends when `batches` is closed.
+pub(super) async fn run(
+    switch: Switch,
+    bridge: Arc<str>,
+    mut batches: mpsc::Receiver<PacketOuts>,
+    confirm: mpsc::Sender<bool>,
+) {
+    let mut connection = None;
+    let mut has_failed = false;
+    loop {
+        let batch = if let Ok(batch) = timeout(IDLE_TIMEOUT, batches.recv()).await {
+            batch
+        } else {
+            connection = None;
+            batches.recv().await
+        };
+        let Some(batch) = batch else {
+            return;
+        };
+        match send(&switch, &bridge, connection.take(), batch).await {
+            Ok(open) => connection = Some(open),
+            Err(_) if has_failed => {}
+            Err(error) => {
+                tracing::warn!(%bridge, error = %chain(&error), "cannot send probes; retrying")
+            }
+        }
+        has_failed = connection.is_none();
+        if confirm.send(!has_failed).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn send(
+    switch: &Switch,
+    bridge: &str,
+    connection: Option<FrameWatch>,
+    batch: PacketOuts,
+) -> Result<FrameWatch, SwitchError> {
+    let mut connection = match connection {
+        Some(connection) => connection,
+        None => switch.watch_frames(bridge, CONTROLLER_ID).await?,
+    };
+    for (via, frame) in batch {
+        match via {
+            Via::Normal(port) => connection.switch(port, &frame)?,
+            Via::Output(Port::Number(port)) => connection.output(port, &frame)?,
+            Via::Output(Port::Local) => connection.output_local(&frame)?,
+        }
+    }
+    connection.barrier()?;
+    while connection.next_or_barrier().await?.is_some() {}
+    Ok(connection)
+}

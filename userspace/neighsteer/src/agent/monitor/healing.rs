@@ -1,0 +1,79 @@
+//! What the monitor and healing know of each other.
+
+use std::{net::IpAddr, sync::Arc};
+
+use neighsteer_ovn::healing::{OtherClaim, Repair};
+
+use super::{Known, Neighbours, bindings, frame_log::LoggedEvent};
+use crate::{
+    diagnosis::incidents::{Bindings, Cause, Finding, VlanAddress},
+    ids::Mac,
+    topology::BridgeGroup,
+};
+
+impl Neighbours {
+    /// The `MAC_Binding` rows of a group's routers, whether or not the bridge has a mirror.
+    pub(crate) fn bindings<'a>(
+        &'a self,
+        group: &'a BridgeGroup,
+        known: Known<'a>,
+    ) -> Option<Bindings<'a>> {
+        bindings(group, known, self.southbound.as_ref())
+    }
+
+    /// The addresses of a bridge's own interface at the last reading.
+    pub(crate) fn host_addresses(&self, bridge: &str) -> impl Iterator<Item = IpAddr> {
+        let bridge = self.bridges.get(bridge).into_iter();
+        bridge.flat_map(|bridge| bridge.gateway.host_addresses())
+    }
+
+    /// The latest ARP or NDP frame on the gateway VLAN that has named another MAC than `mac` for `address`.
+    pub(crate) fn other_claim(
+        &self,
+        group: &BridgeGroup,
+        address: IpAddr,
+        mac: Mac,
+    ) -> Option<OtherClaim> {
+        let vlan = group.gateway_vlan.unwrap_or_default();
+        let neighbour = self
+            .bridges
+            .get(&group.bridge)?
+            .neighbors
+            .get(VlanAddress { vlan, address })?;
+        let claim = neighbour.claims.iter().find(|claim| claim.mac != mac)?;
+        Some(OtherClaim {
+            mac: claim.mac,
+            at: claim.last,
+            is_local: claim
+                .port
+                .as_ref()
+                .is_none_or(|port| group.other_ports.contains(port)),
+        })
+    }
+
+    /// Adds a repair to the events.
+    pub(crate) fn note_repair(&mut self, bridge: Arc<str>, repair: Repair) {
+        self.events.take_repair(bridge, repair, self.clock.now());
+    }
+
+    /// The stored events whose number is above `number`, with the details of repairs.
+    pub(crate) fn logged_events(&self, number: u64) -> Vec<&LoggedEvent> {
+        self.events.after(number).collect()
+    }
+
+    /// Whether a finding must not open an incident yet, because its fault may heal.
+    pub(super) fn may_heal(&self, finding: &Finding) -> bool {
+        let found = &finding.diagnosis;
+        let Some(key) = found.bridge.clone().zip(found.subject.address()) else {
+            return false;
+        };
+        matches!(
+            found.cause,
+            Cause::SilentHost | Cause::NoAnswer | Cause::OldMac
+        ) && self.healing.contains(&key)
+            && !self
+                .incidents
+                .open()
+                .any(|open| open.issue.subject == found.subject)
+    }
+}

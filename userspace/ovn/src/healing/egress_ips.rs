@@ -1,0 +1,363 @@
+//! Announces an EgressIP of this node if nothing comes back to it, and no other host has it.
+//!
+//! | state | event | next state |
+//! | --- | --- | --- |
+//! | STALE | packets from the address go unanswered, and its backoff is over | DELAY |
+//! | DELAY | a second has passed, and the packets' next hop has just answered | PROBE: requests to all hosts |
+//! | PROBE | the requests time out | ANNOUNCE |
+//! | PROBE, ANNOUNCE | another host replies | STALE, with a backoff |
+//! | ANNOUNCE | the announcements are sent | STALE, with a backoff |
+//! | any | a packet comes back, or the address is no longer this node's | STALE |
+//!
+//! The next hop's answer shows that the uplink works. A node that was cut off may have lost the address meanwhile.
+
+use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
+
+use super::{
+    Node, Outcome, Output, Path, Repair, SilentEgressIp, Traffic,
+    history::REACHABLE_TIME_MS,
+    inputs::end_of_delay,
+    neighbours::Neighbours,
+    prober::{Class, Probe, Prober, Target, Turn},
+};
+use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
+
+/// The numbers of requests and announcements (RFC 5227, 1.1).
+const PROBE_NUM: u8 = 3;
+const ANNOUNCE_NUM: u8 = 2;
+/// The time after each of these frames, ms. So a new owner has 2.4 s to reply.
+const RETRANS_MS: u64 = 800;
+/// For how long after another host's frame the address counts as that host's, ms.
+const OTHER_CLAIM_MS: u64 = 10_000;
+/// For how long a packet from the next hop shows that the uplink works, ms.
+const UPLINK_ANSWER_MS: u64 = 500;
+/// The interval at which a waiting entry is checked, ms.
+const POLL_MS: u64 = 100;
+/// A packet that comes back this soon after the first announcement counts as its effect, ms.
+const EFFECT_MS: u64 = 5_000;
+/// The longest backoff, ms.
+const MAX_BACKOFF_MS: u64 = 480_000;
+/// For how long after its last packet an address is listed as silent, ms.
+const LISTED_MS: u64 = 60_000;
+const MAX_ENTRIES: usize = 4_096;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Stale,
+    Delay,
+    Probe,
+    Announce,
+}
+
+#[derive(Debug)]
+struct Entry {
+    state: State,
+    /// The path of the last reported packet.
+    next_hop: Path,
+    reported: Millis,
+    silent_since: Millis,
+    /// The number of attempts in this silence.
+    attempts: u32,
+    /// Whether the last attempt has stopped for a recent frame of a host that did not reply.
+    is_postponed: bool,
+    not_before: Millis,
+    poll_at: Option<Millis>,
+    /// The host that has replied for the address in the last attempt.
+    other_mac: Option<Mac>,
+    /// The time of the last attempt's first announcement.
+    announced: Option<Millis>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct EgressIps {
+    table: BTreeMap<IpAddr, Entry>,
+}
+
+fn traffic(ip: IpAddr, node: &impl Node) -> Traffic {
+    node.traffic((ip, node.group().bridge_mac))
+}
+
+/// Whether another host has recently sent ARP or NDP with this address.
+fn is_claimed(ip: IpAddr, node: &impl Node, now: Millis) -> bool {
+    node.other_claim(ip, node.group().bridge_mac)
+        .is_some_and(|claim| {
+            now.since(claim.at)
+                < if claim.is_local {
+                    BINDING_AGE_MS
+                } else {
+                    OTHER_CLAIM_MS
+                }
+        })
+}
+
+impl EgressIps {
+    /// Applies the report that nothing comes back to `ip`. Without `may_send`, the silence is only listed.
+    pub(super) fn suspect(
+        &mut self,
+        ip: IpAddr,
+        next_hop: Path,
+        may_send: bool,
+        node: &impl Node,
+        now: Millis,
+    ) {
+        let Some(silent_since) = traffic(ip, node).silent_since else {
+            return;
+        };
+        let has_room = self.table.len() < MAX_ENTRIES || self.table.contains_key(&ip);
+        if !has_room || !node.is_egress_ip(ip) {
+            return;
+        }
+        let new = |not_before| Entry {
+            state: State::Stale,
+            next_hop,
+            reported: now,
+            silent_since,
+            attempts: 0,
+            is_postponed: false,
+            not_before,
+            poll_at: None,
+            other_mac: None,
+            announced: None,
+        };
+        let entry = self.table.entry(ip).or_insert(new(now));
+        if entry.silent_since != silent_since && entry.state == State::Stale {
+            // Packets have come back in between, which ends a longer backoff.
+            let excess = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
+            *entry = new(Millis(entry.not_before.0.saturating_sub(excess)));
+        }
+        entry.next_hop = next_hop;
+        entry.reported = now;
+        if may_send && entry.state == State::Stale && now >= entry.not_before {
+            entry.state = State::Delay;
+            entry.poll_at = Some(end_of_delay(silent_since, now));
+        }
+    }
+
+    /// Starts the requests that are due, and reports the announcements that had an effect.
+    pub(super) fn poll(
+        &mut self,
+        neighbours: &mut Neighbours,
+        prober: &mut Prober,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) {
+        self.table
+            .retain(|_, entry| now.since(entry.reported) < MAX_BACKOFF_MS);
+        for (&ip, entry) in &mut self.table {
+            if entry.poll_at.take_if(|at| *at <= now).is_none() {
+                continue;
+            }
+            if entry.state == State::Delay {
+                entry.start_requests(ip, neighbours, prober, node, now);
+            } else {
+                entry.look_for_effect(ip, node, output, now);
+            }
+        }
+    }
+
+    /// Whether an entry needs the next frame for `target`. The target of an announcement has the bridge's MAC.
+    pub(super) fn needs_frame(&mut self, (ip, mac): Target, node: &impl Node, now: Millis) -> bool {
+        let Some(entry) = self
+            .table
+            .get_mut(&ip)
+            .filter(|entry| entry.destination(node) == Some(mac))
+        else {
+            return false;
+        };
+        if !entry.is_suspect(ip, node, now) {
+            entry.state = State::Stale;
+            return false;
+        }
+        if entry.state == State::Announce {
+            if is_claimed(ip, node, now) {
+                // The other host has not replied, so its frame may be what has misled the next hop.
+                entry.state = State::Stale;
+                entry.not_before = now;
+                entry.is_postponed = true;
+                return false;
+            }
+            entry.announced.get_or_insert(now);
+            entry.poll_at = Some(now.after(POLL_MS));
+        }
+        true
+    }
+
+    /// Applies another host's reply or announcement for `ip`.
+    pub(super) fn reply(&mut self, (ip, mac): Target) {
+        if let Some(entry) = self.table.get_mut(&ip) {
+            entry.state = State::Stale;
+            entry.other_mac = Some(mac);
+        }
+    }
+
+    pub(super) fn timeout(&mut self, (ip, mac): Target, prober: &mut Prober, node: &impl Node) {
+        let Some(entry) = self
+            .table
+            .get_mut(&ip)
+            .filter(|entry| entry.destination(node) == Some(mac))
+        else {
+            return;
+        };
+        if entry.state == State::Announce {
+            entry.state = State::Stale;
+            return;
+        }
+        entry.state = State::Announce;
+        entry.other_mac = None;
+        let announcements = Probe {
+            class: Class::Interrupted,
+            turn: Turn::Started(entry.silent_since),
+            frames: ANNOUNCE_NUM,
+            retrans_ms: RETRANS_MS,
+        };
+        prober.start((ip, node.group().bridge_mac), announcements);
+    }
+
+    /// Ends all attempts. The silences stay listed.
+    pub(super) fn stop(&mut self) {
+        for entry in self.table.values_mut() {
+            entry.state = State::Stale;
+        }
+    }
+
+    /// The addresses for which requests have been sent.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let requested = self.table.iter().filter(|(_, entry)| entry.attempts > 0);
+        requested.map(|(ip, _)| *ip)
+    }
+
+    /// The addresses that are about to be announced. A reply can still prevent that.
+    pub(super) fn announcing(&self) -> impl Iterator<Item = IpAddr> {
+        let announcing = self
+            .table
+            .iter()
+            .filter(|(_, entry)| entry.state == State::Announce);
+        announcing.map(|(ip, _)| *ip)
+    }
+
+    /// The next hops of the addresses whose first attempt is running, or has announced after `since`.
+    pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = Path> {
+        let healing = self.table.values().filter(move |entry| {
+            entry.attempts == 1
+                && (matches!(entry.state, State::Probe | State::Announce)
+                    || entry.announced > Some(since))
+        });
+        healing.map(|entry| entry.next_hop)
+    }
+
+    pub(super) fn silent(
+        &self,
+        node: &impl Node,
+        now: Millis,
+    ) -> impl Iterator<Item = SilentEgressIp> {
+        let silent = self.table.iter().filter(move |(ip, entry)| {
+            now.since(entry.reported) < LISTED_MS
+                && traffic(**ip, node).silent_since == Some(entry.silent_since)
+                && node.is_egress_ip(**ip)
+        });
+        silent.map(move |(ip, entry)| SilentEgressIp {
+            address: *ip,
+            silent_ms: now.since(entry.silent_since),
+            was_answered: traffic(*ip, node).answers > 0,
+            other_mac: entry.other_mac,
+            is_announced: entry.announced.is_some(),
+        })
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.table.values().filter_map(|entry| entry.poll_at).min()
+    }
+}
+
+/// The time from the start of an attempt to the next one.
+fn backoff_ms(attempts: u32) -> u64 {
+    let factor = 2_u64.saturating_pow(attempts.saturating_sub(1));
+    REACHABLE_TIME_MS.saturating_mul(factor).min(MAX_BACKOFF_MS)
+}
+
+impl Entry {
+    fn destination(&self, node: &impl Node) -> Option<Mac> {
+        match self.state {
+            State::Probe => Some(Mac::BROADCAST),
+            State::Announce => Some(node.group().bridge_mac),
+            State::Stale | State::Delay => None,
+        }
+    }
+
+    fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
+        traffic(ip, node).is_still_silent(self.silent_since, now) && node.is_egress_ip(ip)
+    }
+
+    fn start_requests(
+        &mut self,
+        ip: IpAddr,
+        neighbours: &mut Neighbours,
+        prober: &mut Prober,
+        node: &impl Node,
+        now: Millis,
+    ) {
+        if !self.is_suspect(ip, node, now) {
+            self.state = State::Stale;
+            return;
+        }
+        self.poll_at = Some(now.after(POLL_MS));
+        if self.is_postponed && is_claimed(ip, node, now) {
+            return;
+        }
+        let is_interrupted =
+            (self.attempts == 0 || self.is_postponed) && traffic(ip, node).answers > 0;
+        let (_, mac) = self.next_hop;
+        let answered = node.traffic(self.next_hop).answered;
+        if answered.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
+            let hops = neighbours.behind(self.next_hop, node, now);
+            if !hops.iter().any(|hop| neighbours.is_reachable((*hop, mac))) {
+                if let Some(hop) = hops.first().filter(|hop| hop.is_ipv4() == ip.is_ipv4()) {
+                    neighbours.suspect(*hop, self.next_hop, is_interrupted, node, now);
+                }
+                return;
+            }
+        }
+        self.state = State::Probe;
+        self.poll_at = None;
+        self.announced = None;
+        self.is_postponed = false;
+        self.attempts += 1;
+        self.not_before = now.after(backoff_ms(self.attempts));
+        let requests = Probe {
+            class: if is_interrupted {
+                Class::Interrupted
+            } else {
+                Class::Routine
+            },
+            turn: Turn::Steady(Reverse(now)),
+            frames: PROBE_NUM,
+            retrans_ms: RETRANS_MS,
+        };
+        prober.stop((ip, Mac::BROADCAST));
+        prober.start((ip, Mac::BROADCAST), requests);
+    }
+
+    fn look_for_effect(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
+        if self.announced.is_none_or(|at| now.since(at) > EFFECT_MS) {
+            return;
+        }
+        let Some(answered) = traffic(ip, node)
+            .answered
+            .filter(|at| *at > self.silent_since)
+        else {
+            self.poll_at = Some(now.after(POLL_MS));
+            return;
+        };
+        // The fault was real, so a further one needs no backoff.
+        self.not_before = now;
+        let own_mac = node.group().bridge_mac;
+        output.outcomes.push(Outcome::Repaired(Repair {
+            address: ip,
+            is_egress_ip: true,
+            old_mac: node.other_claim(ip, own_mac).map(|claim| claim.mac),
+            new_mac: own_mac,
+            duration_ms: answered.since(self.silent_since),
+        }));
+    }
+}

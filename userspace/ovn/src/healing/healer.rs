@@ -1,0 +1,230 @@
+//! The entry point of healing for one bridge: evidence and time in, frames and results out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::IpAddr,
+};
+
+use super::{
+    Frame, Node, Outcome, Output, Path, Requester, SilentEgressIp,
+    egress_ips::EgressIps,
+    neighbours::Neighbours,
+    prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Turn},
+};
+use crate::{base::time::Millis, ids::Mac, model::constants::METER_RATE};
+
+/// The least and the greatest time between the starts of two routine probes, ms.
+const MIN_ROUTINE_GAP_MS: u64 = 200;
+const MAX_ROUTINE_GAP_MS: u64 = 2_000;
+/// For how long after a repair the monitor's evidence may still show the fault, ms.
+const SETTLE_MS: u64 = 5_000;
+
+/// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call [`poll`](Self::poll) after each
+/// input, and at the [deadline](Self::next_deadline).
+#[derive(Debug, Default)]
+pub struct Healer {
+    ipv4: Family,
+    ipv6: Family,
+    is_healing: bool,
+    /// Whether ovs-vswitchd has yet to confirm the last frames. No timer runs meanwhile.
+    is_sending: bool,
+    output: Output,
+}
+
+#[derive(Debug, Default)]
+struct Family {
+    prober: Prober,
+    neighbours: Neighbours,
+    egress_ips: EgressIps,
+}
+
+impl Healer {
+    const fn family(&mut self, ip: IpAddr) -> (&mut Family, &mut Output) {
+        let family = if ip.is_ipv4() {
+            &mut self.ipv4
+        } else {
+            &mut self.ipv6
+        };
+        (family, &mut self.output)
+    }
+
+    /// Turns healing on or off. While it is off, only a [`Requester`] causes frames.
+    pub fn set_healing(&mut self, is_on: bool) {
+        if mem::replace(&mut self.is_healing, is_on) && !is_on {
+            for family in [&mut self.ipv4, &mut self.ipv6] {
+                family.neighbours = Neighbours::default();
+                family.egress_ips.stop();
+            }
+        }
+    }
+
+    /// Applies the report that no packet comes back on a path.
+    pub fn unanswered(&mut self, path: Path, node: &impl Node, now: Millis) {
+        if !self.is_healing {
+            return;
+        }
+        let (destination, _) = path;
+        let (family, _) = self.family(destination);
+        for ip in family.neighbours.behind(path, node, now) {
+            let (family, _) = self.family(ip);
+            family.neighbours.suspect(ip, path, false, node, now);
+        }
+    }
+
+    /// Applies the report that no packet comes back to `source`, whose last packet took `path`.
+    pub fn unanswered_source(&mut self, source: IpAddr, path: Path, node: &impl Node, now: Millis) {
+        let may_send = self.is_healing;
+        let (family, _) = self.family(source);
+        family.egress_ips.suspect(source, path, may_send, node, now);
+    }
+
+    /// Finds out whether `mac` still answers for `ip`. A repeated call joins the running probe.
+    pub fn probe(&mut self, ip: IpAddr, mac: Mac, requester: Requester, now: Millis) {
+        let (family, output) = self.family(ip);
+        if family.neighbours.serves((ip, mac), output) {
+            return;
+        }
+        let probe = Probe {
+            class: match requester {
+                Requester::Mirror => Class::StrayFrame,
+                Requester::StaticBindings => Class::NodeClaim,
+            },
+            turn: Turn::Repeated(now),
+            frames: MAX_UNICAST_SOLICIT,
+            retrans_ms: FRAME_GAP_MS,
+        };
+        family.prober.start((ip, mac), probe);
+    }
+
+    /// Applies a reply or an announcement by which another host names `mac` for `ip`.
+    pub fn reply(&mut self, ip: IpAddr, mac: Mac, is_announcement: bool, now: Millis) {
+        if mac.is_multicast() || mac.is_zero() {
+            return;
+        }
+        let (family, output) = self.family(ip);
+        if family.prober.has_sent((ip, mac)) {
+            family.prober.stop((ip, mac));
+            output.outcomes.push(Outcome::Reachable(ip, mac));
+            family.neighbours.share_probe((ip, mac));
+        }
+        family
+            .neighbours
+            .reply((ip, mac), is_announcement, &mut family.prober, now);
+        family.egress_ips.reply((ip, mac));
+    }
+
+    /// Runs the timers. If the output has frames, send them and then call [`confirm`](Self::confirm).
+    pub fn poll(&mut self, node: &impl Node, now: Millis) -> Output {
+        if !self.is_sending {
+            self.ipv4.poll(node, &mut self.output, now);
+            self.ipv6.poll(node, &mut self.output, now);
+            self.is_sending = !self.output.frames.is_empty();
+        }
+        mem::take(&mut self.output)
+    }
+
+    /// Notes that ovs-vswitchd has sent the last frames, or has failed to.
+    pub fn confirm(&mut self, is_sent: bool, now: Millis) {
+        self.is_sending = false;
+        self.ipv4.prober.confirm(is_sent, now);
+        self.ipv6.prober.confirm(is_sent, now);
+    }
+
+    /// When [`poll`](Self::poll) is due; `None` at rest.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        let deadlines = [&self.ipv4, &self.ipv6].into_iter().flat_map(|family| {
+            [
+                family.prober.next_deadline(),
+                family.neighbours.next_deadline(),
+                family.egress_ips.next_deadline(),
+            ]
+        });
+        deadlines.flatten().min().filter(|_| !self.is_sending)
+    }
+
+    /// The addresses whose replies [`reply`](Self::reply) needs, each with the MAC whose reply matters most.
+    #[must_use]
+    pub fn probed(&self) -> BTreeMap<IpAddr, Mac> {
+        let mut probed = BTreeMap::new();
+        for family in [&self.ipv4, &self.ipv6] {
+            probed.extend(
+                family
+                    .egress_ips
+                    .announcing()
+                    .map(|ip| (ip, Mac::BROADCAST)),
+            );
+            probed.extend(family.prober.running());
+            probed.extend(family.neighbours.probed());
+        }
+        probed
+    }
+
+    /// The neighbours whose silence is no incident yet, because healing is under way or has just succeeded. Also the
+    /// EgressIPs, whose requests are meant to go unanswered.
+    pub fn healing(&mut self, node: &impl Node, now: Millis) -> BTreeSet<IpAddr> {
+        let since = Millis(now.0.saturating_sub(SETTLE_MS));
+        let mut healing = BTreeSet::new();
+        for family in [&mut self.ipv4, &mut self.ipv6] {
+            healing.extend(family.neighbours.healing(since));
+            healing.extend(family.egress_ips.addresses());
+            for path in family.egress_ips.healing(since) {
+                healing.extend(family.neighbours.behind(path, node, now));
+            }
+        }
+        healing
+    }
+
+    /// The EgressIPs to which nothing comes back.
+    pub fn silent_egress_ips(&self, node: &impl Node, now: Millis) -> Vec<SilentEgressIp> {
+        let ipv4 = self.ipv4.egress_ips.silent(node, now);
+        ipv4.chain(self.ipv6.egress_ips.silent(node, now)).collect()
+    }
+}
+
+impl Family {
+    fn poll(&mut self, node: &impl Node, output: &mut Output, now: Millis) {
+        let Self {
+            prober,
+            neighbours,
+            egress_ips,
+        } = self;
+        for (ip, mac) in prober.take_timeouts(now) {
+            egress_ips.timeout((ip, mac), prober, node);
+            if !neighbours.timeout((ip, mac), prober, node, output, now) && node.awaits(ip, mac) {
+                output.outcomes.push(Outcome::Unreachable(ip, mac));
+            }
+        }
+        egress_ips.poll(neighbours, prober, node, output, now);
+        neighbours.poll(prober, node, output, now);
+
+        let mut is_for_egress_ip = false;
+        let is_needed = |(ip, mac)| {
+            is_for_egress_ip = egress_ips.needs_frame((ip, mac), node, now);
+            is_for_egress_ip
+                || neighbours.needs_frame((ip, mac), node, output, now)
+                || node.awaits(ip, mac)
+        };
+        if let Some((ip, mac)) = prober.take_frame(routine_gap_ms(node), is_needed, now) {
+            output
+                .frames
+                .push(match (is_for_egress_ip, mac == Mac::BROADCAST) {
+                    (true, true) => Frame::OwnerRequest(ip),
+                    (true, false) => Frame::Announcement(ip),
+                    (false, true) => Frame::Request(ip),
+                    (false, false) => Frame::Probe(ip, mac),
+                });
+        }
+    }
+}
+
+/// The time between two routine probes. The copies of their replies must not use up OVN's meter, or ovs-vswitchd's time.
+fn routine_gap_ms(node: &impl Node) -> u64 {
+    let copies = if node.fans_out() {
+        node.group().followers.len() + 1
+    } else {
+        1
+    };
+    ((copies * 1_000 / METER_RATE) as u64).clamp(MIN_ROUTINE_GAP_MS, MAX_ROUTINE_GAP_MS)
+}

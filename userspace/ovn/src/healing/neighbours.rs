@@ -1,0 +1,597 @@
+//! Neighbour unreachability detection (RFC 4861, 7.3) for the gateway routers, in one IP family.
+//!
+//! A neighbour without an entry is STALE: the routers use its MAC, and nothing is sent.
+//!
+//! | state | event | next state |
+//! | --- | --- | --- |
+//! | STALE | packets go unanswered, and the last result allows a probe | DELAY |
+//! | DELAY | a second has passed | PROBE: unicast to the MAC in use |
+//! | DELAY, PROBE, INCOMPLETE | a packet comes back, or no router uses the MAC any more | STALE |
+//! | PROBE | the MAC replies, or the address is announced | REACHABLE |
+//! | PROBE | the probes time out | INCOMPLETE: requests to all hosts |
+//! | INCOMPLETE | any MAC replies | REACHABLE |
+//! | INCOMPLETE | the requests time out | STALE, with a backoff |
+//! | REACHABLE | a row has a wrong MAC | REACHABLE: the router gets the right reply |
+//! | REACHABLE | no late reply is expected any more | STALE, and no probe for a minute |
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use super::{
+    Frame, Node, Outcome, Output, Path, Repair,
+    history::{LastResult, REACHABLE_TIME_MS, ResultKind},
+    inputs::end_of_delay,
+    prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Target, Turn},
+    replies::Replies,
+};
+use crate::{
+    base::time::Millis,
+    ids::{Mac, OfPort},
+    model::gateway::known_macs::are_forwarders,
+};
+
+/// The retransmission timer for a MAC from which no packet has ever come back, ms. Such a path probably works, so a slow
+/// host gets more time.
+const ONE_WAY_RETRANS_MS: u64 = 400;
+/// The number of requests to all hosts, and their timer in ms.
+const MAX_MULTICAST_SOLICIT: u8 = 2;
+const MULTICAST_RETRANS_MS: u64 = 1_000;
+/// For how long after the first reply further replies are expected, ms.
+const LATE_REPLY_MS: u64 = 2_000;
+/// For how long after the first reply rows are corrected at most, ms.
+const MAX_CORRECTION_MS: u64 = 10_000;
+/// The interval at which rows are compared after a reply, ms. It is also the old MAC's time to reply after another MAC.
+const COMPARE_MS: u64 = 50;
+/// So many routers get a reply in each [`CORRECTION_MS`], which stays below OVN's meter.
+const CORRECTIONS: usize = 5;
+const CORRECTION_MS: u64 = 250;
+/// The number of answers from which traffic counts as two-way, and as steady.
+const TWO_WAY_ANSWERS: u32 = 3;
+const STEADY_ANSWERS: u32 = 8;
+/// The most entries and results for routine probes. Two-way traffic has twice the room, and next hops always have room.
+const MAX_ENTRIES: usize = 8_192;
+/// For how long the MACs of the next hops are cached, ms.
+const NEXT_HOPS_MS: u64 = 500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Delay { until: Millis },
+    Probe,
+    Incomplete,
+    Reachable { since: Millis, compare_at: Millis },
+}
+
+#[derive(Debug)]
+struct Entry {
+    state: State,
+    /// The silent path.
+    path: Path,
+    silent_since: Millis,
+    /// The MAC that gets the unicast probes: the one in use, or the one that it has replaced.
+    probed: Mac,
+    probe: Probe,
+    is_next_hop: bool,
+    /// Since when `probed` has failed earlier probes.
+    failed_since: Option<Millis>,
+    /// Whether the unicast probes have timed out.
+    has_timed_out: bool,
+    replies: Replies,
+    /// The MAC that the rest of the agent was last given.
+    owner: Option<Mac>,
+    /// When no row was left with the silent MAC.
+    healed: Option<Millis>,
+    /// The last router that got a correction. The others come first next time.
+    corrected: Option<OfPort>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Neighbours {
+    table: BTreeMap<IpAddr, Entry>,
+    history: BTreeMap<Target, LastResult>,
+    /// The next hops by the MACs that routers use for them.
+    next_hops: BTreeMap<Mac, BTreeSet<IpAddr>>,
+    next_hops_expiry: Millis,
+    next_correction: Millis,
+}
+
+impl Neighbours {
+    /// The neighbours whose binding gives the packets of a path their MAC. The host's own packets have none.
+    pub(super) fn behind(&mut self, (ip, mac): Path, node: &impl Node, now: Millis) -> Vec<IpAddr> {
+        if now >= self.next_hops_expiry {
+            self.next_hops_expiry = now.after(NEXT_HOPS_MS);
+            self.history
+                .retain(|_, last| now.since(last.at) < 3 * REACHABLE_TIME_MS);
+            self.next_hops.clear();
+            for hop in node.next_hops() {
+                for mac in node.macs_in_use(hop) {
+                    self.next_hops.entry(mac).or_default().insert(hop);
+                }
+            }
+        }
+        if !ip.is_unspecified() && node.macs_in_use(ip).contains(&mac) {
+            return vec![ip];
+        }
+        let hops = self.next_hops.get(&mac).into_iter().flatten().copied();
+        let (same_family, other_family): (Vec<_>, Vec<_>) =
+            hops.partition(|hop| hop.is_ipv4() == ip.is_ipv4());
+        // OVN can route IPv4 through an IPv6 next hop.
+        if same_family.is_empty() {
+            other_family
+        } else {
+            same_family
+        }
+    }
+
+    /// Applies the report that a path through the neighbour `ip` is silent. `is_forced` overrides a healthy result.
+    pub(super) fn suspect(
+        &mut self,
+        ip: IpAddr,
+        path: Path,
+        is_forced: bool,
+        node: &impl Node,
+        now: Millis,
+    ) {
+        let (_, mac) = path;
+        let traffic = node.traffic(path);
+        let Some(silent_since) = traffic.silent_since else {
+            return;
+        };
+        if self.table.contains_key(&ip) {
+            return;
+        }
+        let last = self.history.get(&(ip, mac));
+        let has_new_answers = traffic.answered > last.map(|last| last.at);
+        let is_allowed = last.is_none_or(|last| {
+            last.allows_probe((ip, mac), path, &traffic, node, now)
+                || (is_forced && last.failed_since(&traffic).is_none())
+        });
+        let probed = match last.map(|last| last.kind) {
+            _ if is_allowed => mac,
+            // A proxy may have answered for a host that was only restarting.
+            Some(ResultKind::Recovered {
+                replaced: Some(replaced),
+            }) if self
+                .history
+                .get(&(ip, replaced))
+                .is_some_and(|last| last.may_be_back(now)) =>
+            {
+                replaced
+            }
+            _ => return,
+        };
+        let failed_since = self
+            .history
+            .get(&(ip, probed))
+            .and_then(|last| last.failed_since(&traffic));
+        let is_next_hop = self
+            .next_hops
+            .get(&mac)
+            .is_some_and(|hops| hops.contains(&ip));
+        let answers = if has_new_answers { traffic.answers } else { 0 };
+        let (class, room) = if is_next_hop && failed_since.is_none() {
+            (Class::NextHop, usize::MAX)
+        } else if answers >= TWO_WAY_ANSWERS {
+            (Class::Interrupted, 2 * MAX_ENTRIES)
+        } else {
+            (Class::Routine, MAX_ENTRIES)
+        };
+        if last.is_none() && self.table.len() + self.history.len() >= room {
+            return;
+        }
+        let turn = if is_next_hop || answers >= STEADY_ANSWERS {
+            Turn::Steady(Reverse(now))
+        } else if last.is_none() {
+            Turn::First(Reverse(now))
+        } else {
+            Turn::Repeated(now)
+        };
+        let probe = Probe {
+            class,
+            turn,
+            frames: if failed_since.is_some() {
+                1
+            } else {
+                MAX_UNICAST_SOLICIT
+            },
+            retrans_ms: if has_new_answers {
+                FRAME_GAP_MS
+            } else {
+                ONE_WAY_RETRANS_MS
+            },
+        };
+        let until = if failed_since.is_some() || is_forced {
+            now
+        } else {
+            end_of_delay(silent_since, now)
+        };
+        let entry = Entry {
+            state: State::Delay { until },
+            path,
+            silent_since,
+            probed,
+            probe,
+            is_next_hop,
+            failed_since,
+            has_timed_out: false,
+            replies: Replies::new(mac),
+            owner: None,
+            healed: None,
+            corrected: None,
+        };
+        self.table.insert(ip, entry);
+    }
+
+    /// Whether an entry needs the next frame for `target`. Ends the entry if its reason is gone.
+    pub(super) fn needs_frame(
+        &mut self,
+        target: Target,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) -> bool {
+        let (ip, mac) = target;
+        let Some(entry) = self
+            .table
+            .get_mut(&ip)
+            .filter(|entry| entry.destination() == Some(mac))
+        else {
+            return false;
+        };
+        if entry.is_suspect(ip, node, now) {
+            entry
+                .replies
+                .rows_before
+                .get_or_insert_with(|| node.rows(ip));
+            return true;
+        }
+        self.finish(ip, node, output, now);
+        false
+    }
+
+    /// Lets an entry that has joined another user's probe take that probe's reply.
+    pub(super) fn share_probe(&mut self, (ip, mac): Target) {
+        if let Some(entry) = self
+            .table
+            .get_mut(&ip)
+            .filter(|entry| entry.destination() == Some(mac))
+        {
+            entry.replies.rows_before.get_or_insert_default();
+        }
+    }
+
+    /// Applies a reply or an announcement that names `mac` for `ip`.
+    pub(super) fn reply(
+        &mut self,
+        (ip, mac): Target,
+        is_announcement: bool,
+        prober: &mut Prober,
+        now: Millis,
+    ) {
+        let Some(entry) = self
+            .table
+            .get_mut(&ip)
+            .filter(|entry| entry.replies.rows_before.is_some())
+        else {
+            return;
+        };
+        // Routers that share load answer with each other's MACs, and all of them work.
+        let mac = if are_forwarders(mac, entry.probed) {
+            entry.probed
+        } else {
+            mac
+        };
+        if is_announcement {
+            entry.replies.announcer = Some(mac);
+        } else if mac == entry.probed || entry.has_timed_out {
+            entry.replies.add(mac);
+        } else {
+            // Another sender's request has caused this reply, so the routers would get it without the agent too.
+            entry.replies.rows_before = Some(BTreeMap::new());
+            return;
+        }
+        if !matches!(entry.state, State::Reachable { .. }) {
+            prober.stop((ip, Mac::BROADCAST));
+            entry.state = State::Reachable {
+                since: now,
+                compare_at: now.after(COMPARE_MS),
+            };
+        }
+    }
+
+    /// Applies the timeout of a probe. Returns whether its result must wait for the requests to all hosts.
+    pub(super) fn timeout(
+        &mut self,
+        (ip, mac): Target,
+        prober: &mut Prober,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) -> bool {
+        let Some(entry) = self
+            .table
+            .get_mut(&ip)
+            .filter(|entry| entry.destination() == Some(mac))
+        else {
+            return false;
+        };
+        entry.has_timed_out = true;
+        if mac == entry.replies.old {
+            entry.state = State::Incomplete;
+            entry
+                .replies
+                .rows_before
+                .get_or_insert_with(|| node.rows(ip));
+            let requests = Probe {
+                class: entry.probe.class,
+                turn: Turn::Started(entry.silent_since),
+                frames: MAX_MULTICAST_SOLICIT,
+                retrans_ms: MULTICAST_RETRANS_MS,
+            };
+            prober.start((ip, Mac::BROADCAST), requests);
+        } else {
+            self.finish(ip, node, output, now);
+        }
+        true
+    }
+
+    /// Runs the timers of all entries.
+    pub(super) fn poll(
+        &mut self,
+        prober: &mut Prober,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) {
+        let entries = self.table.iter();
+        let due: BTreeSet<_> = entries
+            .filter(|(_, entry)| entry.deadline().is_some_and(|at| at <= now))
+            .map(|(ip, entry)| (entry.probe.class, *ip))
+            .collect();
+        for (_, ip) in due {
+            let Some(entry) = self.table.get_mut(&ip) else {
+                continue;
+            };
+            let is_over = if let State::Reachable { since, .. } = entry.state {
+                entry.state = State::Reachable {
+                    since,
+                    compare_at: now.after(COMPARE_MS),
+                };
+                let is_right = self.correct_rows(ip, node, output, now);
+                now.since(since)
+                    >= if is_right {
+                        LATE_REPLY_MS
+                    } else {
+                        MAX_CORRECTION_MS
+                    }
+            } else if entry.is_suspect(ip, node, now) {
+                entry.state = State::Probe;
+                prober.start((ip, entry.probed), entry.probe);
+                false
+            } else {
+                true
+            };
+            if is_over {
+                self.finish(ip, node, output, now);
+            }
+        }
+    }
+
+    /// Gives the owner's MAC to the routers that lack it. Returns whether all rows are right.
+    fn correct_rows(
+        &mut self,
+        ip: IpAddr,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) -> bool {
+        let Some(entry) = self.table.get_mut(&ip) else {
+            return true;
+        };
+        let is_router = |mac| {
+            self.next_hops
+                .get(&mac)
+                .is_some_and(|hops| !hops.contains(&ip))
+        };
+        let Some(owner) = entry.replies.owner(is_router) else {
+            return true;
+        };
+        let former = entry.owner.replace(owner);
+        if former.is_none() {
+            output.outcomes.push(result((ip, entry.probed), owner));
+        }
+        if owner != former.unwrap_or(entry.replies.old) {
+            output.outcomes.push(Outcome::Resolved(ip, owner));
+        }
+        if entry.replies.take_conflict() {
+            output.frames.push(Frame::ReplyToHost(ip, owner));
+        }
+        let corrections = entry
+            .replies
+            .corrections(owner, || node.rows(ip), !node.is_mirrored());
+        if corrections.is_empty() {
+            entry.healed.get_or_insert(now);
+            return true;
+        }
+        if now < self.next_correction {
+            return false;
+        }
+        self.next_correction = now.after(CORRECTION_MS);
+        if node.is_mirrored() {
+            output.outcomes.push(Outcome::Resolved(ip, owner));
+            return false;
+        }
+        let mut corrections: Vec<_> = corrections.into_iter().collect();
+        corrections.sort_by_key(|(port, _)| Some(*port) <= entry.corrected);
+        for (port, mac) in corrections.into_iter().take(CORRECTIONS) {
+            output.frames.push(Frame::ReplyToRouter(ip, mac, port));
+            entry.corrected = Some(port);
+        }
+        false
+    }
+
+    /// Removes an entry, and keeps its result.
+    fn finish(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
+        let Some(entry) = self
+            .table
+            .remove(&ip)
+            .filter(|entry| entry.replies.rows_before.is_some())
+        else {
+            return;
+        };
+        let old = entry.replies.old;
+        let kind_of = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
+        let (destination, _) = entry.path;
+        let failed = |successor| {
+            let was_two_way = node.traffic((destination, entry.probed)).answers > 0;
+            ResultKind::failed(
+                entry.failed_since.unwrap_or(now),
+                entry.is_next_hop,
+                was_two_way,
+                successor,
+                now,
+            )
+        };
+        let recovered = ResultKind::Recovered { replaced: None };
+        let results = match entry.owner {
+            None if entry.has_timed_out => {
+                output.outcomes.push(Outcome::Unreachable(ip, entry.probed));
+                vec![(
+                    entry.probed,
+                    failed(Some(old).filter(|old| *old != entry.probed)),
+                )]
+            }
+            // A reply may have named another MAC, as with load sharing. That MAC must not get a probe at once.
+            None => node
+                .macs_in_use(ip)
+                .into_iter()
+                .map(|mac| (mac, recovered))
+                .collect(),
+            Some(owner) if owner == old => {
+                let was_answered = node.traffic(entry.path).answered
+                    > self.history.get(&(ip, old)).map(|last| last.at);
+                let kind = match kind_of(old) {
+                    Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
+                    _ if entry.failed_since.is_some() => recovered,
+                    _ => ResultKind::Healthy(entry.path),
+                };
+                let forwarders = node
+                    .macs_in_use(ip)
+                    .into_iter()
+                    .filter(|mac| are_forwarders(*mac, old));
+                forwarders.chain([old]).map(|mac| (mac, kind)).collect()
+            }
+            Some(owner) => {
+                let is_reported = entry.failed_since.is_some()
+                    && matches!(kind_of(old), Some(ResultKind::Failed { successor, .. }) if successor == Some(owner));
+                let is_ours = entry.has_timed_out || entry.replies.announcer.is_none();
+                if let Some(healed) = entry.healed
+                    && is_ours
+                    && !is_reported
+                {
+                    output.outcomes.push(Outcome::Repaired(Repair {
+                        address: ip,
+                        is_egress_ip: false,
+                        old_mac: Some(old),
+                        new_mac: owner,
+                        duration_ms: healed.since(entry.silent_since),
+                    }));
+                }
+                let replaced =
+                    Some(old).filter(|_| entry.has_timed_out && entry.replies.announcer.is_none());
+                vec![
+                    (old, failed(entry.healed.and(Some(owner)))),
+                    (owner, ResultKind::Recovered { replaced }),
+                ]
+            }
+        };
+        for (mac, kind) in results {
+            let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
+            let at = entry.healed.unwrap_or(now);
+            self.history
+                .insert((ip, mac), LastResult { at, kind, claimant });
+        }
+    }
+
+    /// Serves another user's probe from the requests to all hosts, which also reach a host that ignores unicast. Returns
+    /// whether the result is in `output`, or will follow.
+    pub(super) fn serves(&self, (ip, mac): Target, output: &mut Output) -> bool {
+        let Some(entry) = self.table.get(&ip).filter(|entry| entry.has_timed_out) else {
+            return false;
+        };
+        let is_known = mac == entry.probed || Some(mac) == entry.owner;
+        if is_known && let Some(owner) = entry.owner {
+            output.outcomes.push(result((ip, mac), owner));
+        }
+        is_known
+    }
+
+    /// Whether the neighbour has just replied with this MAC.
+    pub(super) fn is_reachable(&self, (ip, mac): Target) -> bool {
+        self.table
+            .get(&ip)
+            .is_some_and(|entry| entry.owner == Some(mac))
+    }
+
+    /// The neighbours that are being healed, or were healed after `since`.
+    pub(super) fn healing(&self, since: Millis) -> impl Iterator<Item = IpAddr> {
+        let running = self.table.iter().filter(|(_, entry)| match entry.owner {
+            Some(owner) => owner != entry.replies.old,
+            None => entry.failed_since.is_none(),
+        });
+        let healed = self.history.iter().filter(move |(_, last)| {
+            last.at > since && matches!(last.kind, ResultKind::Recovered { replaced: Some(_) })
+        });
+        running
+            .map(|(ip, _)| *ip)
+            .chain(healed.map(|((ip, _), _)| *ip))
+    }
+
+    /// The addresses whose replies are needed, each with its probed MAC.
+    pub(super) fn probed(&self) -> impl Iterator<Item = Target> {
+        let started = self
+            .table
+            .iter()
+            .filter(|(_, entry)| entry.replies.rows_before.is_some());
+        started.map(|(ip, entry)| (*ip, entry.probed))
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.table.values().filter_map(Entry::deadline).min()
+    }
+}
+
+fn result((ip, mac): Target, owner: Mac) -> Outcome {
+    if mac == owner {
+        Outcome::Reachable(ip, mac)
+    } else {
+        Outcome::Unreachable(ip, mac)
+    }
+}
+
+impl Entry {
+    /// The MAC to which the entry's frames go now.
+    const fn destination(&self) -> Option<Mac> {
+        match self.state {
+            State::Probe => Some(self.probed),
+            State::Incomplete => Some(Mac::BROADCAST),
+            State::Delay { .. } | State::Reachable { .. } => None,
+        }
+    }
+
+    const fn deadline(&self) -> Option<Millis> {
+        match self.state {
+            State::Delay { until } => Some(until),
+            State::Reachable { compare_at, .. } => Some(compare_at),
+            State::Probe | State::Incomplete => None,
+        }
+    }
+
+    fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
+        node.traffic(self.path)
+            .is_still_silent(self.silent_since, now)
+            && node.macs_in_use(ip).contains(&self.replies.old)
+    }
+}

@@ -1,0 +1,95 @@
+//! Which MAC the routers must have after the replies to a probe.
+//!
+//! OVN keeps the MAC of the last reply, even a proxy's, and its meter keeps a reply from some routers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::{Mac, OfPort};
+
+/// The most MACs that are kept for one address.
+const MAX_REPLIERS: usize = 8;
+
+/// The replies for one address since its first probe.
+#[derive(Debug)]
+pub(super) struct Replies {
+    /// The MAC to which packets went unanswered.
+    pub(super) old: Mac,
+    /// The routers' rows before the first probe; `None` until then.
+    pub(super) rows_before: Option<BTreeMap<OfPort, Mac>>,
+    /// The MACs that have replied, the earliest first.
+    repliers: Vec<Mac>,
+    /// How many more times the host gets the owner's reply.
+    host_corrections: u8,
+    /// The last MAC that has announced the address, which all routers would get without the agent too.
+    pub(super) announcer: Option<Mac>,
+}
+
+impl Replies {
+    pub(super) const fn new(old: Mac) -> Self {
+        Self {
+            old,
+            rows_before: None,
+            repliers: Vec::new(),
+            host_corrections: 0,
+            announcer: None,
+        }
+    }
+
+    pub(super) fn add(&mut self, mac: Mac) {
+        if !self.repliers.contains(&mac) && (self.repliers.len() < MAX_REPLIERS || mac == self.old)
+        {
+            self.repliers.push(mac);
+        }
+        if self.repliers.len() > 1 {
+            // Twice, because the first correction may overtake the wrong reply in ovs-vswitchd.
+            self.host_corrections = 2;
+        }
+    }
+
+    /// Whether the host needs the owner's reply again, because several MACs have replied.
+    pub(super) const fn take_conflict(&mut self) -> bool {
+        let has_conflict = self.host_corrections > 0;
+        self.host_corrections = self.host_corrections.saturating_sub(1);
+        has_conflict
+    }
+
+    /// The MAC that has the address. The old MAC goes first, then a MAC that other routers use. A router's MAC goes last,
+    /// and an earlier reply before a later one, because proxies are routers that reply late.
+    pub(super) fn owner(&self, is_router: impl Fn(Mac) -> bool) -> Option<Mac> {
+        let rows = self.rows_before.iter().flat_map(BTreeMap::values);
+        let in_use: BTreeSet<&Mac> = rows.collect();
+        let repliers = self.repliers.iter().copied();
+        self.announcer
+            .or(repliers
+                .min_by_key(|mac| (*mac != self.old, !in_use.contains(mac), is_router(*mac))))
+    }
+
+    /// The right MAC for each router whose row still has the silent MAC, or has got a wrong one from a reply.
+    ///
+    /// If the old MAC has answered, nothing was stale, and `restores_rows` gives each router its earlier MAC back.
+    pub(super) fn corrections(
+        &self,
+        owner: Mac,
+        rows: impl FnOnce() -> BTreeMap<OfPort, Mac>,
+        restores_rows: bool,
+    ) -> BTreeMap<OfPort, Mac> {
+        let restores_rows = restores_rows && owner == self.old && self.announcer.is_none();
+        let before = self.rows_before.as_ref().filter(|_| restores_rows);
+        let mut corrections = BTreeMap::new();
+        let earlier = before.into_iter().flat_map(BTreeMap::values);
+        if earlier
+            .chain(&self.repliers)
+            .chain([&self.old])
+            .all(|mac| *mac == owner)
+        {
+            return corrections;
+        }
+        for (port, mac) in &rows() {
+            let right = before.and_then(|rows| rows.get(port)).unwrap_or(&owner);
+            if mac != right && (*mac == self.old || self.repliers.contains(mac)) {
+                corrections.insert(*port, *right);
+            }
+        }
+        corrections
+    }
+}

@@ -1,0 +1,326 @@
+//! A healer on a simulated node, with the eBPF program's own slots.
+
+mod egress_ips;
+mod neighbours;
+mod rate_limit;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+};
+
+use neighsteer_common::reachability::{PathSet, TICK_SHIFT};
+
+use super::*;
+use crate::{
+    base::time::Millis,
+    fixtures::Recorded,
+    ids::{Mac, OfPort},
+    model::topology::BridgeGroup,
+};
+
+const GATEWAY: IpAddr = ip(1);
+const HOST: IpAddr = ip(9);
+const OFF_LINK: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+const OLD: Mac = mac(9);
+const NEW: Mac = mac(10);
+const PROXY: Mac = mac(11);
+const STEP_MS: u64 = 10;
+/// The time between two packets of a stream.
+const PACKET_MS: u64 = 500;
+
+const fn ip(host: u16) -> IpAddr {
+    let [high, low] = host.to_be_bytes();
+    IpAddr::V4(Ipv4Addr::new(172, 18, high, low))
+}
+
+const fn mac(host: u16) -> Mac {
+    let [high, low] = host.to_be_bytes();
+    Mac([2, 0, 0, 0, high, low])
+}
+
+/// A host that replies to ARP requests for one address.
+#[derive(Clone, Copy)]
+struct Host {
+    mac: Mac,
+    delay_ms: u64,
+    ignores_unicast: bool,
+    answers_packets: bool,
+}
+
+impl Host {
+    const fn two_way(mac: Mac) -> Self {
+        Self {
+            mac,
+            delay_ms: 0,
+            ignores_unicast: false,
+            answers_packets: true,
+        }
+    }
+
+    const fn one_way(mac: Mac) -> Self {
+        Self {
+            answers_packets: false,
+            ..Self::two_way(mac)
+        }
+    }
+
+    const fn after(self, delay_ms: u64) -> Self {
+        Self { delay_ms, ..self }
+    }
+}
+
+/// The source router's packets for a destination through a neighbour.
+#[derive(Clone, Copy)]
+struct Stream {
+    destination: IpAddr,
+    neighbour: IpAddr,
+    source: Option<IpAddr>,
+}
+
+struct FakeNode {
+    group: BridgeGroup,
+    paths: BTreeMap<Path, PathSet>,
+    rows: BTreeMap<IpAddr, BTreeMap<OfPort, Mac>>,
+    egress_ips: BTreeSet<IpAddr>,
+    claims: BTreeMap<IpAddr, OtherClaim>,
+    awaited: BTreeSet<(IpAddr, Mac)>,
+}
+
+impl Node for FakeNode {
+    fn group(&self) -> &BridgeGroup {
+        &self.group
+    }
+
+    fn is_mirrored(&self) -> bool {
+        false
+    }
+
+    fn fans_out(&self) -> bool {
+        true
+    }
+
+    fn traffic(&self, path: Path) -> Traffic {
+        self.paths
+            .get(&path)
+            .map(|set| set.slots[0].into())
+            .unwrap_or_default()
+    }
+
+    fn next_hops(&self) -> BTreeSet<IpAddr> {
+        [GATEWAY].into()
+    }
+
+    fn macs_in_use(&self, ip: IpAddr) -> BTreeSet<Mac> {
+        self.rows(ip).into_values().collect()
+    }
+
+    fn rows(&self, ip: IpAddr) -> BTreeMap<OfPort, Mac> {
+        self.rows.get(&ip).cloned().unwrap_or_default()
+    }
+
+    fn is_egress_ip(&self, ip: IpAddr) -> bool {
+        self.egress_ips.contains(&ip)
+    }
+
+    fn other_claim(&self, ip: IpAddr, mac: Mac) -> Option<OtherClaim> {
+        self.claims
+            .get(&ip)
+            .copied()
+            .filter(|claim| claim.mac != mac)
+    }
+
+    fn awaits(&self, ip: IpAddr, mac: Mac) -> bool {
+        self.awaited.contains(&(ip, mac))
+    }
+}
+
+struct World {
+    healer: Healer,
+    node: FakeNode,
+    now: Millis,
+    hosts: BTreeMap<IpAddr, Vec<Host>>,
+    streams: Vec<Stream>,
+    /// The sources for which the gateway has a wrong MAC.
+    misdirected: BTreeSet<IpAddr>,
+    is_uplink_down: bool,
+    /// While ovs-vswitchd stalls, the frames wait in `unsent`.
+    is_stalled: bool,
+    unsent: Vec<Frame>,
+    replies: Vec<(Millis, IpAddr, Mac)>,
+    /// The frames that have left the node.
+    wire: Vec<(Millis, Frame)>,
+    outcomes: Vec<Outcome>,
+}
+
+impl World {
+    fn new() -> Self {
+        let mut group = Recorded::EGRESS_IP.topology().groups.remove(0);
+        group.followers.truncate(3);
+        let mut healer = Healer::default();
+        healer.set_healing(true);
+        Self {
+            healer,
+            node: FakeNode {
+                group,
+                paths: BTreeMap::new(),
+                rows: BTreeMap::new(),
+                egress_ips: BTreeSet::new(),
+                claims: BTreeMap::new(),
+                awaited: BTreeSet::new(),
+            },
+            now: Millis(1_000_000),
+            hosts: BTreeMap::new(),
+            streams: Vec::new(),
+            misdirected: BTreeSet::new(),
+            is_uplink_down: false,
+            is_stalled: false,
+            unsent: Vec::new(),
+            replies: Vec::new(),
+            wire: Vec::new(),
+            outcomes: Vec::new(),
+        }
+    }
+
+    /// A world with a stream to one neighbour.
+    fn with(neighbour: IpAddr, host: Host) -> Self {
+        let mut world = Self::new();
+        world.add(neighbour, host);
+        world
+    }
+
+    /// Adds a known neighbour and a stream to it. The gateway's stream is routed.
+    fn add(&mut self, neighbour: IpAddr, host: Host) {
+        self.hosts.insert(neighbour, vec![host]);
+        self.learn(neighbour, host.mac);
+        let destination = if neighbour == GATEWAY {
+            OFF_LINK
+        } else {
+            neighbour
+        };
+        self.streams.push(Stream {
+            destination,
+            neighbour,
+            source: None,
+        });
+    }
+
+    fn learn(&mut self, ip: IpAddr, mac: Mac) {
+        let rows = self.node.group.routers().map(|router| (router.ofport, mac));
+        self.node.rows.insert(ip, rows.collect());
+    }
+
+    fn all_rows_have(&self, ip: IpAddr, mac: Mac) -> bool {
+        self.node.macs_in_use(ip) == [mac].into()
+    }
+
+    fn frames(&self) -> Vec<Frame> {
+        self.wire.iter().map(|(_, frame)| *frame).collect()
+    }
+
+    fn repairs(&self) -> Vec<Repair> {
+        let repairs = self.outcomes.iter().filter_map(|outcome| match outcome {
+            Outcome::Repaired(repair) => Some(*repair),
+            _ => None,
+        });
+        repairs.collect()
+    }
+
+    /// Lets time pass, and checks the rate limit.
+    fn pass(&mut self, ms: u64) {
+        for _ in 0..ms / STEP_MS {
+            self.step();
+        }
+        for frames in self.wire.windows(11) {
+            assert!(frames[10].0.since(frames[0].0) >= 1_000, "{frames:?}");
+        }
+    }
+
+    fn step(&mut self) {
+        self.now = self.now.after(STEP_MS);
+        let now = self.now;
+        let has_packets = now.0.is_multiple_of(PACKET_MS);
+        if has_packets {
+            for stream in self.streams.clone() {
+                self.send_packet(stream);
+            }
+        }
+        let replies: Vec<_> = self.replies.extract_if(.., |(at, ..)| *at <= now).collect();
+        for &(_, ip, mac) in &replies {
+            self.learn(ip, mac);
+            if self.healer.probed().contains_key(&ip) {
+                self.healer.reply(ip, mac, false, now);
+            }
+        }
+        if has_packets
+            || !replies.is_empty()
+            || self.healer.next_deadline().is_some_and(|at| at <= now)
+        {
+            let output = self.healer.poll(&self.node, now);
+            self.outcomes.extend(output.outcomes);
+            self.unsent.extend(output.frames);
+            assert!(self.healer.next_deadline().is_none_or(|at| at > now));
+        }
+        if !self.is_stalled && !self.unsent.is_empty() {
+            for frame in std::mem::take(&mut self.unsent) {
+                self.send_frame(frame);
+            }
+            self.healer.confirm(true, now);
+        }
+    }
+
+    fn send_packet(&mut self, stream: Stream) {
+        let mac = self.node.rows[&stream.neighbour][&self.node.group.source.ofport];
+        let mut hosts = self.hosts[&stream.neighbour].iter();
+        let is_answered = !self.is_uplink_down
+            && hosts.any(|host| host.mac == mac && host.answers_packets)
+            && stream
+                .source
+                .is_none_or(|source| !self.misdirected.contains(&source));
+        let path = (stream.destination, mac);
+        if self.note_packet(path, is_answered) {
+            self.healer.unanswered(path, &self.node, self.now);
+        }
+        if let Some(source) = stream.source
+            && self.note_packet((source, self.node.group.bridge_mac), is_answered)
+        {
+            self.healer
+                .unanswered_source(source, path, &self.node, self.now);
+        }
+    }
+
+    /// Returns whether the eBPF program reports the packet.
+    fn note_packet(&mut self, path: Path, is_answered: bool) -> bool {
+        let tick = ((self.now.0 * 1_000_000) >> TICK_SHIFT) as u32;
+        let set = self.node.paths.entry(path).or_default();
+        let is_reported = set.note_sent(1, false, tick);
+        if is_answered {
+            set.note_received(1, tick);
+        }
+        is_reported
+    }
+
+    fn send_frame(&mut self, frame: Frame) {
+        match frame {
+            Frame::ReplyToRouter(ip, mac, port) => {
+                self.node.rows.get_mut(&ip).unwrap().insert(port, mac);
+                return;
+            }
+            Frame::ReplyToHost(..) => return,
+            _ if self.is_uplink_down => {}
+            Frame::Announcement(ip) => {
+                self.misdirected.remove(&ip);
+            }
+            Frame::Probe(ip, _) | Frame::Request(ip) | Frame::OwnerRequest(ip) => {
+                for host in self.hosts.get(&ip).into_iter().flatten() {
+                    if !matches!(frame, Frame::Probe(_, mac) if mac != host.mac || host.ignores_unicast)
+                    {
+                        self.replies
+                            .push((self.now.after(host.delay_ms), ip, host.mac));
+                    }
+                }
+            }
+        }
+        self.wire.push((self.now, frame));
+    }
+}

@@ -1,0 +1,134 @@
+//! Many probes at once, stalls, and the probes of other users.
+
+use super::*;
+
+#[test]
+fn the_gateway_goes_before_a_rack_that_has_lost_power() {
+    let mut world = World::with(GATEWAY, Host::two_way(OLD));
+    for host in 100..200 {
+        world.add(ip(host), Host::two_way(mac(host)));
+    }
+    world.pass(5_000);
+    world
+        .hosts
+        .extend((100..200).map(|host| (ip(host), Vec::new())));
+    world.pass(3_000);
+    world.hosts.insert(GATEWAY, vec![Host::two_way(NEW)]);
+    world.pass(2_500);
+    assert!(world.all_rows_have(GATEWAY, NEW));
+}
+
+#[test]
+fn a_hundred_hosts_that_move_at_once_heal_at_the_pace_of_the_limit() {
+    let mut world = World::new();
+    for host in 100..200 {
+        world.add(ip(host), Host::two_way(OLD));
+    }
+    world.pass(5_000);
+    world
+        .hosts
+        .extend((100..200).map(|host| (ip(host), vec![Host::two_way(NEW)])));
+    world.pass(45_000);
+    assert_eq!(world.repairs().len(), 100);
+}
+
+#[test]
+fn a_scan_does_not_delay_another_tenant_even_if_it_got_answers_before() {
+    for (scanned, healthy_ms) in [
+        (Host::one_way as fn(_) -> _, 5_000),
+        (Host::two_way, 5_000),
+        (Host::one_way, 0),
+    ] {
+        let mut world = World::new();
+        for host in 100..400 {
+            world.add(ip(host), scanned(mac(host)));
+        }
+        world.pass(5_000);
+        world
+            .hosts
+            .extend((100..400).map(|host| (ip(host), vec![Host::one_way(mac(host))])));
+        world.add(HOST, Host::two_way(OLD));
+        world.pass(healthy_ms);
+        world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
+        world.pass(3_500);
+        assert!(world.all_rows_have(HOST, NEW));
+    }
+}
+
+#[test]
+fn routine_probes_are_rare_if_each_reply_reaches_many_routers() {
+    let mut world = World::new();
+    let followers = &mut world.node.group.followers;
+    followers.resize(49, followers[0].clone());
+    for host in 100..200 {
+        world.add(ip(host), Host::one_way(mac(host)));
+    }
+    world.pass(20_000);
+    assert_eq!(world.frames().len(), 10);
+}
+
+#[test]
+fn no_probe_times_out_while_ovs_vswitchd_stalls() {
+    let mut world = World::with(HOST, Host::one_way(OLD));
+    world.is_stalled = true;
+    world.pass(10_000);
+    world.is_stalled = false;
+    world.pass(10_000);
+    assert_eq!(world.frames(), [Frame::Probe(HOST, OLD)]);
+}
+
+#[test]
+fn an_outage_of_the_uplink_changes_no_row_and_its_probes_end_with_it() {
+    let mut world = World::new();
+    for host in 100..200 {
+        world.add(ip(host), Host::two_way(mac(host)));
+    }
+    world.pass(5_000);
+    let before = world.node.rows.clone();
+    world.is_uplink_down = true;
+    world.pass(10_000);
+    world.is_uplink_down = false;
+    world.pass(PACKET_MS);
+    world.wire.clear();
+    world.pass(10_000);
+    assert_eq!(world.frames(), []);
+    assert_eq!(world.node.rows, before);
+}
+
+#[test]
+fn other_users_get_their_results_without_healing_and_without_a_broadcast() {
+    let mut world = World::with(HOST, Host::two_way(NEW));
+    world.healer.set_healing(false);
+    for mac in [OLD, NEW] {
+        world.node.awaited.insert((HOST, mac));
+        for requester in [Requester::Mirror, Requester::StaticBindings] {
+            world.healer.probe(HOST, mac, requester, world.now);
+        }
+        world.pass(350);
+    }
+    assert_eq!(
+        world.frames(),
+        [OLD, OLD, OLD, NEW].map(|mac| Frame::Probe(HOST, mac))
+    );
+    assert_eq!(
+        world.outcomes,
+        [
+            Outcome::Unreachable(HOST, OLD),
+            Outcome::Reachable(HOST, NEW)
+        ]
+    );
+}
+
+#[test]
+fn a_flood_of_stray_frames_does_not_starve_healing() {
+    let mut world = World::with(HOST, Host::one_way(OLD));
+    for host in 100..400 {
+        world.node.awaited.insert((ip(host), mac(host)));
+        world
+            .healer
+            .probe(ip(host), mac(host), Requester::Mirror, world.now);
+    }
+    world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
+    world.pass(4_000);
+    assert!(world.all_rows_have(HOST, NEW));
+}
