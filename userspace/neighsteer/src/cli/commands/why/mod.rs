@@ -1,5 +1,6 @@
 //! `neighsteer why`: why a network cannot reach an address.
 
+mod egress_ips;
 mod examiner;
 mod frames;
 mod host_entry;
@@ -232,6 +233,10 @@ async fn examine(
             }
             break;
         }
+    }
+    if !hops.is_empty() && verdict(&steps) != Outcome::Wrong {
+        let is_pod = !sender.addresses.is_empty();
+        steps.extend(egress_ips::checks(&examiner, route.source, is_pod).await);
     }
     steps.extend(running::redirects(source, group, &route.neighbors).await);
     let path = CheckedPath {
