@@ -2,6 +2,8 @@
 
 # true: the agents steer. false: they observe. Not set: they observe, unless their settings have both feature gates.
 steer:
+# true: the agents heal stale MACs, also without steering. false: they never heal. Not set: they heal if they steer.
+heal:
 
 image:
   repository: "" # neighsteer

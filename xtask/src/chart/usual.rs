@@ -24,7 +24,7 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     chart.null_removes_the_limits()?;
     chart.the_default_request_shrinks_to_a_smaller_limit()?;
     chart.an_ipv6_address_needs_no_brackets()?;
-    chart.steer_is_the_one_switch()?;
+    chart.steer_and_heal_are_the_switches()?;
     chart.an_upgrade_surges()?;
     chart.notes_have_the_next_command(&scratch.join("with-notes"))
 }
@@ -233,7 +233,7 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn steer_is_the_one_switch(&self) -> anyhow::Result<()> {
+    fn steer_and_heal_are_the_switches(&self) -> anyhow::Result<()> {
         let render = |values: &[Values]| self.helm.template(self.path, values, "");
         let file = |name| Values::File(self.path.join(name));
         let steer = |is_on: bool| Values::Json(json!({ "steer": is_on }));
@@ -250,6 +250,22 @@ impl Chart<'_> {
             !off.contains("flood = true"),
             "an agent steers with steer=false"
         );
+        let remove = json!({ "neighsteer": { "remove": true } });
+        for (values, setting) in [
+            (json!({ "heal": true }), Some("heal = true")),
+            (
+                json!({ "heal": false, "steer": true }),
+                Some("heal = false"),
+            ),
+            (json!({ "steer": true }), None),
+            (json!({ "heal": true, "global": remove }), None),
+        ] {
+            let rendered = render(&[Values::Json(values.clone())])?;
+            let found = ["heal = true", "heal = false"]
+                .into_iter()
+                .find(|line| rendered.contains(line));
+            ensure!(found == setting, "{values} gives the setting {found:?}");
+        }
         Ok(())
     }
 

@@ -51,16 +51,19 @@
 {{- if eq (toString .top.steer) "false" }}
 {{- $settings = omit $settings "disable-udn-arp-ndp-flood" }}
 {{- end }}
+{{- if kindIs "bool" .top.heal }}
+{{- $_ := set $settings "heal" (and .top.heal (dig "heal" true (.kind.settings | default dict))) }}
+{{- end }}
 {{- if eq .kind.mode "dpu-host" }}
 {{- /* There is no Open vSwitch to steer, and no router that needs the nodes. */}}
-{{- $settings = omit $settings "nodes" "node-bindings" "enable-network-segmentation" "disable-udn-arp-ndp-flood" }}
+{{- $settings = omit $settings "nodes" "node-bindings" "enable-network-segmentation" "disable-udn-arp-ndp-flood" "heal" }}
 {{- end }}
 {{- if .top._derived.lacksHosts }}
 {{- $settings = omit $settings "nodes" }}
 {{- end }}
 {{- if $shared.remove }}
 {{- /* After `cleanup`, an agent that adds nothing keeps the pod ready. */}}
-{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "flows" "tag") (dict "datapath" "none") }}
+{{- $settings = mergeOverwrite (omit $settings "nodes" "node-bindings" "disable-udn-arp-ndp-flood" "flows" "heal" "tag") (dict "datapath" "none") }}
 {{- end }}
 {{- if and (get $settings "disable-udn-arp-ndp-flood") (not (get $settings "enable-network-segmentation")) }}
 {{- fail "the setting disable-udn-arp-ndp-flood needs enable-network-segmentation: set both, or steer=true" }}
