@@ -80,7 +80,10 @@ impl Namespace {
     }
 
     /// Runs lines of `ip` commands inside, in one process; the first that fails ends it.
-    pub(crate) fn ip(&self, lines: &str) -> Result<()> {
+    ///
+    /// # Errors
+    /// If a line fails.
+    pub fn ip(&self, lines: &str) -> Result<()> {
         let mut command = Command::new("ip");
         command.args(["-n", &self.name, "-batch", "-"]);
         run_with_input(&mut command, lines).map(drop)

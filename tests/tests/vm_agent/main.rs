@@ -4,6 +4,7 @@
 mod bare_metal;
 mod bond;
 mod costs;
+mod healing;
 mod ovs_bond;
 mod redirect;
 mod shared_lookup;

@@ -27,7 +27,7 @@ pub(crate) enum Tier {
 /// Prefixes of the binaries whose tests start real daemons.
 const LAB_PREFIXES: [&str; 2] = ["lab_", "released"];
 
-/// The binaries that run on the newest OVN too. `lab_resolving` and the demo choose that OVN themselves.
+/// The binaries that run on the newest OVN too. `lab_healing`, `lab_resolving` and the demo choose that OVN themselves.
 const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
 
 /// The modules of [`ON_NEWEST`] that run only on the default OVN.
@@ -37,7 +37,7 @@ pub(crate) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
 pub(crate) const WAITING: [&str; 2] = ["--test=lab_incidents", "--test=lab_mirroring"];
 
 /// Binaries whose tests need replies within milliseconds, or a flood at full rate. They start after the other labs.
-pub(crate) const TIMED: [&str; 1] = ["--test=lab_resolving"];
+pub(crate) const TIMED: [&str; 2] = ["--test=lab_healing", "--test=lab_resolving"];
 
 impl Tier {
     /// The tier of an integration test's binary.

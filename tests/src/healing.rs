@@ -1,0 +1,149 @@
+//! The faults that an agent must heal, for the tests on both datapaths. Each function panics unless its fault heals in time.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+
+use crate::{
+    frames::Mac,
+    lab::{AgentProcess, BRIDGE, EXTERNAL_INTERFACE, GATEWAY_IPV4, Network, POD_IPV4, POD_IPV6},
+    rig::{Rig, eventually},
+    stale_macs::{Kind, MovingHost, Stream},
+};
+
+/// The longest outage of two-way traffic.
+pub const MAX_OUTAGE: Duration = Duration::from_secs(5);
+/// Addresses behind the gateway.
+pub const REMOTE: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+];
+/// The EgressIPs of [`add_egress_ips`].
+pub const EGRESS_IPS: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(172, 18, 0, 60)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x60)),
+];
+/// A MAC that no host of a lab has at first.
+pub const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 0x99]);
+
+/// An agent with `--steer` or `--heal` and further flags, once it heals.
+pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
+    let agent = rig.agent(flags);
+    rig.wait_for_status("healing", |status| {
+        (status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true).then_some(())
+    });
+    if flags.contains(&"--steer") && rig.status()["mirror"][BRIDGE].is_object() {
+        rig.wait_for_lookup(BRIDGE, "active");
+    }
+    agent
+}
+
+/// The bridge's part of the status of healing.
+pub fn status(rig: &Rig) -> Value {
+    rig.wait_for_status("a status", |status| status["healing"].get(BRIDGE).cloned())
+}
+
+/// Asserts that all streams are back in time.
+#[track_caller]
+pub fn assert_back(rig: &Rig, streams: &[Stream], fault: Instant) {
+    let outages: Vec<_> = streams
+        .iter()
+        .map(|stream| stream.outage(fault, MAX_OUTAGE))
+        .collect();
+    println!("outages: {outages:?}");
+    assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
+}
+
+/// A host with all kinds of traffic from a network's pod silently gets another MAC.
+pub fn move_host(rig: &Rig, network: Network) {
+    let pod = rig.lab.pod_netns(network);
+    let mut host = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
+    let outages = host.change_mac(MAX_OUTAGE).unwrap();
+    println!("outages: {outages:?}");
+    assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
+}
+
+/// Steady queries of a network's pod through the gateway, in both families.
+pub fn routed_streams(rig: &Rig, network: Network) -> [Stream; 2] {
+    let outside = rig.lab.external_netns();
+    let streams = REMOTE.map(|address| {
+        outside
+            .ip(&format!("link set lo up\naddr replace {address} dev lo\n"))
+            .unwrap();
+        eventually("the address to be usable", || {
+            Stream::start(&rig.lab.pod_netns(network), outside, address, Kind::Queries)
+        })
+    });
+    for stream in &streams {
+        stream.wait_for_exchanges(2).unwrap();
+    }
+    streams
+}
+
+/// Silently gives the gateway another MAC.
+pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
+    let line = format!("link set {EXTERNAL_INTERFACE} address {mac}\n");
+    rig.lab.external_netns().ip(&line).unwrap();
+    Instant::now()
+}
+
+/// The gateway of a network's pod silently gets another MAC.
+pub fn move_gateway(rig: &Rig, network: Network) {
+    let streams = routed_streams(rig, network);
+    let mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+    assert_back(rig, &streams, set_gateway_mac(rig, mac));
+    eventually("all routers to have the new MAC", || {
+        let rows = rig.lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
+        if rows.iter().all(|row| row.mac == mac.to_string()) {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
+    });
+}
+
+/// Gives the default network's pod the [`EGRESS_IPS`], by SNAT rules as ovnkube writes them.
+pub fn add_egress_ips(rig: &Rig) {
+    let router = Network::DEFAULT.gateway_router();
+    for (egress_ip, pod) in EGRESS_IPS
+        .into_iter()
+        .zip([IpAddr::from(POD_IPV4), POD_IPV6.into()])
+    {
+        let pod = pod.to_string();
+        rig.nbctl(&["--if-exists", "lr-nat-del", &router, "snat", &pod]);
+        rig.nbctl(&[
+            "--wait=hv",
+            "lr-nat-add",
+            &router,
+            "snat",
+            &egress_ip.to_string(),
+            &pod,
+        ]);
+    }
+}
+
+/// Gives the gateway [`OTHER_MAC`] for the [`EGRESS_IPS`], which it would keep for four hours.
+pub fn misdirect_egress_ips(rig: &Rig) -> Instant {
+    let outside = rig.lab.external_netns();
+    for (family, address) in ["ipv4", "ipv6"].into_iter().zip(EGRESS_IPS) {
+        let key = format!("net/{family}/neigh/{EXTERNAL_INTERFACE}/base_reachable_time_ms");
+        outside.sysctl(&key, "14400000").unwrap();
+        let line = format!(
+            "neigh replace {address} lladdr {OTHER_MAC} dev {EXTERNAL_INTERFACE} nud reachable\n"
+        );
+        outside.ip(&line).unwrap();
+    }
+    Instant::now()
+}
+
+/// A host and the gateway move, and the gateway gets a wrong MAC for EgressIPs. Networks 0 and 1 need a pod.
+pub fn heal_each_fault(rig: &Rig) {
+    add_egress_ips(rig);
+    move_host(rig, Network(1));
+    move_gateway(rig, Network(1));
+    let streams = routed_streams(rig, Network::DEFAULT);
+    assert_back(rig, &streams, misdirect_egress_ips(rig));
+}

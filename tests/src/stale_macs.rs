@@ -1,0 +1,296 @@
+//! Real TCP and UDP traffic to hosts that silently get another MAC, and how long it is cut off.
+
+use std::{
+    io::{self, Read as _, Write as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use nix::sys::{
+    socket::{setsockopt, sockopt::ReceiveTimeout},
+    time::TimeVal,
+};
+
+use crate::{
+    frames::Mac,
+    lab::{Lab, LabError, Namespace, PeerNode, Result, wait_until},
+    rig::TIMEOUT,
+};
+
+/// The time between two packets or connections of a stream.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// How long a client waits for a new connection: the SYN is repeated once.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A kind of traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// One TCP connection after the other.
+    NewConnections,
+    /// Data on one TCP connection.
+    OpenConnection,
+    /// UDP queries with replies.
+    Queries,
+    /// UDP without replies.
+    OneWay,
+}
+
+impl Kind {
+    /// The kinds that get answers.
+    pub const TWO_WAY: [Self; 3] = [Self::NewConnections, Self::OpenConnection, Self::Queries];
+}
+
+/// A client that sends to a server until this is dropped.
+#[derive(Debug)]
+pub struct Stream {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<Result<()>>>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    stop: AtomicBool,
+    /// The start and the end of each exchange that has succeeded.
+    exchanges: Mutex<Vec<(Instant, Instant)>>,
+}
+
+impl Stream {
+    /// Starts a stream to an address of the namespace `server`.
+    ///
+    /// # Errors
+    /// If the server lacks the address.
+    pub fn start(
+        client: &Namespace,
+        server: &Namespace,
+        address: IpAddr,
+        kind: Kind,
+    ) -> Result<Self> {
+        let sockets = server.enter(|| Sockets::bind(address))?;
+        let mut sockets = sockets.map_err(LabError::io("listen on", address))?;
+        let shared = Arc::new(Shared::default());
+        let client = client.clone();
+        let state = Arc::clone(&shared);
+        let thread = thread::spawn(move || {
+            client.move_this_thread()?;
+            while !state.stop.load(Ordering::Relaxed) {
+                let start = Instant::now();
+                if sockets.exchange(kind).is_ok() {
+                    let mut exchanges = state
+                        .exchanges
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner);
+                    exchanges.push((start, Instant::now()));
+                }
+                // The stream's rate.
+                thread::sleep(INTERVAL.saturating_sub(start.elapsed()));
+            }
+            Ok(())
+        });
+        Ok(Self {
+            shared,
+            thread: Some(thread),
+        })
+    }
+
+    fn exchanges(&self) -> Vec<(Instant, Instant)> {
+        self.shared
+            .exchanges
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Waits until this many further exchanges have succeeded.
+    ///
+    /// # Errors
+    /// If that takes too long.
+    pub fn wait_for_exchanges(&self, count: usize) -> Result<()> {
+        let wanted = self.exchanges().len() + count;
+        wait_until(TIMEOUT, "a stream's exchanges", || {
+            match self.exchanges().len() {
+                done if done >= wanted => Ok(()),
+                done => Err(format!("{done} of {wanted}")),
+            }
+        })
+    }
+
+    /// The time from `fault` to the end of the first exchange that began later; `None` if that exceeds `limit`.
+    #[must_use]
+    pub fn outage(&self, fault: Instant, limit: Duration) -> Option<Duration> {
+        let end = wait_until(
+            limit.saturating_sub(fault.elapsed()),
+            "a stream to recover",
+            || {
+                let mut exchanges = self.exchanges().into_iter();
+                exchanges
+                    .find(|(start, _)| *start > fault)
+                    .map(|(_, end)| end)
+                    .ok_or("no exchange")
+            },
+        );
+        Some(end.ok()? - fault).filter(|outage| *outage <= limit)
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+/// Both ends of a stream. One thread serves them, because a socket stays in the namespace in which it was made.
+struct Sockets {
+    listener: TcpListener,
+    server: UdpSocket,
+    connection: Option<(TcpStream, TcpStream)>,
+}
+
+impl Sockets {
+    fn bind(address: IpAddr) -> io::Result<Self> {
+        let server = UdpSocket::bind((address, 0))?;
+        server.set_read_timeout(Some(INTERVAL))?;
+        let listener = TcpListener::bind((address, 0))?;
+        // The timeout of `accept`, which the accepted sockets inherit.
+        setsockopt(
+            &listener,
+            ReceiveTimeout,
+            &TimeVal::new(0, INTERVAL.subsec_micros().into()),
+        )?;
+        Ok(Self {
+            listener,
+            server,
+            connection: None,
+        })
+    }
+
+    fn connect(&self) -> io::Result<(TcpStream, TcpStream)> {
+        let client = TcpStream::connect_timeout(&self.listener.local_addr()?, CONNECT_TIMEOUT)?;
+        Ok((client, self.listener.accept()?.0))
+    }
+
+    fn exchange(&mut self, kind: Kind) -> io::Result<()> {
+        let mut buffer = [0; 1024];
+        match kind {
+            Kind::NewConnections => self.connect().map(drop),
+            Kind::OpenConnection => {
+                let connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
+                let (client, server) = self.connection.insert(connection);
+                client.write_all(b"x")?;
+                server.read(&mut buffer).map(drop)
+            }
+            Kind::Queries | Kind::OneWay => {
+                let address = self.server.local_addr()?;
+                let client = udp_socket_for(address)?;
+                client.set_read_timeout(Some(INTERVAL))?;
+                client.send_to(b"x", address)?;
+                let mut sender = self.server.recv_from(&mut buffer)?.1;
+                // OVN may have buffered earlier packets.
+                self.server.set_nonblocking(true)?;
+                while let Ok((_, later)) = self.server.recv_from(&mut buffer) {
+                    sender = later;
+                }
+                self.server.set_nonblocking(false)?;
+                if kind == Kind::Queries {
+                    self.server.send_to(b"y", sender)?;
+                    client.recv(&mut buffer)?;
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+fn udp_socket_for(address: SocketAddr) -> io::Result<UdpSocket> {
+    UdpSocket::bind(if address.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    })
+}
+
+/// A host with an address for each family and kind of traffic, and a stream to each.
+#[derive(Debug)]
+pub struct MovingHost {
+    /// The streams with their destinations, IPv4 first.
+    pub streams: Vec<(IpAddr, Stream)>,
+    peer: PeerNode,
+}
+
+impl MovingHost {
+    /// Adds the host with this number, and returns once all streams of `client` are steady.
+    ///
+    /// # Errors
+    /// If the lab fails, or a stream does not work.
+    pub fn start(lab: &Lab, number: u8, client: &Namespace, kinds: &[Kind]) -> Result<Self> {
+        let peer = lab.add_peer_node(number)?;
+        let mut streams = Vec::new();
+        for length in [16, 64] {
+            for (index, kind) in (1..).zip(kinds) {
+                let address: IpAddr = match length {
+                    16 => Ipv4Addr::new(172, 18, number, index).into(),
+                    _ => {
+                        Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, number.into(), index.into()).into()
+                    }
+                };
+                let flag = if address.is_ipv6() { "nodad" } else { "" };
+                peer.namespace()
+                    .ip(&format!("addr add {address}/{length} dev eth0 {flag}\n"))?;
+                streams.push((
+                    address,
+                    Stream::start(client, peer.namespace(), address, *kind)?,
+                ));
+            }
+        }
+        for (_, stream) in &streams {
+            stream.wait_for_exchanges(2)?;
+        }
+        Ok(Self { streams, peer })
+    }
+
+    /// Silently gives the host another MAC, and returns each stream's [outage](Stream::outage).
+    ///
+    /// # Errors
+    /// If the lab fails.
+    pub fn change_mac(&mut self, limit: Duration) -> Result<Vec<Option<Duration>>> {
+        let Mac([a, b, c, d, e, f]) = self.peer.mac();
+        self.peer.set_mac(Mac([a, b, c, d, e.wrapping_add(1), f]))?;
+        let fault = Instant::now();
+        Ok(self
+            .streams
+            .iter()
+            .map(|(_, stream)| stream.outage(fault, limit))
+            .collect())
+    }
+}
+
+/// How long the new IPv4 connections of `client` fail after the host with this number has silently got another MAC; `None`
+/// if that exceeds `limit`.
+///
+/// # Errors
+/// If the lab fails, or no connection works before.
+pub fn new_connection_outage(
+    lab: &Lab,
+    number: u8,
+    client: &Namespace,
+    limit: Duration,
+) -> Result<Option<Duration>> {
+    let mut host = lab.add_peer_node(number)?;
+    let stream = Stream::start(
+        client,
+        host.namespace(),
+        host.ipv4().into(),
+        Kind::NewConnections,
+    )?;
+    stream.wait_for_exchanges(8)?;
+    host.set_mac(Mac([2, 0xaa, 0, 0, 0xff, number]))?;
+    let outage = stream.outage(Instant::now(), limit);
+    drop(stream);
+    host.remove()?;
+    Ok(outage)
+}

@@ -1,0 +1,120 @@
+//! Two-way traffic is back within five seconds.
+
+use std::time::Duration;
+
+use neighsteer_tests::{
+    control_plane,
+    frames::arp_announcement,
+    healing::{
+        self, OTHER_MAC, assert_back, heal_each_fault, healing_agent, routed_streams,
+        set_gateway_mac,
+    },
+    lab::{BRIDGE, BondOn, Builder, FlowSet, GATEWAY_IPV4, Lab, Network, OvnVersion, Release},
+    rig::{Rig, eventually, gateway_reply},
+};
+
+use crate::{assert_no_incident, node};
+
+fn each_fault_heals(builder: Builder, flag: &str) {
+    let (rig, _agent) = node(builder, flag);
+    heal_each_fault(&rig);
+    assert_no_incident(&rig);
+    if flag == "--heal" {
+        for bridge in [BRIDGE, "br-int"] {
+            let flows = rig.lab.flows(bridge).unwrap();
+            assert!(!flows.iter().any(|flow| flow.contains("cookie=0x6e656967")));
+        }
+        assert!(rig.status()["mirror_lock"].is_null());
+    }
+}
+
+#[test]
+fn a_steering_agent_heals_on_ovn_25_03() {
+    each_fault_heals(
+        Lab::builder()
+            .version(OvnVersion::V25_03)
+            .release(Release::V1_3),
+        "--steer",
+    );
+}
+
+#[test]
+fn a_steering_agent_heals_on_the_newest_ovn_with_a_gateway_vlan() {
+    each_fault_heals(
+        Lab::builder().version(OvnVersion::newest()).vlan(100),
+        "--steer",
+    );
+}
+
+#[test]
+fn healing_alone_works_on_ovn_25_03_with_a_gateway_vlan() {
+    each_fault_heals(
+        Lab::builder().version(OvnVersion::V25_03).vlan(100),
+        "--heal",
+    );
+}
+
+#[test]
+fn healing_alone_works_on_the_newest_ovn() {
+    each_fault_heals(
+        Lab::builder()
+            .version(OvnVersion::newest())
+            .release(Release::V1_3),
+        "--heal",
+    );
+}
+
+#[test]
+fn a_node_without_udns_heals_behind_an_open_vswitch_bond() {
+    let rig = Rig::on(Lab::builder().udns(0).pods([0]).start().unwrap());
+    rig.lab
+        .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
+        .unwrap();
+    let _agent = healing_agent(&rig, &["--heal"]);
+    healing::move_gateway(&rig, Network::DEFAULT);
+}
+
+#[test]
+fn an_agent_that_leaves_steering_to_ovnkube_still_heals() {
+    let (rig, _agent) = node(Lab::builder().flows(FlowSet::Steering), "--steer");
+    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
+    healing::move_gateway(&rig, Network::DEFAULT);
+    assert_eq!(rig.our_flows(), [""; 0]);
+}
+
+#[test]
+fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
+    let rig = Rig::on(
+        Lab::builder()
+            .udns(40)
+            .pods([40])
+            .shuffle(false)
+            .start()
+            .unwrap(),
+    );
+    let rows = || rig.lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
+    eventually("a row on each router", || {
+        rig.lab
+            .send_from_outside(&[gateway_reply()], Duration::ZERO)
+            .unwrap();
+        control_plane::wait_for_refill();
+        match rows().len() {
+            41 => Ok(()),
+            count => Err(count),
+        }
+    });
+    let mut agent = healing_agent(&rig, &["--heal"]);
+    let streams = routed_streams(&rig, Network(40));
+    let fault = set_gateway_mac(&rig, OTHER_MAC);
+    let announcement = arp_announcement(OTHER_MAC, GATEWAY_IPV4);
+    rig.lab
+        .send_from_outside(&[announcement], Duration::ZERO)
+        .unwrap();
+    assert_back(&rig, &streams, fault);
+    let repair = format!("repaired a stale MAC: {GATEWAY_IPV4} answers at {OTHER_MAC}");
+    agent
+        .wait_for_log(&repair, neighsteer_tests::rig::TIMEOUT)
+        .unwrap();
+    assert!(rows().iter().all(|row| row.mac == OTHER_MAC.to_string()));
+    assert_no_incident(&rig);
+}

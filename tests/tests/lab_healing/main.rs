@@ -1,0 +1,28 @@
+//! Stale MACs heal, with and without steering, and healing harms no path that works.
+
+mod egress_ips;
+mod faults;
+mod pitfalls;
+mod settings;
+mod shared_lookup;
+mod wire;
+
+use neighsteer_tests::{
+    healing::healing_agent,
+    lab::{AgentProcess, Builder},
+    rig::Rig,
+};
+use serde_json::json;
+
+/// A node with pods in three networks, and an agent with `--steer` or `--heal`.
+fn node(builder: Builder, flag: &str) -> (Rig, AgentProcess) {
+    let rig = Rig::on(builder.pods([0, 1, 2]).start().unwrap());
+    let agent = healing_agent(&rig, &[flag]);
+    (rig, agent)
+}
+
+#[track_caller]
+fn assert_no_incident(rig: &Rig) {
+    let (incidents, _) = rig.query_json(&["incidents", "--all"]);
+    assert_eq!([&incidents["open"], &incidents["over"]], [&json!([]); 2]);
+}

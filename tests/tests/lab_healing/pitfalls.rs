@@ -1,0 +1,181 @@
+//! Healthy paths that look silent, and many silent paths at once.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::{Duration, Instant},
+};
+
+use neighsteer_tests::{
+    frames::Mac,
+    healing::{self, OTHER_MAC, assert_back, routed_streams, status},
+    lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, Network},
+    responder::reply,
+    rig::{Rig, eventually, is_request, now_ms},
+    stale_macs::{Kind, MovingHost, Stream},
+};
+use nix::sys::signal::Signal;
+
+use crate::{
+    assert_no_incident, node,
+    wire::{Host, is_udp_for, sending, with_hosts},
+};
+
+const OWNER: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
+
+fn frames_sent(rig: &Rig) -> [u64; 3] {
+    let status = status(rig);
+    ["probes", "requests", "announcements"].map(|kind| status[kind].as_u64().unwrap())
+}
+
+#[test]
+fn answered_traffic_causes_no_probe_and_one_way_traffic_one_for_each_address() {
+    let (rig, agent) = node(Lab::builder(), "--steer");
+    let pod = rig.lab.pod_netns(Network(1));
+    let _two_way = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
+    let [routed, _ipv6] = routed_streams(&rig, Network(1));
+    assert_eq!(frames_sent(&rig), [0, 0, 0]);
+
+    let _one_way = MovingHost::start(&rig.lab, 21, &pod, &[Kind::OneWay]).unwrap();
+    agent.signal(Signal::SIGSTOP).unwrap();
+    routed.wait_for_exchanges(6).unwrap();
+    agent.signal(Signal::SIGCONT).unwrap();
+    routed.wait_for_exchanges(24).unwrap();
+    assert_eq!(frames_sent(&rig), [2, 0, 0]);
+    assert_no_incident(&rig);
+}
+
+fn owners_keep_their_addresses_against_a_proxy(flag: &str) {
+    let (rig, _agent) = node(Lab::builder(), flag);
+    let addresses = ["172.18.0.7", "fd00:18::7", "172.18.0.8", "fd00:18::8"]
+        .map(|text| text.parse::<IpAddr>().unwrap());
+    let mut hosts = Vec::new();
+    for (index, ip) in addresses.into_iter().enumerate() {
+        let ignores_unicast = index < 2;
+        let delay_ms = if ignores_unicast { 0 } else { 700 };
+        hosts.push(Host {
+            ignores_unicast,
+            ..Host::new(OWNER, ip, delay_ms)
+        });
+        hosts.push(Host::new(OTHER_MAC, ip, 300));
+        rig.lab
+            .send_from_outside(&[reply(OWNER, ip)], Duration::ZERO)
+            .unwrap();
+    }
+    for ip in addresses {
+        rig.wait_until_known_to_all(ip);
+    }
+    with_hosts(&rig, &hosts, |frames| {
+        sending(&rig, Network(1), &addresses, || {
+            for ip in addresses {
+                let packets = eventually("seven seconds of packets", || {
+                    let packets = frames.matching(|frame| is_udp_for(frame, ip));
+                    if packets.len() >= 35 {
+                        Ok(packets)
+                    } else {
+                        Err(packets.len())
+                    }
+                });
+                // OVN learns from the proxy's reply, and has that MAC until the agent's correction.
+                let lost = packets
+                    .iter()
+                    .filter(|packet| !packet.starts_with(&OWNER.0))
+                    .count();
+                assert!(lost <= 2, "{lost} packets for {ip}");
+                let rows = rig.lab.mac_bindings(ip).unwrap();
+                assert!(
+                    rows.iter().all(|row| row.mac == OWNER.to_string()),
+                    "{rows:?}"
+                );
+            }
+        });
+    });
+    let status = status(&rig);
+    assert!(
+        status["requests"] == 2 && status["neighbor_repairs"] == 0,
+        "{status}"
+    );
+}
+
+#[test]
+fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_with_steering() {
+    owners_keep_their_addresses_against_a_proxy("--steer");
+}
+
+#[test]
+fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_without_steering() {
+    owners_keep_their_addresses_against_a_proxy("--heal");
+}
+
+#[test]
+fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_node() {
+    let (rig, _agent) = node(Lab::builder(), "--heal");
+    let lab = &rig.lab;
+    let [old, new] = [1, 2].map(|number| lab.add_peer_node(number).unwrap());
+    let address = IpAddr::from([172, 18, 0, 70]);
+    let pod = lab.pod_netns(Network(1));
+    old.namespace()
+        .ip(&format!("addr add {address}/16 dev eth0\n"))
+        .unwrap();
+    let _other = Stream::start(&pod, old.namespace(), old.ipv4().into(), Kind::Queries).unwrap();
+    rig.ping(Network(1), address);
+
+    // The new owner has the node's MAC already, so it sends no ARP request that would correct the rows.
+    old.namespace().sysctl("net/ipv4/ip_forward", "0").unwrap();
+    old.namespace()
+        .ip(&format!("addr del {address}/16 dev eth0\n"))
+        .unwrap();
+    let lines = format!(
+        "addr add {address}/16 dev eth0\nneigh replace {NODE_IPV4} lladdr {BRIDGE_MAC} dev eth0\nroute add {NODE_IPV4} dev eth0 src {address}\n"
+    );
+    new.namespace().ip(&lines).unwrap();
+    let inbound = Stream::start(
+        new.namespace(),
+        lab.node_netns(),
+        NODE_IPV4.into(),
+        Kind::OneWay,
+    )
+    .unwrap();
+    inbound.wait_for_exchanges(1).unwrap();
+    let fault = Instant::now();
+    let stream = Stream::start(&pod, new.namespace(), address, Kind::Queries).unwrap();
+    assert_back(&rig, &[stream], fault);
+}
+
+#[test]
+fn a_tenant_that_sends_to_many_dead_hosts_exceeds_no_limit_and_delays_no_other_tenant() {
+    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let mut dead = Vec::new();
+    for host in 1..=60 {
+        let ip = IpAddr::from(Ipv4Addr::new(172, 18, 30, host));
+        let mac = Mac([2, 0xaa, 0, 0, 30, host]).to_string();
+        rig.lab
+            .insert_mac_binding(Network::DEFAULT, &ip.to_string(), &mac, now_ms())
+            .unwrap();
+        dead.push(ip);
+    }
+    rig.lab.sync().unwrap();
+    let capture = rig.lab.capture_outside().unwrap();
+    let requests = || capture.count(|frame| dead.iter().any(|ip| is_request(frame, *ip)));
+    sending(&rig, Network::DEFAULT, &dead, || {
+        let start = Instant::now();
+        healing::move_host(&rig, Network(1));
+        let count = requests();
+        assert!(
+            (20..=10 * (start.elapsed().as_secs() + 1)).contains(&(count as u64)),
+            "{count}"
+        );
+
+        // The probes that are due during a stall of ovs-vswitchd must not leave in a burst.
+        rig.lab
+            .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
+            .unwrap();
+        let before: u64 = frames_sent(&rig).iter().sum();
+        // The length of the stall.
+        std::thread::sleep(Duration::from_secs(2));
+        let queued = frames_sent(&rig).iter().sum::<u64>() - before;
+        rig.lab
+            .signal_daemon(Daemon::Vswitchd, Signal::SIGCONT)
+            .unwrap();
+        assert!(queued <= 2, "{queued}");
+    });
+}

@@ -1,0 +1,65 @@
+//! When healing is on, and where a repair shows.
+
+use std::time::{Duration, Instant};
+
+use neighsteer_tests::{
+    healing::{OTHER_MAC, assert_back, routed_streams, set_gateway_mac, status},
+    lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network},
+    rig::{Rig, TIMEOUT, eventually},
+    tools::stdout,
+};
+
+use crate::node;
+
+#[test]
+fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
+    let (rig, mut agent) = node(Lab::builder(), "--heal");
+    let streams = routed_streams(&rig, Network(1));
+    stdout(&mut rig.query(&["pause"]));
+    let fault = set_gateway_mac(&rig, OTHER_MAC);
+    assert_eq!(streams[0].outage(fault, Duration::from_secs(3)), None);
+    assert_eq!(status(&rig)["probes"], 0);
+    stdout(&mut rig.query(&["resume"]));
+    assert_back(&rig, &streams, Instant::now());
+
+    let text =
+        format!("{GATEWAY_IPV4} answers at {OTHER_MAC}, and no longer at {GATEWAY_MAC}; healed ");
+    agent.wait_for_log(&text, TIMEOUT).unwrap();
+    assert!(stdout(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {text}")));
+    eventually("both repairs to be counted", || match status(&rig) {
+        status if status["neighbor_repairs"] == 2 => Ok(()),
+        status => Err(status),
+    });
+}
+
+#[test]
+fn status_and_doctor_say_if_the_uplink_gives_no_evidence() {
+    let rig = Rig::on(Lab::builder().udns(0).start().unwrap());
+    for (flag, reason) in [
+        ("--datapath=none", "--datapath none"),
+        ("--datapath=xdp", "no outgoing packets"),
+        ("--datapath=tc", "hardware offload"),
+    ] {
+        if reason == "hardware offload" {
+            rig.lab
+                .vsctl(["set", "Open_vSwitch", ".", "other_config:hw-offload=true"])
+                .unwrap();
+        }
+        let mut agent = rig.agent(&["--heal", flag]);
+        rig.wait_for_status(reason, |status| {
+            status["healing"][BRIDGE]["reason"].as_str()?.find(reason)
+        });
+        assert_eq!(status(&rig)["state"], "unavailable");
+        for output in [
+            rig.query(&["status"]).output().unwrap(),
+            rig.run(&["doctor"]),
+        ] {
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(
+                text.contains("no evidence") && text.contains(reason),
+                "{text}"
+            );
+        }
+        agent.terminate(TIMEOUT).unwrap();
+    }
+}

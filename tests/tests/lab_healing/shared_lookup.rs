@@ -1,0 +1,79 @@
+//! A network without a row gets a stale MAC from the shared lookup.
+
+use std::time::{Duration, Instant};
+
+use neighsteer_tests::{
+    frames::who_has,
+    healing::{OTHER_MAC, assert_back},
+    lab::{Lab, NODE_IPV4, Network, PeerNode},
+    rig::{Rig, eventually, now_ms},
+    stale_macs::{Kind, Stream},
+};
+
+use crate::node;
+
+/// A host that only the default network has used.
+fn known_host(rig: &Rig, number: u8) -> PeerNode {
+    let host = rig.lab.add_peer_node(number).unwrap();
+    rig.ping(Network::DEFAULT, host.ipv4().into());
+    host
+}
+
+#[track_caller]
+fn assert_connects(rig: &Rig, host: &PeerNode) {
+    let start = Instant::now();
+    let pod = rig.lab.pod_netns(Network(1));
+    let stream = Stream::start(
+        &pod,
+        host.namespace(),
+        host.ipv4().into(),
+        Kind::NewConnections,
+    );
+    assert_back(rig, &[stream.unwrap()], start);
+}
+
+#[test]
+fn a_recreated_host_is_reached_also_after_an_operator_has_deleted_the_networks_row() {
+    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let mut host = known_host(&rig, 1);
+    host.set_mac(OTHER_MAC).unwrap();
+    assert_connects(&rig, &host);
+    host.remove().unwrap();
+
+    let mut host = known_host(&rig, 2);
+    let ip = host.ipv4().to_string();
+    rig.lab
+        .insert_mac_binding(Network(1), &ip, &host.mac().to_string(), now_ms())
+        .unwrap();
+    host.set_mac(neighsteer_tests::frames::Mac([2, 0xaa, 0, 0, 0, 2]))
+        .unwrap();
+    rig.lab.delete_mac_binding(Network(1), &ip).unwrap();
+    assert_connects(&rig, &host);
+}
+
+#[test]
+fn a_second_host_is_reached_once_the_first_has_stopped_answering() {
+    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let mut host = known_host(&rig, 1);
+    let request = who_has(OTHER_MAC, host.ipv4(), NODE_IPV4);
+    rig.lab
+        .send_from_outside(&[request], Duration::ZERO)
+        .unwrap();
+    eventually(
+        "the source to have the new MAC, and the lookup the old one",
+        || {
+            let (listed, _) = rig.query_json(&["neighbors", &host.ipv4().to_string()]);
+            let rows = rig.lab.mac_bindings(host.ipv4().into()).unwrap();
+            if listed[0]["claims"][1].is_object()
+                && rows[0].mac == OTHER_MAC.to_string()
+                && listed[0]["record"]["shared_lookup"] == host.mac().to_string()
+            {
+                Ok(())
+            } else {
+                Err(listed)
+            }
+        },
+    );
+    host.set_mac(OTHER_MAC).unwrap();
+    assert_connects(&rig, &host);
+}

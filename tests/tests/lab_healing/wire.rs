@@ -1,0 +1,123 @@
+//! Hosts that reply in unusual ways, and one-way traffic to them.
+
+use std::{
+    net::{IpAddr, UdpSocket},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use neighsteer::datapath::packet::PacketSocket;
+use neighsteer_tests::{
+    frames::Mac,
+    lab::{EXTERNAL_INTERFACE, Network},
+    responder::reply,
+    rig::{Rig, is_request},
+    stream::beside,
+};
+
+/// A host that replies to ARP requests or NS, and to nothing else.
+#[derive(Clone, Copy)]
+pub(crate) struct Host {
+    pub(crate) mac: Mac,
+    pub(crate) ip: IpAddr,
+    pub(crate) delay: Duration,
+    pub(crate) ignores_unicast: bool,
+}
+
+impl Host {
+    pub(crate) fn new(mac: Mac, ip: IpAddr, delay_ms: u64) -> Self {
+        Self {
+            mac,
+            ip,
+            delay: Duration::from_millis(delay_ms),
+            ignores_unicast: false,
+        }
+    }
+}
+
+/// The frames that the external network has received so far.
+#[derive(Default)]
+pub(crate) struct Frames(Mutex<Vec<Vec<u8>>>);
+
+impl Frames {
+    pub(crate) fn matching(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+        let frames = self.0.lock().unwrap();
+        frames
+            .iter()
+            .filter(|frame| is_wanted(frame))
+            .cloned()
+            .collect()
+    }
+}
+
+/// Runs `work` while these hosts reply.
+pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames) -> T) -> T {
+    let outside = rig.lab.external_netns();
+    let socket = outside
+        .enter(|| PacketSocket::open(EXTERNAL_INTERFACE))
+        .unwrap()
+        .unwrap();
+    let frames = Frames::default();
+    let serve = |stop: &AtomicBool| {
+        let mut replies: Vec<(Instant, Vec<u8>)> = Vec::new();
+        while !stop.load(Ordering::Relaxed) {
+            for (_, reply) in replies.extract_if(.., |(at, _)| *at <= Instant::now()) {
+                socket.send(&reply).unwrap();
+            }
+            let Some(frame) = socket
+                .next_until(Instant::now() + Duration::from_millis(10))
+                .unwrap()
+            else {
+                continue;
+            };
+            for host in hosts.iter().filter(|host| is_request(&frame, host.ip)) {
+                if frame[0] & 1 == 1 || (frame.starts_with(&host.mac.0) && !host.ignores_unicast) {
+                    replies.push((Instant::now() + host.delay, reply(host.mac, host.ip)));
+                }
+            }
+            frames.0.lock().unwrap().push(frame.clone());
+        }
+    };
+    beside(serve, || work(&frames)).1
+}
+
+/// Runs `work` while a network's pod sends UDP to each address five times a second.
+pub(crate) fn sending<T>(
+    rig: &Rig,
+    network: Network,
+    addresses: &[IpAddr],
+    work: impl FnOnce() -> T,
+) -> T {
+    let socket = rig
+        .lab
+        .pod_netns(network)
+        .enter(|| UdpSocket::bind("[::]:0"))
+        .unwrap()
+        .unwrap();
+    let send = |stop: &AtomicBool| {
+        while !stop.load(Ordering::Relaxed) {
+            for address in addresses {
+                socket.send_to(b"x", (*address, 9)).unwrap();
+            }
+            // The rate of the packets.
+            thread::sleep(Duration::from_millis(200));
+        }
+    };
+    beside(send, work).1
+}
+
+/// Whether a frame is UDP for an address.
+pub(crate) fn is_udp_for(frame: &[u8], ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => {
+            frame[12..14] == [8, 0] && frame[23] == 17 && frame[30..34] == ip.octets()
+        }
+        IpAddr::V6(ip) => {
+            frame[12..14] == [0x86, 0xdd] && frame[20] == 17 && frame[38..54] == ip.octets()
+        }
+    }
+}
