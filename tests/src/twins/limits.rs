@@ -17,9 +17,15 @@ use super::pods::RETRY;
 use super::record::Seen;
 use crate::frames::Mac;
 
-/// The requests by which the agent checks one claim to a node's address at most: five rounds to three MACs, and five
+/// The requests by which the agent checks one claim to a node's address at most: three to each of three MACs, and five
 /// retries if none answers.
-const MAX_NODE_PROBES: usize = 6 * 15;
+const MAX_NODE_PROBES: usize = 6 * 9;
+/// The requests of one attempt to heal a silent MAC: three to that MAC, and two to all hosts.
+const MAX_HEALING_PROBES: usize = 5;
+/// By when a running agent has healed a stale MAC that a pod keeps sending to.
+const HEALING: Duration = Duration::from_secs(3);
+/// A MAC that answers is probed at most once in this time.
+const REACHABLE_TIME: Duration = Duration::from_secs(60);
 /// The requests by which the agent checks whether an old MAC still answers.
 const MAX_OLD_MAC_PROBES: usize = 3;
 /// By when the leases of a killed or frozen agent have timed out.
@@ -42,10 +48,10 @@ pub enum Limit {
     /// As [`Self::OnDemand`], because the shared lookup has ended with the agent.
     AgentLeft,
     /// An address has moved without a frame that corrects the rows. A follower that would have
-    /// sent a request uses the source's old MAC, by the shared lookup or in a copy.
+    /// sent a request uses the source's old MAC, by the shared lookup or in a copy, until that is healed.
     SilentMove,
     /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
-    /// old MAC until one does.
+    /// old MAC until a running agent heals it.
     StaticBinding,
     /// With `--mirror asked`, a follower resolves a neighbour whose reply the fan-out would have brought it. That takes
     /// a request, which a proxy may answer, and connections beyond OVN's buffer need a retry.
@@ -56,6 +62,8 @@ pub enum Limit {
     /// A request, or the reply to a follower that resolves on demand, has named another MAC than the rows have. The
     /// agent probes the old MAC. This explains no loss and no delay.
     OldMacProbes,
+    /// Nothing has come back from the MAC in use, so the agent has probed that MAC. This explains no loss and no delay.
+    HealingProbes,
     /// The agent has left rows of different ages for a virtual MAC, whose replies refresh no row. By the fan-out, one
     /// router's probe then brings back another's expired row, as it does without the agent once ages differ.
     StaggeredRows,
@@ -133,6 +141,8 @@ pub(super) struct Past {
     contested: BTreeSet<Address>,
     /// Addresses of the steps during which the bridge was steered.
     steered: BTreeSet<Address>,
+    /// When pods last began to send to a MAC of each address that works, but from which nothing comes back.
+    probed: BTreeMap<Address, Duration>,
 }
 
 impl Past {
@@ -327,8 +337,53 @@ impl Past {
         let is_stale_copy = !works(&mac) && self.copied.get(&moment.address) == Some(&mac);
         let can_be_corrected =
             self.agent == Agent::Running && moment.with.rows.get(&SOURCE).is_some_and(works);
-        (is_stale_copy && !can_be_corrected)
-            .then(|| Limit::SilentMove.lasting(self.until_expiry(moment)))
+        let outage = self
+            .until_expiry(moment)
+            .min(self.until_healed(moment, mac));
+        (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.lasting(outage))
+    }
+
+    /// The time until the agent has healed a stale MAC. It cannot if that MAC still answers probes.
+    fn until_healed(&self, moment: &Moment<'_>, mac: Mac) -> Duration {
+        let is_proxy = self.hosts.proxy(moment.address).map(Host::mac) == Some(mac);
+        if self.agent != Agent::Running || is_proxy {
+            return Duration::MAX;
+        }
+        let probed = self
+            .probed
+            .get(&moment.address)
+            .filter(|at| **at < moment.with.at);
+        HEALING + probed.map_or(Duration::ZERO, |at| moment.until(*at + REACHABLE_TIME))
+    }
+
+    /// How many requests healing may send because of a step's packets. Answers from the MAC in use allow none.
+    pub(super) fn healing_probes(&mut self, step: &Step, address: Address, with: &Seen) -> usize {
+        if matches!(self.agent, Agent::Absent | Agent::Paused) {
+            return 0;
+        }
+        let echoes = with.echoes.values().flatten().flatten();
+        let last_lost = echoes
+            .filter(|echo| echo.answered.is_none())
+            .map(|echo| echo.sent)
+            .max();
+        let last_lost = match *step {
+            Step::Connect(.., seconds) => Some(Duration::from_secs(seconds.into())),
+            Step::Ping(..) | Step::Talk(..) => last_lost,
+            _ => return 0,
+        };
+        let owners = self.hosts.responders(address);
+        let is_asymmetric = owners
+            .iter()
+            .any(|owner| owner.mac_for(address) != owner.host.mac());
+        let is_filtered =
+            matches!(step, Step::Connect(..)) || self.hosts.has_fabric() && last_lost.is_some();
+        if is_asymmetric || is_filtered {
+            self.probed.insert(address, with.at);
+        }
+        match last_lost {
+            Some(sent) => MAX_HEALING_PROBES * (1 + (sent.as_secs() / 2) as usize),
+            None => is_asymmetric.into(),
+        }
     }
 
     fn static_binding(&self, moment: &Moment<'_>) -> Option<Excuse> {
@@ -337,9 +392,10 @@ impl Past {
         {
             return None;
         }
-        let is_stale = !self.hosts.accepts(address, moment.with.static_mac?);
+        let mac = moment.with.static_mac?;
+        let is_stale = !self.hosts.accepts(address, mac);
         if is_stale && (self.agent != Agent::Running || self.unannounced.contains(&address)) {
-            return Some(Limit::StaticBinding.lasting(Duration::MAX));
+            return Some(Limit::StaticBinding.lasting(self.until_healed(moment, mac)));
         }
         // A starting agent probes too.
         let claim = self.last_claim.get(&address).copied().unwrap_or_default();

@@ -139,6 +139,14 @@ fn beside_a_crowded_localnet_followers_get_announcements_after_the_agent_has_die
     ]);
 }
 
+#[test]
+fn a_silent_move_costs_a_follower_seconds_by_the_shared_lookup_or_a_static_binding() {
+    show_no_difference(&[
+        "agent start; move a4 h1; ping a4 0; age a4 2; move a4 h2; talk a4 2 5; \
+         move peer6 h3; talk peer6 1 5",
+    ]);
+}
+
 fn show_no_difference(histories: &[&str]) {
     let cases: Vec<_> = histories.iter().copied().map(written).collect();
     play(Release::LATEST, &[Mode::Auto], &cases);

@@ -103,6 +103,8 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         let count = counts.entry(Some(address)).or_default();
         *count.explained.entry(Limit::OldMacProbes).or_default() +=
             past.old_mac_probes(step, address, with);
+        *count.explained.entry(Limit::HealingProbes).or_default() +=
+            past.healing_probes(step, address, with);
         // The source comes last, because its control depends on the followers.
         for &network in with.echoes.keys().rev() {
             let moment = Moment {
