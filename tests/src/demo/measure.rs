@@ -13,6 +13,7 @@ use crate::lab::{
     BRIDGE_MAC, Daemon, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE_IPV4, NODE_IPV6, Network, Result,
     wait_until,
 };
+use crate::stale_macs;
 
 /// Frames sent to measure what new neighbours cost: enough for a tick of CPU time each way.
 pub const FRAMES: u8 = 50;
@@ -22,6 +23,8 @@ const PACE: Duration = Duration::from_millis(100);
 const IDLE_WINDOW: Duration = Duration::from_millis(600);
 const IDLE_USE: Duration = Duration::from_millis(30);
 const SETTLED: Duration = Duration::from_secs(300);
+/// How long the demo waits for a stale MAC to heal.
+pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(10);
 const PING: Duration = Duration::from_secs(5);
 
 /// Addresses that were not resolved on the node before this run.
@@ -114,6 +117,12 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
         },
     )?;
     capture.count_when_quiet(Duration::from_millis(500), is_answer)
+}
+
+/// How long the first UDN's new IPv4 connections fail after their host has silently got another MAC.
+pub(super) fn stale_mac(lab: &Lab, addresses: &Addresses) -> Result<Option<Duration>> {
+    let pod = lab.pod_netns(Network(1));
+    stale_macs::new_connection_outage(lab, addresses.run, &pod, MAX_OUTAGE)
 }
 
 /// What the frames of new neighbours led to.

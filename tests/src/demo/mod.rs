@@ -22,7 +22,7 @@ pub use self::report::{FirstPing, Mode, Report};
 /// How long the agent may take to end.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The steps that [`run`] announces.
-const STEPS: u64 = 11;
+const STEPS: u64 = 13;
 
 /// Brings a lab up and measures in it, first with today's flows, then with an agent at its default settings.
 ///
@@ -109,6 +109,9 @@ fn measure_mode(
     together::prepare(lab)?;
     let together = together::measure(lab, &addresses.hosts_for_together())?;
 
+    progress.step(format_args!("{name}: a host silently gets another MAC"));
+    let outage = measure::stale_mac(lab, &addresses)?;
+
     progress.step(format_args!("{name}: first pings of the last UDN's pod"));
     let ping = |host: IpAddr| -> Result<FirstPing> {
         let round_trip = measure::first_ping(lab, last, host)?;
@@ -124,6 +127,7 @@ fn measure_mode(
         routers_with_binding: neighbours.routers,
         replies_to_who_has,
         together,
+        stale_mac_seconds: outage.map(|time| time.as_secs_f64()),
         ping_ipv4: ping(addresses.host_ipv4.into())?,
         ping_ipv6: ping(addresses.host_ipv6.into())?,
     })

@@ -35,6 +35,8 @@ pub struct Mode {
     pub replies_to_who_has: usize,
     /// Connections that start together.
     pub together: Together,
+    /// The time until a new connection works after its host has silently got another MAC; `None` if that is over 10 s.
+    pub stale_mac_seconds: Option<f64>,
     /// The last UDN's pod, IPv4.
     pub ping_ipv4: FirstPing,
     /// The last UDN's pod, IPv6.
@@ -99,6 +101,10 @@ impl Report {
         promise(
             steered.replies_to_who_has > 0,
             "steered, nobody answers for the node's address".to_owned(),
+        );
+        promise(
+            steered.stale_mac_seconds.is_some(),
+            "with the agent, a stale MAC does not heal".to_owned(),
         );
         let retried = [steered, &self.legacy].map(|mode| mode.together.retried);
         promise(
@@ -198,6 +204,13 @@ impl Report {
                 "  ARP requests on the wire, for 3 new neighbours",
                 &|mode| mode.together.requests.to_string(),
             ),
+            both(
+                "outage after a host silently gets another MAC",
+                &|mode| match mode.stale_mac_seconds {
+                    Some(seconds) => format!("{seconds:.1} s"),
+                    None => format!("over {} s", super::measure::MAX_OUTAGE.as_secs()),
+                },
+            ),
         ]
     }
 }
@@ -274,6 +287,7 @@ mod tests {
             neighbours_known: 50,
             routers_with_binding: 101,
             replies_to_who_has: 2,
+            stale_mac_seconds: Some(2.0),
             together: Together {
                 connections: 42,
                 retried: 0,
