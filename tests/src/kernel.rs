@@ -1,7 +1,13 @@
 //! The eBPF programs in the running kernel, for tests: by `BPF_PROG_TEST_RUN`, and on a veth pair.
 
 use neighsteer::datapath::packet::PacketSocket;
-use std::{io, path::PathBuf, process::Command, time::Duration};
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context, ensure};
 use aya::{
@@ -14,6 +20,7 @@ use neighsteer_common::{
     abi::{
         self, CheckCounts, CheckKey, CounterKey, CounterValue, Direction, ObservedVerdict, Settings,
     },
+    reachability,
 };
 
 use crate::{frames::hex, lab::wait_until};
@@ -90,6 +97,28 @@ impl Programs {
     /// If the kernel or aya refuses it.
     pub fn open_plain(name: &str) -> anyhow::Result<Self> {
         Ok(Self(Ebpf::load_file(object(name))?))
+    }
+
+    /// Makes the program track paths, as a healing agent does. The subnets are the /16 and the /64 of the node's addresses.
+    ///
+    /// # Errors
+    /// If the object has no such map.
+    pub fn track_paths(&mut self, ipv4: Ipv4Addr, ipv6: Ipv6Addr) -> anyhow::Result<()> {
+        let subnet = |node: Ipv6Addr, host_bits: u32| reachability::Subnet {
+            node: reachability::address(node.octets()),
+            mask: reachability::address((u128::MAX << host_bits).to_be_bytes()),
+        };
+        let scope = reachability::Scope {
+            seed: 1,
+            has_neighbours: 1,
+            ipv4: subnet(ipv4.to_ipv6_mapped(), 16),
+            ipv6: subnet(ipv6, 64),
+        };
+        let map = self
+            .0
+            .map_mut(reachability::PATH_SCOPE)
+            .context("the object tracks no paths")?;
+        Ok(Array::try_from(map)?.set(0, scope, 0)?)
     }
 
     /// Loads a tc program.

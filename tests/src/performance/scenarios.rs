@@ -77,7 +77,7 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
 ];
 
 /// The charts and tables of docs/reference/performance.md: those that help a user decide. The HTML report has all.
-pub(super) const MANUAL: [&str; 18] = [
+pub(super) const MANUAL: [&str; 20] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
@@ -93,6 +93,8 @@ pub(super) const MANUAL: [&str; 18] = [
     "rest-agent-memory",
     "busy-revalidations",
     "busy-vswitchd",
+    "program-tc",
+    "stale-mac",
     "failover",
     "gateway",
     "ping-churn",
@@ -238,7 +240,8 @@ pub const SCENARIOS: &[Scenario] = &[
         title: "Cost of the eBPF programs",
         text: "Every frame on the uplink passes an eBPF program. The scenario compares that program with an empty program, and \
                with a C program that classifies and counts in the same way. The fastest round counts. Only neighsteer's tc \
-               program also tracks TCP SYNs and pings, for the incident `silent-host`. To measure throughput, one core sends \
+               program also tracks TCP SYNs and pings, for the incident `silent-host`, and the paths for healing. To measure \
+               throughput, one core sends \
                and receives through a veth pair, with the program at the receiving end. No agent runs.",
         details: "",
         charts: &[
@@ -263,6 +266,17 @@ pub const SCENARIOS: &[Scenario] = &[
             // Of runs that were made before `failover` replaced it.
             lines("gateway", "Failover: until the last router has the flow", UDNS),
         ],
+    },
+    Scenario {
+        name: "healing",
+        aliases: &[],
+        title: "Stale MACs",
+        text: "A client opens four TCP connections a second to a host, which then silently gets another MAC. The time runs until \
+               a connection succeeds again. A lost SYN is repeated each second, so the results are near whole seconds.\n\n\
+               With steering, the client is the last UDN's pod, and without it the default network's pod. For Linux, the client \
+               is the node's host. The bench waits for 60 s; OVN alone needs up to ten minutes.",
+        details: "",
+        charts: &[bars("stale-mac", "Until a new connection succeeds", UDNS)],
     },
     Scenario {
         name: "start",

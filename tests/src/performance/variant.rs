@@ -10,6 +10,10 @@ pub const REFERENCE: &str = "reference mirror";
 pub const DEFAULT: &str = "neighsteer (default)";
 /// An agent that does not steer.
 pub const OBSERVER: &str = "neighsteer (observer)";
+/// The agent with `--heal`, and without steering.
+pub const HEALING_ALONE: &str = "neighsteer (healing alone)";
+/// The network stack of the node's host.
+pub const LINUX: &str = "Linux";
 /// The agent with `--mirror all`: a label of earlier runs.
 pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
@@ -43,6 +47,7 @@ pub(super) const BASELINES: [&str; 8] = [
 pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
     let first = match chart {
         "failover" => Some(REFERENCE),
+        "stale-mac" => Some(LINUX),
         _ if chart.starts_with("hosts-") => Some(ASKED),
         _ => None,
     };

@@ -135,7 +135,10 @@ fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     if args.quick && names.is_empty() && args.networks.is_empty() {
         // These do not fit into the 10 minutes.
         scenarios.retain(|name| {
-            !["hosts", "rest", "busy", "nodes", "churn", "zone", "files"].contains(name)
+            ![
+                "hosts", "rest", "busy", "healing", "nodes", "churn", "zone", "files",
+            ]
+            .contains(name)
         });
     }
     let ovn = args.ovn.map_or_else(|| "newest".parse(), Ok)?;

@@ -133,7 +133,7 @@ impl Plan {
             "churn" => &self.loads,
             "rows" => &self.rows,
             "gateway" => &self.gateway,
-            "hosts" | "start" => self.networks.last().map_or(&[], std::slice::from_ref),
+            "healing" | "hosts" | "start" => self.networks.last().map_or(&[], std::slice::from_ref),
             _ => &[],
         }
     }

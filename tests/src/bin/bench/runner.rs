@@ -17,18 +17,20 @@ use crate::{
     machine,
     plan::{Plan, active_udns},
     scenarios::{
-        busy, churn, files, frames, gateway, hosts, nodes, pings, programs, rest, rows, start, zone,
+        busy, churn, files, frames, gateway, healing, hosts, nodes, pings, programs, rest, rows,
+        start, zone,
     },
 };
 
 type OnLab = fn(&Lab, &Plan, &mut Vec<Figure>) -> anyhow::Result<()>;
 
 /// `rows` and `hosts` are first, because daemons do not give memory back.
-const ON_LAB: [(&str, OnLab); 8] = [
+const ON_LAB: [(&str, OnLab); 9] = [
     ("rows", rows::measure),
     ("hosts", hosts::measure),
     ("frames", frames::measure),
     ("gateway", gateway::measure),
+    ("healing", healing::measure),
     ("pings", pings::measure),
     ("churn", churn::measure),
     ("start", start::measure),

@@ -5,6 +5,7 @@ pub(crate) mod churn;
 pub(crate) mod files;
 pub(crate) mod frames;
 pub(crate) mod gateway;
+pub(crate) mod healing;
 pub(crate) mod hosts;
 pub(crate) mod nodes;
 pub(crate) mod pings;

@@ -35,6 +35,7 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
         node_addresses: NodeAddresses::from_iter([NODE_IP.into(), NODE_IP6.into()]),
     };
     let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
+    shipped.track_paths(NODE_IP, NODE_IP6)?;
     let mut empty = Programs::open(BENCH, Some(&policy), None)?;
     let mut in_c = Ebpf::load(&compile(include_str!("program.c"))?)?;
     let in_c = in_c.program_mut("in_c").context("program.c has no in_c")?;
@@ -63,12 +64,17 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     Ok(())
 }
 
-fn test_frames() -> [(&'static str, Vec<u8>); 4] {
+fn test_frames() -> [(&'static str, Vec<u8>); 6] {
+    let sent_ipv4 = tcp::tcp_ipv4((BRIDGE_MAC, NODE_IP), (HOST_MAC, HOST_IP), 100);
+    let sent_ipv6 = tcp::tcp_ipv6((BRIDGE_MAC, NODE_IP6), (HOST_MAC, HOST_IP6), 100);
     let ipv4 = tcp::tcp_ipv4((HOST_MAC, HOST_IP), (BRIDGE_MAC, NODE_IP), 100);
     let ipv6 = tcp::tcp_ipv6((HOST_MAC, HOST_IP6), (BRIDGE_MAC, NODE_IP6), 100);
     let arp = frames::arp_reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP);
     let ndp = frames::neighbor_advertisement(HOST_MAC, HOST_IP6, BRIDGE_MAC, NODE_IP6);
     [
+        // These come first, so that the incoming packets find their paths.
+        ("TCP/IPv4, sent", sent_ipv4),
+        ("TCP/IPv6, sent", sent_ipv6),
         ("TCP/IPv4", ipv4),
         ("TCP/IPv6", ipv6),
         ("ARP reply", arp),

@@ -1,0 +1,58 @@
+//! How long new connections fail after their host has silently got another MAC.
+
+use std::time::Duration;
+
+use neighsteer_tests::{
+    demo::{say, wait_until_idle},
+    lab::{BRIDGE, Lab, Namespace, Network, wait_until},
+    performance::{Figure, variant},
+    rig::TIMEOUT,
+    stale_macs::new_connection_outage,
+};
+
+use crate::{node, plan::Plan};
+
+/// Linux needs up to 53 s. OVN alone needs minutes, which the bench does not wait for.
+const LIMIT: Duration = Duration::from_secs(60);
+
+pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+    let udns = lab.state().udns;
+    let mut hosts = 1..=u8::MAX;
+    let mut add = |variant: &str, client: &Namespace, rounds: usize| {
+        say(variant);
+        let mut seconds = Vec::new();
+        for host in hosts.by_ref().take(rounds) {
+            wait_until_idle(lab)?;
+            let outage = new_connection_outage(lab, host, client, LIMIT)?;
+            seconds.extend(outage.map(|time| time.as_secs_f64()));
+        }
+        let late = rounds - seconds.len();
+        let note = format!(
+            "still cut off after {} s in {late} of {rounds} rounds",
+            LIMIT.as_secs()
+        );
+        let figure = Figure::new("stale-mac", variant, udns, "s", seconds);
+        figures.push(figure.note(Some(note).filter(|_| late > 0)));
+        anyhow::Ok(())
+    };
+    let default_pod = lab.pod_netns(Network::DEFAULT);
+    add(variant::OVN_ALONE, &default_pod, 1)?;
+
+    let mut agent = lab.agent(["--heal", &format!("--bpffs={}", lab.pins().display())])?;
+    wait_until(TIMEOUT, "healing", || {
+        let status = lab.status()?;
+        anyhow::ensure!(status["healing"][BRIDGE]["state"] == "active", "{status}");
+        Ok(())
+    })?;
+    add(variant::HEALING_ALONE, &default_pod, 3)?;
+    agent.terminate(TIMEOUT)?;
+
+    // On a large node, the host gets replies only with steering.
+    let mut agent = node::agent(lab, &["--heal=false"])?;
+    add(variant::LINUX, lab.node_netns(), 1)?;
+    agent.terminate(TIMEOUT)?;
+
+    let _agent = node::agent(lab, &[])?;
+    node::wait_for_shared_lookup(lab)?;
+    add(variant::DEFAULT, &lab.pod_netns(Network(udns)), 3)
+}
