@@ -19,6 +19,8 @@ const MIN_ROUTINE_GAP_MS: u64 = 200;
 const MAX_ROUTINE_GAP_MS: u64 = 2_000;
 /// For how long after a repair the monitor's evidence may still show the fault, ms.
 const SETTLE_MS: u64 = 5_000;
+/// For how long the monitor counts unanswered requests to a former MAC, including those that Linux sends later, ms.
+const MOVED_MS: u64 = 20_000;
 
 /// Heals one bridge's stale MACs, and probes for the mirror and the static bindings. Call [`poll`](Self::poll) after each
 /// input, and at the [deadline](Self::next_deadline).
@@ -37,6 +39,8 @@ struct Family {
     prober: Prober,
     neighbours: Neighbours,
     egress_ips: EgressIps,
+    /// When a [`Requester`] last found the former MAC of each address unreachable.
+    moved: BTreeMap<IpAddr, Millis>,
 }
 
 impl Healer {
@@ -162,12 +166,14 @@ impl Healer {
     }
 
     /// The neighbours whose silence is no incident yet, because healing is under way or has just succeeded. Also the
-    /// EgressIPs, whose requests are meant to go unanswered.
+    /// EgressIPs and the former MACs, whose probes are meant to go unanswered.
     pub fn healing(&mut self, node: &impl Node, now: Millis) -> BTreeSet<IpAddr> {
         let since = Millis(now.0.saturating_sub(SETTLE_MS));
         let mut healing = BTreeSet::new();
         for family in [&mut self.ipv4, &mut self.ipv6] {
             healing.extend(family.neighbours.healing(since));
+            family.moved.retain(|_, at| now.since(*at) < MOVED_MS);
+            healing.extend(family.moved.keys());
             healing.extend(family.egress_ips.addresses());
             for path in family.egress_ips.healing(since) {
                 healing.extend(family.neighbours.behind(path, node, now));
@@ -189,11 +195,14 @@ impl Family {
             prober,
             neighbours,
             egress_ips,
+            moved,
         } = self;
+        moved.retain(|_, at| now.since(*at) < MOVED_MS);
         for (ip, mac) in prober.take_timeouts(now) {
             egress_ips.timeout((ip, mac), prober, node);
             if !neighbours.timeout((ip, mac), prober, node, output, now) && node.awaits(ip, mac) {
                 output.outcomes.push(Outcome::Unreachable(ip, mac));
+                moved.insert(ip, now);
             }
         }
         egress_ips.poll(neighbours, prober, node, output, now);

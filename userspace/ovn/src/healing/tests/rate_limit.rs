@@ -132,3 +132,14 @@ fn a_flood_of_stray_frames_does_not_starve_healing() {
     world.pass(4_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
+
+#[test]
+fn the_unanswered_probes_of_a_former_mac_are_no_incident() {
+    let mut world = World::new();
+    world.node.awaited.insert((HOST, OLD));
+    world.healer.probe(HOST, OLD, Requester::Mirror, world.now);
+    world.pass(10_000);
+    assert_eq!(world.healer.healing(&world.node, world.now), [HOST].into());
+    world.pass(20_000);
+    assert_eq!(world.healer.healing(&world.node, world.now), [].into());
+}
