@@ -3,17 +3,35 @@
 use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
-    healing::{OTHER_MAC, assert_back, routed_streams, set_gateway_mac, status},
-    lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network},
+    apiserver::{ApiServer, NODES},
+    healing::{OTHER_MAC, assert_back, healing_agent, routed_streams, set_gateway_mac, status},
+    lab::{
+        BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE, NODE_IPV4, NODE_IPV6, Network,
+        node_manifest,
+    },
     rig::{Rig, TIMEOUT, eventually},
     tools::stdout,
 };
 
-use crate::node;
-
 #[test]
 fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
-    let (rig, mut agent) = node(Lab::builder(), "--heal");
+    let rig = Rig::on(Lab::builder().pods([1]).start().unwrap());
+    let start_server = || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        (runtime.block_on(ApiServer::start()).unwrap(), runtime)
+    };
+    let (server, runtime) = rig.lab.node_netns().enter(start_server).unwrap();
+    let (_serving, ended) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || runtime.block_on(ended));
+    server.put(
+        NODES,
+        node_manifest(NODE, &rig.lab.chassis(), BRIDGE_MAC, NODE_IPV4, NODE_IPV6),
+    );
+    let kubeconfig = format!("--kubeconfig={}", server.kubeconfig().display());
+    let mut agent = healing_agent(&rig, &["--heal", "--nodes=kubernetes", &kubeconfig]);
     let streams = routed_streams(&rig, Network(1));
     stdout(&mut rig.query(&["pause"]));
     let fault = set_gateway_mac(&rig, OTHER_MAC);
@@ -26,6 +44,16 @@ fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
         format!("{GATEWAY_IPV4} answers at {OTHER_MAC}, and no longer at {GATEWAY_MAC}; healed ");
     agent.wait_for_log(&text, TIMEOUT).unwrap();
     assert!(stdout(&mut rig.query(&["events", "--recent"])).contains(&format!("repair: {text}")));
+    let event = eventually("a Node event", || {
+        let mut events = server.events().into_iter();
+        events
+            .find(|event| event["message"].as_str().unwrap().starts_with(&text))
+            .ok_or("none")
+    });
+    assert_eq!(
+        [&event["reason"], &event["type"]],
+        ["StaleMacHealed", "Normal"]
+    );
     eventually("both repairs to be counted", || match status(&rig) {
         status if status["neighbor_repairs"] == 2 => Ok(()),
         status => Err(status),

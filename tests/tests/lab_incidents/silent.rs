@@ -88,7 +88,13 @@ fn ignore_pings(namespace: &Namespace) {
 
 fn silent_hosts(mode: Mode) {
     // OVN's probes would end the silence.
-    let (rig, _agent) = node(Lab::builder().age_threshold(3_600).meter(false), mode);
+    let (rig, mut agent) = node(Lab::builder().age_threshold(3_600).meter(false), mode);
+    let _agent = if mode == Mode::Steering {
+        agent.terminate(TIMEOUT).unwrap();
+        rig.steering_agent_with(&["--steer", "--heal=false"])
+    } else {
+        agent
+    };
     let mut peer = rig.lab.add_peer_node(1).unwrap();
     let firewall = rig.lab.add_peer_node(2).unwrap();
     let ignore = "net/ipv4/icmp_echo_ignore_all";
@@ -131,7 +137,7 @@ fn an_observer_names_a_host_and_a_gateway_with_a_new_mac_but_no_firewall_and_no_
 }
 
 #[test]
-fn an_agent_that_steers_names_them_too() {
+fn an_agent_that_steers_without_healing_names_them_too() {
     silent_hosts(Mode::Steering);
 }
 
@@ -169,17 +175,9 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
         });
     };
     let expected = |words| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), words));
-    provoke(&rig, expected("answers no packets"), send);
+    // The hosts answer the probes of healing.
+    provoke(&rig, expected("is answered, packets are not"), send);
     assert_eq!(open(&rig), expected("").map(|(key, _)| key));
-    // Without NET_RAW, `why` sends no probe, and must not claim that ARP is answered.
-    let mut unprivileged = rig.lab.node_netns().command("setpriv");
-    unprivileged.args(["--bounding-set=-net_raw", "--inh-caps=-all", "--"]);
-    unprivileged.arg(binary().unwrap());
-    unprivileged.args(["why", "tenant-1", &ipv4.to_string()]);
-    let why = unprivileged.args(rig.lab.agent_flags()).output().unwrap();
-    let text = String::from_utf8_lossy(&why.stdout);
-    assert!(text.contains("silent-host is open: "), "{text}");
-    assert!(!text.contains("packets are not: "), "{text}");
     for (address, protocol) in [(ipv4, "ARP"), (ipv6, "NDP")] {
         send();
         let why = rig.run(&["why", "tenant-1", &address.to_string()]);
@@ -207,6 +205,15 @@ fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
     provoke(&rig, [(key.clone(), "answers no packets")], || {
         ping_each(&rig, &[address])
     });
+    // Without NET_RAW, `why` sends no probe, and must not claim that ARP is answered.
+    let mut unprivileged = rig.lab.node_netns().command("setpriv");
+    unprivileged.args(["--bounding-set=-net_raw", "--inh-caps=-all", "--"]);
+    unprivileged.arg(binary().unwrap());
+    unprivileged.args(["why", "tenant-1", &address.to_string()]);
+    let why = unprivileged.args(rig.lab.agent_flags()).output().unwrap();
+    let text = String::from_utf8_lossy(&why.stdout);
+    assert!(text.contains("silent-host is open: "), "{text}");
+    assert!(!text.contains("packets are not: "), "{text}");
     let why = rig.run(&["why", "tenant-1", &address.to_string()]);
     assert_eq!(why.status.code(), Some(1), "{why:?}");
     provoke(&rig, [(key, "is answered, packets are not")], || {
