@@ -67,8 +67,6 @@ pub enum Error {
     Nested,
     #[error("it has a path of more than {MAX_PATH_BYTES} bytes")]
     LongPath,
-    #[error("its entry {0} leads out of its folder")]
-    LeadsOut(String),
     #[error("its entry {0} is not a regular file")]
     NoFile(String),
     #[error("it has a second entry like {0}; give the bundle of one node")]

@@ -6,6 +6,7 @@
 //! This crate is for `neighsteer` and `kubectl neighsteer` only, and promises no stable interface.
 #![doc(hidden)]
 
+mod end_marker;
 mod error;
 mod format;
 mod input;

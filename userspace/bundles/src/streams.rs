@@ -17,6 +17,7 @@ use crate::{
 };
 
 pub(crate) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+pub(crate) const XZ_MAGIC: &[u8] = b"\xfd7zXZ\0";
 
 /// A number of bytes or streams that may still be used; `None` once it is exceeded. Several readers can share it.
 #[derive(Debug)]
@@ -107,8 +108,11 @@ impl Budget {
 
     pub(crate) fn unxz<R: Read>(&self, packed: R) -> io::Result<impl Read> {
         self.streams.spend(1)?;
-        let decoder = XzReader::new_mem_limit(BufReader::new(packed), true, MAX_XZ_KIB);
-        Ok(self.bytes.limit(decoder))
+        let decoder = XzReader::new_mem_limit(BufReader::new(packed), false, MAX_XZ_KIB);
+        Ok(self.bytes.limit(Unxz {
+            stream: Some(decoder),
+            streams: &self.streams,
+        }))
     }
 
     fn start_stream<R: Read>(&self, reader: R) -> io::Result<BufReader<Packed<'_, R>>> {
@@ -201,6 +205,35 @@ impl<R: Read> Read for Gunzip<'_, R> {
             packed.get_ref().streams.spend(has_more.into())?;
             let ended = self.0.take().filter(|_| has_more);
             self.0 = ended.map(|ended| GzDecoder::new(ended.into_inner()));
+        }
+        Ok(0)
+    }
+}
+
+/// Unpacks all streams of an xz file, and ignores what follows them.
+struct Unxz<'a, R: Read> {
+    stream: Option<XzReader<BufReader<R>>>,
+    streams: &'a Allowance,
+}
+
+impl<R: Read> Read for Unxz<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(stream) = &mut self.stream {
+            let length = stream.read(buffer)?;
+            if length > 0 || buffer.is_empty() {
+                return Ok(length);
+            }
+            let Some(mut packed) = self.stream.take().map(XzReader::into_inner) else {
+                break;
+            };
+            // The format allows zeros between streams.
+            while packed.fill_buf()?.first() == Some(&0) {
+                packed.consume(1);
+            }
+            if packed.fill_buf()?.first() == XZ_MAGIC.first() {
+                self.streams.spend(1)?;
+                self.stream = Some(XzReader::new_mem_limit(packed, false, MAX_XZ_KIB));
+            }
         }
         Ok(0)
     }

@@ -193,13 +193,10 @@ fn a_zip_file_that_is_cut_or_has_a_wrong_byte_gives_no_wrong_content() {
 }
 
 #[test]
-fn a_link_a_path_out_of_the_folder_and_too_many_entries_are_refused_in_every_wrapping() {
+fn a_link_and_too_many_entries_are_refused_in_every_wrapping() {
     let folders = header("a/b/", EntryType::Directory, 0).repeat(MAX_ENTRIES);
     let entry = |path, kind| header(path, kind, 0);
     for (entries, expected) in [
-        (entry("../a", EntryType::Regular), "leads out of its folder"),
-        (entry("a/../../b", EntryType::Directory), "leads out"),
-        (entry("/a", EntryType::Regular), "leads out of its folder"),
         (entry("a/b", EntryType::Symlink), "not a regular file"),
         (entry("a/b", EntryType::Link), "not a regular file"),
         (entry("a/b", EntryType::Fifo), "not a regular file"),
@@ -503,4 +500,20 @@ fn no_part_is_read_of_a_bundle_that_lacks_a_listed_one() {
         parts.push(part)
     });
     assert!(matches!(parts[..], [Err(Error::Incomplete)]), "{parts:?}");
+}
+
+#[test]
+fn an_archivers_form_of_paths_and_a_message_after_the_end_change_nothing() {
+    for folder in ["/tmp/a/", "../a/", "a/../../b/", "C:\\a\\"] {
+        let files: Entries<'_> = &[
+            (&format!("{folder}{PART}"), b"a"),
+            (&format!("{folder}{MANIFEST}"), &manifest("a")),
+        ];
+        for packed in [tar(files), gzip(&tar(files)), zip(files)] {
+            for lines in [0, 1, 40] {
+                let packed = [packed.clone(), b"Removing debug pod ...\n".repeat(lines)].concat();
+                assert_eq!(failures_beside_a(&Input::from_bytes(packed)), "");
+            }
+        }
+    }
 }

@@ -10,19 +10,21 @@ use rawzip::{CompressionMethod, ZipArchive};
 use tar::{Archive, EntryType, Header};
 
 use crate::{
+    end_marker::EndMarker,
     error::Error,
     input::Input,
     limits::{MAX_LAYERS, MAX_PACKED_BYTES, MAX_PATH_BYTES},
     place::join,
-    streams::{Allowance, Budget, GZIP_MAGIC},
+    streams::{Allowance, Budget, GZIP_MAGIC, XZ_MAGIC},
 };
 
 /// The most bytes of headers and padding between two entries of a tar file: `tar` reads a long name into memory.
 const MAX_HEADER_BYTES: u64 = 4 << 20;
 /// The bytes of a block in a tar file.
 const BLOCK: usize = 512;
+/// Archivers on Windows write backslashes.
+const SEPARATORS: [char; 2] = ['/', '\\'];
 const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
-const XZ_MAGIC: &[u8] = b"\xfd7zXZ\0";
 const UNSUPPORTED: [(&[u8], &str); 4] = [
     (b"\x28\xb5\x2f\xfd", "zstd"),
     (b"BZh", "bzip2"),
@@ -215,46 +217,63 @@ impl Walk<'_> {
     fn tar(&mut self, folder: &str, stream: &mut dyn Read, room: Room) -> Result<(), Error> {
         let until_next = Allowance::new(MAX_HEADER_BYTES);
         let mut stream = until_next.limit(stream);
-        match self.tar_entries(folder, &mut stream, &until_next, room) {
+        let mut end = 0;
+        let mut marked = EndMarker::new(&mut stream);
+        let result = self.tar_entries(folder, &mut marked, &until_next, &mut end, room);
+        match result {
+            Err(Error::Damaged) if marked.has_only_text_after(end) => Ok(()),
             Err(Error::Damaged) if stream.is_at_end() => Err(Error::CutOff),
-            Ok(end) if stream.position <= end && !self.visitor.is_done() => Err(Error::NoEndMarker),
-            result => result.map(drop),
+            Ok(()) if stream.position <= end && !self.visitor.is_done() => Err(Error::NoEndMarker),
+            result => result,
         }
     }
 
-    /// Visits the entries of a tar file, and returns the position at which the last one ends.
+    /// Visits the entries of a tar file, and sets `end` to the position at which the last one ends.
     fn tar_entries(
         &mut self,
         folder: &str,
         stream: &mut dyn Read,
         until_next: &Allowance,
+        end: &mut u64,
         room: Room,
-    ) -> Result<u64, Error> {
+    ) -> Result<(), Error> {
         let mut archive = Archive::new(stream);
         // This reads archives that `cat` has joined, and reaches the checksum at the end of a gzip file.
         archive.set_ignore_zeros(true);
-        let mut end = 0;
         for entry in archive.entries()? {
             let mut entry = entry?;
             let (kind, stored) = match entry.header().entry_type() {
-                EntryType::Regular => (Some(Kind::File(entry.size())), entry.size()),
+                EntryType::Regular | EntryType::Continuous => {
+                    (Some(Kind::File(entry.size())), entry.size())
+                }
                 EntryType::Directory => (Some(Kind::Folder), entry.size()),
-                EntryType::GNUSparse => (Some(Kind::Other), entry.header().entry_size()?),
+                EntryType::GNUSparse => {
+                    // Holes take time to read, and count for no budget.
+                    let stored = entry.header().entry_size()?;
+                    let is_dense = entry.size() / 4 <= stored;
+                    (
+                        Some(if is_dense {
+                            Kind::File(entry.size())
+                        } else {
+                            Kind::Other
+                        }),
+                        stored,
+                    )
+                }
                 EntryType::XGlobalHeader => (None, entry.size()),
                 _ => (Some(Kind::Other), entry.size()),
             };
             until_next.set(stored.saturating_add(MAX_HEADER_BYTES));
-            end = entry.raw_file_position().saturating_add(stored);
-            end = end.checked_next_multiple_of(BLOCK as u64).unwrap_or(end);
+            let last = entry.raw_file_position().saturating_add(stored);
+            *end = last.checked_next_multiple_of(BLOCK as u64).unwrap_or(last);
             let Some(kind) = kind else { continue };
-            let (place, kind) =
-                inside(folder, &String::from_utf8_lossy(&entry.path_bytes()), kind)?;
+            let (place, kind) = inside(folder, &String::from_utf8_lossy(&entry.path_bytes()), kind);
             self.packed(&place, kind, room, || Ok(&mut entry))?;
             if self.visitor.is_done() {
                 break;
             }
         }
-        Ok(end)
+        Ok(())
     }
 
     fn zip(&mut self, folder: &str, file: impl Read + Seek, room: Room) -> Result<(), Error> {
@@ -268,16 +287,15 @@ impl Walk<'_> {
         let archive = ZipArchive::from_seekable(file, &mut buffer)?;
         let mut records = archive.entries(&mut buffer);
         while let Some(record) = records.next_entry()? {
-            // Windows PowerShell writes backslashes.
-            let name = String::from_utf8_lossy(record.file_path().as_bytes()).replace('\\', "/");
-            let kind = if name.ends_with('/') {
+            let name = String::from_utf8_lossy(record.file_path().as_bytes()).into_owned();
+            let kind = if name.ends_with(SEPARATORS) {
                 Kind::Folder
             } else if [0, REGULAR, FIFO].contains(&(record.mode().value() & KIND)) {
                 Kind::File(record.uncompressed_size_hint())
             } else {
                 Kind::Other
             };
-            let (place, kind) = inside(folder, &name, kind)?;
+            let (place, kind) = inside(folder, &name, kind);
             self.packed(&place, kind, room, || {
                 if record.flags().is_encrypted() {
                     return Err(Error::Unsupported("a password"));
@@ -339,17 +357,18 @@ fn is_tar(head: &[u8]) -> bool {
     given.is_some() && given == header.cksum().ok()
 }
 
-/// The place and the kind of the entry at `path` in an archive. Fails if `path` is absolute or has a `..` component.
-fn inside(archive: &str, path: &str, kind: Kind) -> Result<(String, Kind), Error> {
+/// The place and the kind of the entry at `path` in an archive. Nothing is written there, so a leading `/` and
+/// each `..` are just dropped.
+fn inside(archive: &str, path: &str, kind: Kind) -> (String, Kind) {
     let (start, rest) = path.split_at(path.floor_char_boundary(MAX_PATH_BYTES));
-    if path.starts_with('/') || path.split('/').any(|name| name == "..") {
-        return Err(Error::LeadsOut(start.to_owned()));
-    }
-    let names = Vec::from_iter(start.split('/').filter(|name| !["", "."].contains(name)));
+    let names: Vec<_> = start
+        .split(SEPARATORS)
+        .filter(|name| !["", ".", ".."].contains(name))
+        .collect();
     let kind = if rest.is_empty() {
         kind
     } else {
         Kind::LongPath
     };
-    Ok((join(archive, &names.join("/")), kind))
+    (join(archive, &names.join("/")), kind)
 }
