@@ -18,9 +18,9 @@ use serde_json::value::RawValue;
 pub use self::records::is_database;
 use self::{records::Records, transaction::Wanted};
 use crate::{
-    MonitorRequest, Snapshot,
+    Datum, MonitorRequest, Row, Snapshot,
     cache::{Interner, build_row},
-    wire::schema::{SchemaError, layouts},
+    wire::schema::{Layout, SchemaError, layouts},
 };
 
 /// The most bytes of a schema. OVN's have 20 kB.
@@ -40,6 +40,10 @@ pub enum FileError {
         "it is a clustered database; convert it with `ovsdb-tool cluster-to-standalone NEW OLD`"
     )]
     Clustered,
+    #[error(
+        "it does not begin with a schema, so it is a command's output, or only the end of a database, as a sosreport keeps of a large one; copy the file itself from /etc/ovn in the node's pod"
+    )]
+    NoSchema,
     #[error("it is cut off before its first rows; copy it again")]
     CutOff,
     /// The record with this number, from 1, has a wrong header or checksum, or does not fit the records before it.
@@ -79,6 +83,35 @@ pub struct Contents {
     pub is_cut_off: bool,
 }
 
+/// A row while the file is read. Text takes half the memory of values, so `MAX_ROWS` is reached within 1 GiB.
+enum Stored {
+    /// The values as JSON, and the number of the record that has inserted them.
+    Inserted(Box<str>, u64),
+    Modified(Box<Row>),
+}
+
+impl Stored {
+    fn into_row(self, layout: &Layout, interner: &mut Interner) -> Result<Row, FileError> {
+        match self {
+            Self::Inserted(values, record) => {
+                parse_row(layout, None, &values, false, interner).ok_or(FileError::Damaged(record))
+            }
+            Self::Modified(row) => Ok(*row),
+        }
+    }
+}
+
+fn parse_row(
+    layout: &Layout,
+    old: Option<&Row>,
+    values: &str,
+    is_diff: bool,
+    interner: &mut Interner,
+) -> Option<Row> {
+    let values: Vec<Option<Datum>> = serde_json::from_str(values).ok()?;
+    build_row(layout, old, values.into_iter().map(Ok), is_diff, interner).ok()
+}
+
 impl<R: Read> DatabaseFile<R> {
     /// Reads the schema.
     ///
@@ -92,7 +125,7 @@ impl<R: Read> DatabaseFile<R> {
         let mut records = Records::new(file)?;
         let schema = records.next(MAX_SCHEMA_BYTES, |json| Box::<RawValue>::deserialize(json))?;
         let schema = schema.ok_or(FileError::Empty)?;
-        let Named { name } = serde_json::from_str(schema.get()).map_err(|_| records.damaged())?;
+        let Named { name } = serde_json::from_str(schema.get()).map_err(|_| FileError::NoSchema)?;
         Ok(Self {
             records,
             schema,
@@ -111,7 +144,8 @@ impl<R: Read> DatabaseFile<R> {
     /// If a record is damaged, a limit is exceeded, or the schema lacks what `request` needs.
     pub fn read(mut self, request: &MonitorRequest) -> Result<Contents, FileError> {
         let layouts = layouts(self.schema.get().as_bytes(), &self.name, request)?;
-        let mut tables = vec![BTreeMap::new(); layouts.len()];
+        let mut tables: Vec<BTreeMap<_, Stored>> =
+            layouts.iter().map(|_| BTreeMap::new()).collect();
         let (mut contents, mut interner) = (Contents::default(), Interner::default());
         loop {
             let wanted = Wanted(&layouts);
@@ -137,18 +171,34 @@ impl<R: Read> DatabaseFile<R> {
                     rows.remove(&uuid).ok_or_else(|| self.records.damaged())?;
                     continue;
                 };
-                let (values, is_diff) = (values.into_iter().map(Ok), transaction.is_diff);
-                let row = build_row(layout, rows.get(&uuid), values, is_diff, &mut interner);
-                rows.insert(uuid, row.map_err(|_| self.records.damaged())?);
+                let stored = match rows.remove(&uuid) {
+                    None => Stored::Inserted(values, self.records.number),
+                    Some(old) => {
+                        let old = old.into_row(layout, &mut interner)?;
+                        let row = parse_row(
+                            layout,
+                            Some(&old),
+                            &values,
+                            transaction.is_diff,
+                            &mut interner,
+                        );
+                        Stored::Modified(row.ok_or_else(|| self.records.damaged())?.into())
+                    }
+                };
+                rows.insert(uuid, stored);
             }
             if tables.iter().map(BTreeMap::len).sum::<usize>() > MAX_ROWS {
                 return Err(FileError::ManyRows);
             }
             contents.at_ms = transaction.at_ms.or(contents.at_ms);
         }
-        let tables = layouts.into_iter().zip(tables);
-        let tables = tables.map(|(layout, rows)| (layout.table, rows.into_iter().collect()));
-        contents.snapshot.tables = tables.collect();
+        for (layout, stored) in layouts.into_iter().zip(tables) {
+            let mut rows = Vec::with_capacity(stored.len());
+            for (uuid, row) in stored {
+                rows.push((uuid, row.into_row(&layout, &mut interner)?));
+            }
+            contents.snapshot.tables.insert(layout.table, rows);
+        }
         Ok(contents)
     }
 }

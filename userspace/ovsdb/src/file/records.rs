@@ -9,17 +9,18 @@ use super::FileError;
 
 const STANDALONE: &str = "OVSDB JSON ";
 const CLUSTERED: &str = "OVSDB CLUSTER ";
-const MAX_HEADER_BYTES: u64 = 128;
+/// The most bytes of messages that a copying tool may have put before or after the records.
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
 /// The byte order marks of UTF-8 and UTF-16.
 const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
-/// Whether a file that begins with `head` is a standalone or clustered database. 32 bytes are enough.
+/// Whether a file that begins with `head` is a standalone or clustered database, maybe after some lines of messages.
 #[must_use]
 pub fn is_database(head: &[u8]) -> bool {
-    let mut line = Vec::new();
-    let read = Records::new(head).and_then(|mut records| records.text.read_to_end(&mut line));
-    let has_magic = |magic: &&str| line.starts_with(magic.as_bytes());
-    read.is_ok() && [STANDALONE, CLUSTERED].iter().any(has_magic)
+    let mut text = Vec::new();
+    let read = Records::new(head).and_then(|mut records| records.text.read_to_end(&mut text));
+    let is_header = |line: &str| line.starts_with(STANDALONE) || line.starts_with(CLUSTERED);
+    read.is_ok() && String::from_utf8_lossy(&text).lines().any(is_header)
 }
 
 /// The JSON of one record.
@@ -63,15 +64,20 @@ impl<R: Read> Records<R> {
             hash: Sha1::new(),
         };
         let mut json = Deserializer::from_reader(BufReader::new(&mut body));
-        let parsed = parse(&mut json).and_then(|value| json.end().map(|()| value));
+        let parsed = parse(&mut json);
+        let has_value = parsed.is_ok();
+        let parsed = parsed.and_then(|value| json.end().map(|()| value));
         if let Some(kind) = (parsed.as_ref().err()).and_then(serde_json::Error::io_error_kind) {
             return Err(FileError::Io(kind));
         }
         io::copy(&mut body, &mut io::sink())?;
-        // JSON that is wrong before the file ends has not just been cut off.
-        let is_wrong = parsed.as_ref().is_err_and(|error| !error.is_eof());
-        if body.bytes.limit() > 0 && !is_wrong {
-            return Err(FileError::CutOff);
+        match body.bytes.limit() {
+            0 => {}
+            // A shell drops the last line break of a command's output.
+            1 if has_value => body.hash.update(b"\n"),
+            _ if has_value => return Err(self.damaged()),
+            // The tool's error message may follow the cut.
+            _ => return Err(FileError::CutOff),
         }
         let hash = body.hash.finalize();
         let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
@@ -79,31 +85,50 @@ impl<R: Read> Records<R> {
         parsed.map(Some).ok_or_else(|| self.damaged())
     }
 
-    /// The length and the checksum of the next record. Skips empty lines.
+    /// The length and the checksum of the next record. Skips empty lines, and messages before the first record or after
+    /// the last, such as those of `kubectl exec` and `oc debug`.
     fn header(&mut self) -> Result<Option<(u64, String)>, FileError> {
-        let mut line = Vec::new();
-        while line.trim_ascii().is_empty() {
-            line.clear();
-            let mut text = self.text.by_ref().take(MAX_HEADER_BYTES);
+        let is_first = self.number == 1;
+        let mut skipped = 0;
+        loop {
+            let mut line = Vec::new();
+            let mut text = self.text.by_ref().take(MAX_MESSAGE_BYTES as u64);
             if text.read_until(b'\n', &mut line)? == 0 {
+                if is_first && skipped > 0 {
+                    return Err(FileError::NoSchema);
+                }
                 // An interrupted copy may leave the rest of a preallocated file zero. UTF-16 ends with one NUL.
                 if self.text.get_ref().zeros > 1 {
                     return Err(FileError::CutOff);
                 }
                 return Ok(None);
             }
+            let line = String::from_utf8_lossy(&line);
+            if line.starts_with(CLUSTERED) {
+                return Err(FileError::Clustered);
+            }
+            let is_header = line.starts_with(STANDALONE) || STANDALONE.starts_with(&*line);
+            if is_header && self.text.fill_buf()?.is_empty() && !line.ends_with('\n') {
+                return Err(FileError::CutOff);
+            }
+            if let Some(fields) = line.strip_prefix(STANDALONE) {
+                let fields = fields
+                    .trim()
+                    .split_once(' ')
+                    .filter(|_| is_first || skipped == 0);
+                let header =
+                    fields.and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
+                return header.map(Some).ok_or_else(|| self.damaged());
+            }
+            skipped += line.trim_start().len();
+            if skipped >= MAX_MESSAGE_BYTES || line.starts_with('{') {
+                return Err(if is_first {
+                    FileError::NoSchema
+                } else {
+                    self.damaged()
+                });
+            }
         }
-        let line = String::from_utf8_lossy(&line);
-        if line.starts_with(CLUSTERED) {
-            return Err(FileError::Clustered);
-        }
-        let is_header = line.starts_with(STANDALONE) || STANDALONE.starts_with(&*line);
-        if is_header && !line.ends_with('\n') && self.text.fill_buf()?.is_empty() {
-            return Err(FileError::CutOff);
-        }
-        let fields = (line.strip_prefix(STANDALONE)).and_then(|rest| rest.trim().split_once(' '));
-        let header = fields.and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
-        header.map(Some).ok_or_else(|| self.damaged())
     }
 }
 

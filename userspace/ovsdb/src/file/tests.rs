@@ -95,12 +95,13 @@ proptest! {
     ) {
         for length in [file.len(), cut.index(file.len())] {
             let result = read(&file.as_bytes()[..length]);
-            match (ends.iter().rfind(|(end, _)| *end <= length), result) {
+            // A record is whole without its line break.
+            match (ends.iter().rfind(|(end, _)| *end <= length + 1), result) {
                 (Some((end, state)), Ok(contents)) => {
                     prop_assert!(has(&contents, state), "{contents:?}");
                     prop_assert_eq!((contents.is_cut_off, contents.at_ms), (*end < length, Some(7)));
                 }
-                (None, Ok(_)) => prop_assert_eq!(length, schema().len()),
+                (None, Ok(_)) => prop_assert!([length, length + 1].contains(&schema().len())),
                 (None, Err(FileError::CutOff | FileError::Empty)) => {}
                 (_, Err(error)) => prop_assert!(false, "{length}: {error}"),
             }
@@ -124,7 +125,8 @@ proptest! {
         let crlf = file.replace('\n', "\r\n");
         let marked = format!("\u{feff}{crlf}\r\n");
         let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
-        for bytes in [crlf.as_bytes(), marked.as_bytes(), &utf16] {
+        let messages = format!("Starting pod ...\n{file}\nRemoving debug pod ...\n\x1a");
+        for bytes in [crlf.as_bytes(), marked.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
             prop_assert!(is_database(&bytes[..32]));
             let contents = read(bytes).unwrap();
             prop_assert!(has(&contents, &ends.last().unwrap().1) && !contents.is_cut_off);
@@ -138,7 +140,14 @@ fn each_kind_of_unreadable_file_has_its_message() {
     for (file, message) in [
         (String::new(), "it is empty"),
         ("OVSDB CLUSTER 2 0\n{}".to_owned(), "it is a clustered"),
-        ("error: no such pod\n".to_owned(), "its record 1 is damaged"),
+        (
+            "error: no such pod\n".to_owned(),
+            "it does not begin with a schema",
+        ),
+        (
+            format!("1}}\n{}", record(&json!({}))),
+            "it does not begin with a schema",
+        ),
         (row(Value::Null), "its record 2 is damaged"),
         (row(json!({"one": "secret"})), "its record 2 is damaged"),
         (

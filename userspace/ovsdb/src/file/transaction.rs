@@ -6,12 +6,14 @@ use serde::{
     Deserializer,
     de::{DeserializeSeed, IgnoredAny, MapAccess, Visitor},
 };
+use serde_json::value::RawValue;
 
 use super::MAX_ROWS;
-use crate::{Datum, Uuid, wire::schema::Layout};
+use crate::{Uuid, wire::schema::Layout};
 
-/// The index of a row's table, its UUID, and a written value or none for each column. A deleted row has no values.
-type WrittenRow = (usize, Uuid, Option<Vec<Option<Datum>>>);
+/// The index of a row's table, its UUID, and a JSON array with the written value or `null` for each column. A deleted row
+/// has no array.
+type WrittenRow = (usize, Uuid, Option<Box<str>>);
 
 /// What a transaction changes in the requested tables. It can be applied only once all of it is read: `_is_diff` may
 /// come last, and the record may be cut off.
@@ -84,9 +86,16 @@ impl<'de> Visitor<'de> for Table<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some((uuid, row)) = map.next_entry::<Uuid, Option<BTreeMap<String, Datum>>>()? {
+        while let Some((uuid, row)) =
+            map.next_entry::<Uuid, Option<BTreeMap<String, Box<RawValue>>>>()?
+        {
             let columns = self.layout.columns.iter();
-            let values = row.map(|mut row| columns.map(|name| row.remove(&**name)).collect());
+            let values = row.map(|row| {
+                let values: Vec<_> = columns
+                    .map(|name| row.get(&**name).map_or("null", |value| value.get()))
+                    .collect();
+                ["[", &values.join(","), "]"].concat().into()
+            });
             if self.rows.len() <= MAX_ROWS {
                 self.rows.push((self.index, uuid, values));
             }
