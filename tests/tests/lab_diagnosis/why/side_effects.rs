@@ -10,7 +10,7 @@ use std::{
 use neighsteer::datapath::{neighbor_socket::NeighborSocket, packet::PacketSocket};
 use neighsteer_tests::{
     control_plane::wait_for_refill,
-    lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
+    lab::{Daemon, EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
     stream::beside,
     tools::stdout,
@@ -260,4 +260,25 @@ fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only()
         let stale = others(&rig, ipv4, &OTHER.to_string());
         stale.is_empty().then_some(()).ok_or(stale.join(" "))
     });
+}
+
+#[test]
+fn routers_keep_their_mac_although_ovn_controller_is_busy_during_the_probe() {
+    let rig = node();
+    let server = rig.lab.add_peer_node(1).unwrap();
+    let [address, _] = server.addresses();
+    broadcasts_to_find_a_firewall(&rig, address, |number, _| {
+        if number == 1 {
+            rig.lab
+                .signal_daemon(Daemon::Controller, Signal::SIGSTOP)
+                .unwrap();
+            // This is the fault: a recompute that outlasts the probe.
+            std::thread::sleep(Duration::from_secs(6));
+            rig.lab
+                .signal_daemon(Daemon::Controller, Signal::SIGCONT)
+                .unwrap();
+        }
+    });
+    rig.lab.sync().unwrap();
+    assert_eq!(others(&rig, address, &server.mac().to_string()), [""; 0]);
 }

@@ -195,7 +195,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
         &rig,
         "tenant-1 172.18.0.9",
         1,
-        &["to do: delete the row in the southbound database"],
+        &["to do: run the agent with --heal"],
     );
     succeed(rig.lab.external_netns().command("ip"), "link set ext0 down");
     why(&rig, "tenant-1 172.18.0.1", 1, &["has no carrier"]);

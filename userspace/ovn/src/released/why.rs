@@ -92,6 +92,7 @@ impl Evidence<'_> {
             port_before: None,
             is_behind_uplink: false,
             is_standing_down: false,
+            current_routers: 0,
             reply_flow: None,
             is_reply_output: false,
             is_managers_flow: false,

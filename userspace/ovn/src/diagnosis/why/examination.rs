@@ -92,8 +92,6 @@ impl Evidence<'_> {
                 "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but name {on_wire}"
             ));
         }
-        let delete =
-            "delete the row in the southbound database, and the router resolves the address again";
         let advice = match (row, self.agent) {
             (Some(row), _) if !row.is_ours => {
                 "correct or delete the row: neighsteer did not write it".to_owned()
@@ -117,24 +115,52 @@ impl Evidence<'_> {
                 "start the agent with --steer, or delete its rows with `neighsteer cleanup`"
                     .to_owned()
             }
-            _ if after == Some(on_wire) => format!(
-"the probe has corrected the row; have the host announce a new MAC (on Linux: {})",
-if !self.gateway.learns_from_requests_of(ip) { "`arping -A`; OVN ignores ARP requests from outside the node's subnet" } else if ip.is_ipv4() {
-                    "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"
-                } else {
-                    "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
-                }
-            ),
-            (None, Agent::Steering) if !self.is_standing_down => format!(
-                "see `neighsteer status` for why the agent does not correct it, or {delete}"
-            ),
-            (None, Agent::Paused) => format!("run `neighsteer resume`, or {delete}"),
-            (None, _) => delete.to_owned(),
+            (None, _) => self.stale_row_advice(after == Some(on_wire)),
         };
         Part::Binding.wrong(
             format!("{router} sends to {mac} ({table}), but {ip} is at {on_wire}"),
             advice,
         )
+    }
+
+    fn stale_row_advice(&self, is_corrected: bool) -> String {
+        let ip = self.neighbor;
+        let has_fan_out =
+            self.reply.steering == Steering::None && self.reply.router && self.no_flood.is_none();
+        let remedy = match self.agent {
+            Agent::Absent | Agent::Observing
+                if has_fan_out && ip.is_ipv4() && self.current_routers > 0 =>
+            {
+                format!(
+                    "{} of {} gateway routers had the new MAC, as when OVN's meter drops the other copies of an \
+                 announcement: start the agent with --steer, or at least with --heal",
+                    self.current_routers,
+                    self.group.routers().count()
+                )
+            }
+            _ if is_corrected => {
+                let command = if !self.gateway.learns_from_requests_of(ip) {
+                    "`arping -A`; OVN ignores ARP requests from outside the node's subnet"
+                } else if ip.is_ipv4() {
+                    "`sysctl net.ipv4.conf.INTERFACE.arp_notify=1`"
+                } else {
+                    "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
+                };
+                format!(
+                    "have the host announce a new MAC (on Linux: {command}); --heal repairs the paths that are in use"
+                )
+            }
+            Agent::Steering if !self.is_standing_down => {
+                "see `neighsteer status` for why the agent does not correct it".to_owned()
+            }
+            Agent::Paused => "run `neighsteer resume`".to_owned(),
+            _ => "run the agent with --heal, which repairs the paths that are in use".to_owned(),
+        };
+        if is_corrected {
+            format!("the probe has corrected the row; {remedy}")
+        } else {
+            remedy
+        }
     }
 
     fn flows(&self) -> Check {

@@ -39,6 +39,8 @@ pub struct Evidence<'a> {
     pub shared: Option<Mac>,
     /// The MACs of the router's and the source's `MAC_Binding` rows, after the probe.
     pub after: [Option<Mac>; 2],
+    /// How many of the bridge's routers had the neighbour's current MAC before the probe.
+    pub current_routers: usize,
     /// The rows of all routers of the bridge that the probe has created or changed.
     pub changed_rows: Vec<RowChange>,
     /// The new MAC for each old one, if a redirect takes the router's packets.

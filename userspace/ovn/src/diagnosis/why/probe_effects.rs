@@ -2,8 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use super::{Check, Part, joined};
-use crate::ids::Mac;
+use super::{Check, Part};
+use crate::{base::text::names, ids::Mac};
 
 /// The MAC in each gateway router's `MAC_Binding` row for one address, by the router's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl RouterMacs {
     }
 }
 
-/// A note that names each changed row, and then the `others` changes; `None` if nothing has changed.
+/// A note that names the first changed rows, and then the `others` changes; `None` if nothing has changed.
 #[must_use]
 pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check> {
     let mut routers: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -58,7 +58,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
         }
     }
     let changes = routers.into_iter().map(|((old, new), routers)| {
-        let routers = joined(routers);
+        let routers = names(routers);
         match old {
             None => format!("created the binding of {routers}"),
             Some(old) => format!("changed the binding of {routers} from {old} to {new}"),
@@ -122,6 +122,17 @@ mod tests {
         assert_eq!(rows(&[A, B]).by_use(Some(B)), [B, A]);
         assert_eq!(rows(&[]).by_use(Some(A)), [A]);
         assert_eq!(rows(&[A]).by_use(None), [A]);
+    }
+
+    #[test]
+    fn many_changed_rows_are_counted() {
+        let changes = rows(&[B; 25]).changes_since(&rows(&[A; 25]), &[B]);
+        assert!(
+            changes_note(&changes, None)
+                .unwrap()
+                .found
+                .contains(" and 20 more from ")
+        );
     }
 
     #[test]

@@ -99,6 +99,12 @@ impl<'a> Examiner<'a> {
             before,
             shared,
             after: before,
+            current_routers: probed
+                .before
+                .0
+                .values()
+                .filter(|known| Some(**known) == mac)
+                .count(),
             changed_rows: Vec::new(),
             redirected,
             port: frames.port.map(name),

@@ -1,7 +1,13 @@
 //! Probes a neighbour, and leaves the routers and the host with the MAC that they had, if that MAC answers.
 
-use std::{io, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use neighsteer_ovn::node_checks::DaemonState;
 use tokio::time::sleep;
 
 use super::{
@@ -12,7 +18,7 @@ use super::{
 use crate::{
     agent::messages::Probe,
     audit::Fields,
-    cli::client::{live, source::Source},
+    cli::client::{live, node_checks::controller_state, source::Source},
     datapath::read::now_ns,
     diagnosis::{
         incidents::BindingTable,
@@ -28,7 +34,11 @@ const MAX_MACS: usize = 3;
 /// The pause between two requests that restore rows. OVN's meter may drop some routers' copies of a reply, and refills in
 /// a second.
 const RESTORE_PAUSE: Duration = Duration::from_secs(1);
-/// How often the rows are read while they are restored, or while they still change.
+/// How long rows are restored at most, while ovn-controller is busy or the meter drops replies.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How many reads in a row must show no change, if ovn-controller cannot be asked whether it is busy.
+const READS_WITHOUT_CONTROLLER: usize = 8;
+/// How often the rows are read while they still change.
 const MAX_READS: usize = 6;
 
 /// The result of a probe, or the reason why there was none.
@@ -38,7 +48,9 @@ pub(super) struct Probed {
     pub(super) reply: Option<Vec<u8>>,
     neighbor: IpAddr,
     /// The rows before the probe.
-    before: RouterMacs,
+    pub(super) before: RouterMacs,
+    /// Whether routers may have, or may still learn, the MAC of a second host.
+    is_unrestored: bool,
     /// A note if the probe has changed the host's neighbour entry.
     host_change: Option<Check>,
     /// The MACs that routers may have learnt from the probe.
@@ -61,6 +73,7 @@ impl Probed {
             reply: None,
             neighbor,
             before: RouterMacs::default(),
+            is_unrestored: false,
             host_change: None,
             macs: Vec::new(),
             kept: None,
@@ -71,6 +84,10 @@ impl Probed {
     pub(super) fn amend(&self, mut checks: Vec<Check>) -> Vec<Check> {
         checks.extend(self.host_change.clone());
         match self.kept {
+            Some(kept) if self.is_unrestored => checks.push(Part::Probe.unknown(
+                format!("OVN has not caught up with the probe, so routers may end with another MAC than {}, which they had", kept.mac),
+                "check that ovn-controller runs, and then the routers' MACs with `neighsteer neighbors`",
+            )),
             Some(kept) if kept.has_rival => checks.push(restored_note(self.neighbor, kept.mac)),
             Some(kept) => {
                 checks.retain(|check| check.part == Part::Probe);
@@ -155,7 +172,7 @@ impl Examiner<'_> {
             }
         }
         running::report_probe(self.source, probe).await;
-        self.restore_rows(&prober, &probed).await?;
+        probed.is_unrestored = !self.restore_rows(&prober, &probed).await?;
         probed.host_change = prober.host.note(&probed.macs);
         Ok(probed)
     }
@@ -200,30 +217,63 @@ impl Examiner<'_> {
             reply: (claims.iter().find(is_reply)).and_then(|claim| claim.frame.clone()),
             neighbor,
             before,
+            is_unrestored: false,
             host_change: None,
             macs,
             kept,
         })
     }
 
-    /// Repeats the request to the routers' former MAC while a row has the MAC of another reply.
-    async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<()> {
+    /// Repeats the request to the routers' former MAC while a row has the MAC of another reply. Returns whether
+    /// the rows are known to be restored.
+    async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<bool> {
         let Some(Kept { mac, .. }) = probed.kept.filter(|kept| kept.has_rival) else {
-            return Ok(());
+            return Ok(true);
         };
         // The host may have had another MAC than the routers, and it learns from the replies that restore their rows.
         prober.host.restore(&probed.macs);
-        for _ in 0..MAX_READS {
+        let deadline = Instant::now() + RESTORE_TIMEOUT;
+        let mut clean_reads = 0;
+        while Instant::now() < deadline {
+            let began = Instant::now();
+            // A busy ovn-controller has yet to write the second host's MAC. It answers from the loop that writes rows.
+            let before = self.controller().await;
             sleep(RESTORE_PAUSE).await;
+            let after = self.controller().await;
             let rows = self.router_macs(probed.neighbor).await?;
             let changes = rows.changes_since(&probed.before, &probed.macs);
-            if changes.iter().all(|change| change.new == mac) {
-                break;
+            if changes.iter().any(|change| change.new != mac) {
+                clean_reads = 0;
+                prober.unicast(mac)?;
+                prober.host.restore(&probed.macs);
+                continue;
             }
-            prober.unicast(mac)?;
-            prober.host.restore(&probed.macs);
+            let needed = match (before, after) {
+                (DaemonState::Works, DaemonState::Works)
+                    if began.elapsed() < RESTORE_PAUSE * 3 / 2 =>
+                {
+                    1
+                }
+                (DaemonState::Works, DaemonState::Works) | (_, DaemonState::Gone) => 2,
+                (_, DaemonState::Unknown) => READS_WITHOUT_CONTROLLER,
+                _ => {
+                    clean_reads = 0;
+                    continue;
+                }
+            };
+            clean_reads += 1;
+            if clean_reads >= needed {
+                return Ok(true);
+            }
         }
-        Ok(())
+        Ok(false)
+    }
+
+    async fn controller(&self) -> DaemonState {
+        match self.source {
+            Source::Live { connection, .. } => controller_state(connection).await,
+            Source::Recorded { .. } => DaemonState::Unknown,
+        }
     }
 
     /// The rows of all routers that the probe has created or changed, once two reads agree.

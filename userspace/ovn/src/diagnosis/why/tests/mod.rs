@@ -54,6 +54,7 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
         port_before: None,
         is_behind_uplink: false,
         is_standing_down: false,
+        current_routers: 0,
         reply_flow: None,
         is_reply_output: false,
         is_managers_flow: false,
@@ -294,4 +295,23 @@ fn in_local_gateway_mode_the_advice_looks_up_the_route_in_the_networks_table() {
             "{route:?}"
         );
     }
+}
+
+#[test]
+fn a_mac_that_only_some_routers_have_learnt_is_not_blamed_on_the_host() {
+    let checks = checks(|evidence| {
+        evidence.before = [Some(B); 2];
+        evidence.after = [Some(A); 2];
+        evidence.agent = Agent::Observing;
+        evidence.reply.steering = Steering::None;
+        evidence.reply.router = true;
+        evidence.current_routers = 2;
+    });
+    let advice = checks[1].advice.as_ref().unwrap();
+    assert!(
+        ["meter", "--steer", "--heal"]
+            .iter()
+            .all(|word| advice.contains(word)),
+        "{advice}"
+    );
 }
