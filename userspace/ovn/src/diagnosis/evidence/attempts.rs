@@ -170,9 +170,8 @@ impl Destinations {
             let others = all.filter(|_| {
                 // For a remote address, the requests for its next hop are checked later.
                 role == Role::Remote
-                    || requests.is_some_and(|requests| requests.is_unanswered(address, now))
-                    // Most hosts answer a ping, and no firewall is known for a host that has never sent a packet.
-                    || (read.has_echoes && !read.all.has_answered)
+                    || !gateway.is_service(address)
+                        && requests.is_some_and(|requests| requests.is_unanswered(address, now))
             });
             let others = others.map(|attempts| Attempts {
                 has_answered: false,

@@ -80,9 +80,14 @@ pub struct RequestTable {
     deletions_read: usize,
     /// The start of each probe of `why` that has ended since the last reading.
     probes: BTreeMap<IpAddr, Millis>,
+    /// The last reading with more than `MAX_UNANSWERED` unanswered addresses that no router has a row for.
+    pub(crate) last_sweep: Option<Millis>,
 }
 
 impl RequestTable {
+    /// A sender with more unanswered addresses than this is reported as a scan.
+    pub(crate) const MAX_UNANSWERED: usize = 8;
+
     /// Notes the end of a probe of `why`. Its last requests may have gone to a former MAC, so any reply since `began`
     /// answers all of them.
     #[doc(hidden)]
@@ -191,6 +196,10 @@ impl RequestTable {
             };
             now.since(target.last) < timeout
         });
+        let unanswered = self.targets.values().filter_map(|target| target.unanswered);
+        if unanswered.filter(|series| series.max_rows == 0).count() > Self::MAX_UNANSWERED {
+            self.last_sweep = Some(now);
+        }
     }
 
     /// Whether the ARP requests or NS for an address have had no reply for at least `RETRY_MS`.

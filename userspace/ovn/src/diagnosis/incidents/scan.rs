@@ -11,10 +11,11 @@ use super::{
     finding::MAX_LISTED,
     no_answer::{REPLY_TIMEOUT_MS, Waiting},
 };
-use crate::{base::text::names, diagnosis::evidence::Series, model::constants::BUFFER_TIMEOUT_MS};
-
-/// A sender with more unanswered addresses than this is reported as a scan.
-const MAX_UNANSWERED: usize = 8;
+use crate::{
+    base::text::names,
+    diagnosis::evidence::{RequestTable, Series},
+    model::constants::BUFFER_TIMEOUT_MS,
+};
 
 impl Inspection<'_> {
     /// Adds a finding for each sender of requests for many addresses without a host, and returns these addresses.
@@ -70,9 +71,22 @@ impl Inspection<'_> {
             .map(|mirror| mirror.ignored_requests())
             .unwrap_or_default();
         by_sender.retain(|port, addresses| {
-            addresses.len() > MAX_UNANSWERED || port.is_some_and(|port| excess.contains_key(port))
+            addresses.len() > RequestTable::MAX_UNANSWERED
+                || port.is_some_and(|port| excess.contains_key(port))
         });
-        let scanned = by_sender.values().flatten().copied().collect();
+        let mut scanned: BTreeSet<_> = by_sender.values().flatten().copied().collect();
+        if let Some(requests) = self.requests {
+            // The first and the last addresses of a sweep are too few for a scan, and no fault of their own.
+            let is_swept = |series: Series| {
+                let is_in_use = series.span_ms() > BUFFER_TIMEOUT_MS
+                    && self.now.at.since(series.last) < 2 * REPLY_TIMEOUT_MS;
+                series.max_rows == 0 && Some(series.last) <= requests.last_sweep && !is_in_use
+            };
+            let swept = requests
+                .targets()
+                .filter(|(_, target)| target.unanswered.is_some_and(is_swept));
+            scanned.extend(swept.map(|(address, _)| address).filter(is_unknown));
+        }
         // The mirror does not track all requests of a follower that scans: the rest is that follower's too.
         if by_sender.len() > 1 {
             by_sender.remove(&None);

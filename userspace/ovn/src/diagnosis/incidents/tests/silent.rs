@@ -135,7 +135,11 @@ fn pings_that_never_had_an_answer_count_only_without_a_reply_to_a_request() {
             Segment::with_resolved(host).attempt(host, first_pings),
             NONE
         );
-        assert_eq!(Segment::with_row(host).attempt(host, first_pings), [host]);
+        // A load balancer's address ignores pings, and its row may be older than the agent.
+        assert_eq!(Segment::with_row(host).attempt(host, first_pings), NONE);
+        let mut segment = Segment::with_row(host);
+        segment.request(ip(host), 1);
+        assert_eq!(segment.attempt(host, first_pings), [host]);
     }
 }
 
