@@ -60,6 +60,10 @@ pub(super) enum Nature {
 }
 
 impl Fault {
+    /// The advice of each fault that belongs to a start of ovnkube-node.
+    pub const STARTUP_ADVICE: &str =
+        "wait; if it takes more than a few minutes, read the log of ovnkube-node";
+
     pub(super) fn on(bridge: &Arc<str>, cause: Cause, subject: impl Display) -> Self {
         Self {
             cause,

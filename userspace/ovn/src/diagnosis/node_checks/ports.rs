@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     Fault, Subject,
-    fault::{listed, networks_of},
+    fault::{Nature, listed, networks_of},
 };
 use crate::{
     base::text::names,
@@ -101,7 +101,29 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
             .routers()
             .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport)),
     );
-    if !left_out.is_empty() {
+    // Rebuilt databases give all patch ports new numbers, and ovnkube-node exits if the default network's changes. Its
+    // first flows then have only that network.
+    let is_starting = group.is_default_bridge()
+        && !group.followers.is_empty()
+        && group
+            .followers
+            .iter()
+            .all(|router| manager.leaves_out(router.ofport))
+        && (manager.leaves_out(group.source.ofport) || manager.routers_outside(group).is_empty());
+    if is_starting {
+        let networks = networks_of(left_out);
+        faults.push(Fault {
+            what: format!(
+                "ovnkube-node is probably starting: its flows on {bridge} lack the patch ports of {}",
+                listed(&networks)
+            ),
+            effect: "their pods cannot reach the external network through the gateway router".to_owned(),
+            advice: Fault::STARTUP_ADVICE.to_owned(),
+            networks,
+            nature: Nature::Startup,
+            ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
+        });
+    } else if !left_out.is_empty() {
         let ports = names(left_out.iter().map(|router| router.ofport));
         let networks = networks_of(left_out);
         faults.push(Fault {

@@ -313,3 +313,28 @@ fn a_stall_ends_no_incident_whose_evidence_it_resets() {
         assert_eq!(incidents.open().count(), open, "{second}");
     }
 }
+
+#[test]
+fn flows_from_before_a_rebuild_of_the_databases_are_a_start_and_one_stale_port_is_not() {
+    for (outputs, is_starting) in [
+        ("output:12,output:13,output:14", true),
+        ("output:2", true),
+        ("output:2,output:3,output:14", false),
+    ] {
+        let flow = format!(
+            "cookie=0xdeff105, table=0, priority=10,dl_dst={BRIDGE_MAC} actions={outputs},NORMAL"
+        );
+        let fault = port_faults(&subject(), &parse_dump(&flow).unwrap()).remove(0);
+        assert_eq!(fault.advice.contains("restart"), !is_starting, "{fault}");
+        let mut history = FaultHistory::default();
+        for (second, is_open) in [(0, false), (60, !is_starting), (301, true)] {
+            let causes = causes(
+                &mut history,
+                &Incidents::default(),
+                second,
+                Some(fault.clone()),
+            );
+            assert_eq!(causes.contains("stale-flows"), is_open, "{fault}");
+        }
+    }
+}
