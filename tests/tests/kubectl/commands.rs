@@ -228,11 +228,11 @@ fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way(
     plugin.run("check").expect(
         1,
         &[
-            "node-000 br-ex 11 - 639 below 59 0 0 26 0",
-            "node-001 br-ex 11 - 3480 near 10 0 0",
-            "node-002 br-ex 11 - >4096 over 0 0 0",
-            "node-003 br-ex 11 - 59 steered - 0 0",
-            "node-004 br-ex 11 - 0 unknown - 0 1",
+            "node-000 br-ex 11 - - 639 59 0 0 26 0",
+            "node-001 br-ex 11 steer-soon - 3480 10 0 0",
+            "node-002 br-ex 11 steer - >4096 0 0 0",
+            "node-003 br-ex 11 steered - 59 - 0 0",
+            "node-004 br-ex 11 - - 0 - 0 1",
             "node-005 - - - - - - 3 0 - -",
             "1 of 6 nodes over the limit of 4,096 resubmits, 1 near it",
             "node-005: doctor: ovn-northd: it is down; to do: start it",
@@ -258,8 +258,8 @@ fn check_has_the_verdict_of_audit_and_the_room_below_all_limits() {
         }
     }));
     let lines = [
-        "node-000 br-ex 11 no 639 below 14",
-        "node-001 br-ex 11 yes 639 below 0",
+        "node-000 br-ex 11 nothing - 639 14",
+        "node-001 br-ex 11 steer - 639 0",
         "1 of 2 nodes in need of steering, 0 soon\n",
     ];
     plugin.run("check").expect(0, &lines);

@@ -84,11 +84,16 @@ fn files_with_deleted_networks_and_a_compaction_have_the_rows_that_ovsdb_tool_re
             .unwrap();
     }
     lab.remove_udn(2).unwrap();
-    check(&lab).expect(1, &["br-ex 3 no ~", "disagree on the neighbour 172.18.9.9"]);
+    check(&lab).expect(
+        1,
+        &["br-ex 3 heal 8 ~", "disagree on the neighbour 172.18.9.9"],
+    );
     for daemon in [Daemon::Northbound, Daemon::Southbound] {
         lab.appctl(daemon, &["ovsdb-server/compact"]).unwrap();
     }
     lab.remove_udn(3).unwrap();
     lab.recreate_udn(1).unwrap();
-    check(&lab).expect(0, &["br-ex 2 no ~"]);
+    check(&lab).expect(0, &["br-ex 2 nothing 12 ~"]);
+    lab.crowd_localnet(300, Some(200)).unwrap();
+    check(&lab).expect(1, &["br-ex 2 no-cure 12 >4096"]);
 }

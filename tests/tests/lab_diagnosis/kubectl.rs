@@ -87,7 +87,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
         .unwrap()
     };
 
-    expect(&|| {}, "check", 0, &["node-1 br-ex 3 ", " below "]);
+    expect(&|| {}, "check", 0, &["node-1 br-ex 3 ", " nothing "]);
     let status = expect(&|| {}, "status -o json", 0, &[]).json();
     assert_eq!(status["nodes"]["node-2"]["state"], "observing");
     expect(

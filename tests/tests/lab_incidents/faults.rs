@@ -271,7 +271,7 @@ fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
     rig.lab.sync_datapath().unwrap();
     peer.set_mac(OTHER).unwrap();
-    let expected = [(format!("old-mac {address}"), "delete the MAC_Binding rows")];
+    let expected = [(format!("old-mac {address}"), "--heal")];
     let [incident] = provoke(&rig, expected, || {
         send(&rig, &[arp_reply(OTHER, address, BRIDGE_MAC, NODE_IPV4)])
     });

@@ -1,10 +1,11 @@
-//! Whether a bridge needs steering. The agent, its commands and the plugin share this rule.
+//! Whether a bridge needs nothing, healing or steering. The agent, its commands and the plugin share this rule.
 //!
 //! Without steering, each gateway router gets its own copy of an ARP or NDP frame. The copies meet two limits: OVN's
 //! meter, which all routers share, and Open vSwitch's limit of resubmits for one frame.
 
 #[cfg(test)]
 mod tests;
+mod words;
 
 use std::fmt;
 
@@ -20,8 +21,12 @@ const LIMIT: usize = RESUBMIT_LIMIT as usize;
 const NEAR: usize = 80;
 /// The usual resubmits of one router's copy of a reply or an announcement.
 const USUAL_COPY: usize = 65;
-/// The usual resubmits of one router's copy of a request for the node's address, with the router's answer.
-const USUAL_ANSWER: usize = 121;
+/// The usual resubmits of one localnet port's copy of a broadcast.
+const USUAL_LOCALNET_COPY: usize = 20;
+/// A bridge needs healing if the meter cannot take a failover of this many addresses, as of a small load balancer.
+const FEW_ADDRESSES: usize = 4;
+/// What helps against the resubmits of localnet ports.
+pub const SPREAD_LOCALNETS: &str = "move pods or virtual machines of these networks to other nodes, or give the networks VLANs of their own";
 
 /// All that the rule needs to know about a bridge.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +35,10 @@ pub struct Load {
     pub routers: usize,
     /// Whether the bridge is steered; `None` if its flows are not known.
     pub is_steered: Option<bool>,
-    pub meter: Meter,
+    pub setup: Setup,
+    pub observed: Observed,
+    /// Whether a part of the input is missing, or contradicts another.
+    pub is_partial: bool,
     /// The most expensive frame that routers must get; `None` if none was traced.
     pub frames: Option<Cost>,
     /// The most expensive request for an address of the node, which every router may answer.
@@ -39,6 +47,31 @@ pub struct Load {
     pub is_estimate: bool,
     /// What to do, if localnet ports take most resubmits of `frames`. Steering does not save those.
     pub localnet_advice: Option<String>,
+}
+
+/// What the northbound database says about a bridge's routers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Setup {
+    /// The tightest meter of the node's IP families.
+    pub meter: Meter,
+    /// Whether that meter limits NA, and not ARP.
+    pub is_meter_for_ipv6: bool,
+    /// Whether the input lacks the meter, so that OVN-Kubernetes' rate is used.
+    pub is_meter_assumed: bool,
+    /// Whether pods leave by the host, and not by their gateway router.
+    pub is_local_gateway: bool,
+}
+
+/// What has already gone wrong on a bridge. It overrides a prediction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Observed {
+    /// OVN's meter has caused an incident.
+    pub meter_loss: bool,
+    /// Gateway routers have an old MAC for a neighbour, or disagree on it.
+    pub stale_macs: bool,
+    /// A log or an incident says that ARP or NDP has exceeded the resubmit limit.
+    pub resubmit_limit: bool,
 }
 
 /// OVN's meter for the frames from which the routers learn (`arp` in their `Copp` row).
@@ -78,11 +111,26 @@ pub enum Answer {
     Unknown,
 }
 
+/// The step of the rollout that fits a bridge.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Step {
+    /// No further step is needed, or none helps.
+    Nothing,
+    Heal,
+    Steer,
+    /// Also from an agent of release 0.4.0.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
 /// The verdict on one bridge.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
 pub struct Need<T = Text> {
     pub answer: Answer,
+    pub step: Step,
     /// The answer in words, to follow the bridge's name.
     pub summary: T,
     /// A sentence for each limit, with what pods notice.
@@ -96,6 +144,10 @@ pub struct Need<T = Text> {
     pub meter_rate: Option<u32>,
     /// The resubmits of a request for the node's address, at most the limit.
     pub node_request_resubmits: Option<usize>,
+    /// How many addresses can move at once so that all routers follow; `None` if the bridge is steered, or has no meter.
+    pub addresses_at_once: Option<usize>,
+    pub is_local_gateway: bool,
+    pub observed: Observed,
 }
 
 impl Meter {
@@ -111,10 +163,14 @@ impl Meter {
 }
 
 impl Cost {
-    fn estimate(routers: usize, each: usize) -> Self {
+    fn estimate(routers: usize, localnet_ports: usize) -> Self {
+        let of_localnets = localnet_ports.saturating_mul(USUAL_LOCALNET_COPY);
+        let resubmits = routers
+            .saturating_mul(USUAL_COPY)
+            .saturating_add(of_localnets);
         Self {
-            resubmits: routers.saturating_mul(each),
-            room: Some((LIMIT / each).saturating_sub(routers)),
+            resubmits,
+            room: Some(LIMIT.saturating_sub(resubmits) / USUAL_COPY),
         }
     }
 
@@ -132,18 +188,41 @@ impl Cost {
 }
 
 impl Load {
-    /// A bridge of which only the databases are known.
+    /// A bridge without traces. `vlans` has the numbers of gateway routers and of localnet ports on each VLAN.
+    ///
+    /// A request for the node's address gets no estimate: only the flows show whether every router answers it.
     #[must_use]
-    pub fn estimated(routers: usize, meter: Meter) -> Self {
-        Self {
-            routers,
-            is_steered: None,
-            meter,
-            frames: Some(Cost::estimate(routers, USUAL_COPY)),
-            node_request: Some(Cost::estimate(routers, USUAL_ANSWER)),
+    pub fn estimated(vlans: &[(usize, usize)], is_steered: Option<bool>) -> Self {
+        let mut load = Self {
+            routers: vlans.iter().map(|(routers, _)| routers).sum(),
+            is_steered,
             is_estimate: true,
-            localnet_advice: None,
+            ..Self::default()
+        };
+        let copies = if load.is_steered() { 0 } else { load.routers };
+        let costs = vlans.iter().map(|&(routers, ports)| {
+            (
+                Cost::estimate(if routers > 0 { copies } else { 0 }, ports),
+                routers,
+                ports,
+            )
+        });
+        let of_routers = costs.clone().filter(|(_, routers, _)| *routers > 0);
+        let room = of_routers.filter_map(|(cost, ..)| cost.room).min();
+        if let Some((cost, _, ports)) = costs.max_by_key(|(cost, ..)| cost.resubmits)
+            && cost.resubmits > 0
+        {
+            load.frames = Some(Cost {
+                room: room.filter(|_| copies > 0),
+                ..cost
+            });
+            if Cost::estimate(0, ports).resubmits > cost.resubmits / 2 {
+                load.localnet_advice = Some(format!(
+                    "{ports} ports of localnet networks take most of them: {SPREAD_LOCALNETS}"
+                ));
+            }
         }
+        load
     }
 
     /// Judges the bridge.
@@ -155,12 +234,7 @@ impl Load {
             Answer::Soon | Answer::No => self.room(),
             Answer::Steered | Answer::Unknown => None,
         };
-        let reasons = [
-            self.meter_reason(),
-            Some(self.frames_reason()),
-            self.request_reason(),
-        ];
-        let capacity = match self.meter {
+        let capacity = match self.setup.meter {
             _ if self.is_steered() => None,
             Meter::Unlimited => Some(self.routers),
             meter => meter.capacity(),
@@ -168,11 +242,15 @@ impl Load {
         Need {
             answer,
             summary: self.summary(answer, room),
-            reasons: reasons.into_iter().flatten().collect(),
+            reasons: self.reasons(),
+            step: self.step(answer),
+            addresses_at_once: self.addresses_at_once(),
+            is_local_gateway: self.setup.is_local_gateway,
+            observed: self.observed,
             room,
             routers: self.routers,
             routers_within_meter: capacity.map(|capacity| capacity.min(self.routers)),
-            meter_rate: match self.meter {
+            meter_rate: match self.setup.meter {
                 Meter::Packets { rate, .. } => Some(rate),
                 Meter::NotRead | Meter::Unlimited => None,
             },
@@ -184,23 +262,62 @@ impl Load {
         self.is_steered == Some(true)
     }
 
+    /// Each address that moves takes one packet of the meter for each router.
+    fn addresses_at_once(&self) -> Option<usize> {
+        let capacity = self.setup.meter.capacity().filter(|_| !self.is_steered())?;
+        capacity.checked_div(self.routers)
+    }
+
+    /// The meter's capacity, if the pods' ordinary traffic depends on it.
+    fn capacity_for_pods(&self) -> Option<usize> {
+        self.setup
+            .meter
+            .capacity()
+            .filter(|_| !self.setup.is_local_gateway)
+    }
+
+    /// A request over the limit costs no packet. In shared gateway mode it shows that the limits that do are near.
+    fn limiting_request(&self) -> Option<Cost> {
+        self.node_request.filter(|_| !self.setup.is_local_gateway)
+    }
+
+    fn step(&self, answer: Answer) -> Step {
+        let is_tight = self
+            .addresses_at_once()
+            .is_some_and(|addresses| addresses < FEW_ADDRESSES);
+        match answer {
+            Answer::Yes | Answer::Soon => Step::Steer,
+            Answer::No if is_tight || self.observed.stale_macs || self.observed.meter_loss => {
+                Step::Heal
+            }
+            Answer::No | Answer::NoCure | Answer::Steered => Step::Nothing,
+            Answer::Unknown => Step::Unknown,
+        }
+    }
+
     fn answer(&self) -> Answer {
-        let (capacity, frames) = (self.meter.capacity(), self.frames.map(Cost::limit));
+        let capacity = self.capacity_for_pods();
+        let frames = self.frames.map(Cost::limit);
+        let has_lost = self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
         let is_curable = self.localnet_advice.is_none();
         let is_close = |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
         if self.is_steered() {
             Answer::Steered
         } else if capacity.is_some_and(|capacity| self.routers > capacity)
+            || has_lost
             || frames == Some(Limit::Over) && is_curable
         {
             Answer::Yes
         } else if frames == Some(Limit::Over) {
             Answer::NoCure
         } else if capacity.is_some_and(|capacity| is_near(self.routers, capacity))
-            || is_curable && (is_close(self.frames) || is_close(self.node_request))
+            || is_curable && (is_close(self.frames) || is_close(self.limiting_request()))
         {
             Answer::Soon
-        } else if self.meter == Meter::NotRead || self.frames.is_none_or(|cost| cost.room.is_none())
+        } else if self.is_partial
+            || self.observed.resubmit_limit
+            || self.setup.meter == Meter::NotRead
+            || self.frames.is_none_or(|cost| cost.room.is_none())
         {
             Answer::Unknown
         } else {
@@ -209,102 +326,15 @@ impl Load {
     }
 
     fn room(&self) -> Option<usize> {
-        let by_meter = (self.meter.capacity()).map(|all| all.saturating_sub(self.routers));
-        let costs = self.frames.iter().chain(&self.node_request);
+        let by_meter = self
+            .capacity_for_pods()
+            .map(|all| all.saturating_sub(self.routers));
+        let costs = self.frames.into_iter().chain(self.limiting_request());
         let by_resubmits = costs.filter_map(|cost| match cost.limit() {
             Limit::Over => Some(0),
             _ => cost.room,
         });
         by_resubmits.chain(by_meter).min()
-    }
-
-    fn summary(&self, answer: Answer, room: Option<usize>) -> String {
-        let room = match room {
-            None => String::new(),
-            Some(0) => ": it has no room for another network".to_owned(),
-            Some(1) => ": it has room for one more network".to_owned(),
-            Some(more) => format!(": it has room for about {more} more networks"),
-        };
-        let unless = match self.is_steered {
-            None => ", unless it is steered already",
-            Some(_) => "",
-        };
-        match (answer, self.frames.map(Cost::limit)) {
-            (Answer::Yes, _) => format!("needs steering{unless}"),
-            (Answer::Soon, _) => format!("needs steering soon{unless}{room}"),
-            (Answer::No, _) => format!("does not need steering{room}"),
-            (Answer::NoCure, _) => {
-                "is over the resubmit limit, and steering does not cure that".to_owned()
-            }
-            (Answer::Steered, Some(Limit::Over)) => {
-                "is steered, but over the resubmit limit".to_owned()
-            }
-            (Answer::Steered, Some(Limit::Near)) => {
-                "is steered, but near the resubmit limit".to_owned()
-            }
-            (Answer::Steered, _) => "is steered".to_owned(),
-            (Answer::Unknown, _) => "cannot be judged".to_owned(),
-        }
-    }
-
-    fn meter_reason(&self) -> Option<String> {
-        let routers = self.routers;
-        let (rate, capacity) = match self.meter {
-            _ if self.is_steered() => return None,
-            Meter::NotRead => return Some("OVN's meter was not checked".to_owned()),
-            Meter::Unlimited => return Some("no meter of OVN limits announcements".to_owned()),
-            Meter::Packets { rate, .. } => (rate, self.meter.capacity()?),
-        };
-        let meter = format!("OVN's meter of {rate} packets a second");
-        Some(match routers.saturating_sub(capacity) {
-            0 => format!(
-                "{meter} lets up to {capacity} gateway routers follow one announcement, and the bridge has {routers}"
-            ),
-            missed => format!(
-                "{meter} lets only {capacity} of {routers} gateway routers follow one announcement: after a failover, the \
-                 pods of {missed} network{} send to the old MAC, which can last for minutes",
-                if missed == 1 { "" } else { "s" }
-            ),
-        })
-    }
-
-    fn takes(&self, cost: Cost) -> String {
-        let resubmits = cost.resubmits;
-        match (cost.limit(), self.is_estimate) {
-            (Limit::Over, false) => format!("needs more than {LIMIT} resubmits"),
-            (Limit::Over, true) => format!("needs more than {LIMIT} resubmits (an estimate)"),
-            (_, false) => format!("takes up to {resubmits} of {LIMIT} resubmits"),
-            (_, true) => format!("takes about {resubmits} of {LIMIT} resubmits (an estimate)"),
-        }
-    }
-
-    fn frames_reason(&self) -> String {
-        let Some(cost) = self.frames else {
-            return "resubmits were not checked: no frame was traced".to_owned();
-        };
-        let takes = format!("a frame for the gateway routers {}", self.takes(cost));
-        match (cost.limit(), &self.localnet_advice) {
-            (Limit::Over | Limit::Near, Some(advice)) => format!("{takes}; {advice}"),
-            (Limit::Over, None) => format!(
-                "{takes}: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", the last routers miss the frame, and their \
-                 pods may not reach its sender"
-            ),
-            _ if cost.room.is_some() => takes,
-            _ if self.is_steered() => format!("{takes}, for any number of networks"),
-            _ => format!("{takes}, but the traced frames do not reach the routers"),
-        }
-    }
-
-    fn request_reason(&self) -> Option<String> {
-        let cost = self.node_request?;
-        let takes = format!("a request for the node's address {}", self.takes(cost));
-        match cost.limit() {
-            Limit::Over => Some(format!(
-                "{takes}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
-                 answers still leave, so pods lose no packet by that"
-            )),
-            _ => (!self.is_steered()).then_some(takes),
-        }
     }
 }
 

@@ -1,13 +1,16 @@
-use super::{Answer, Cost, Load, Meter};
+use super::{Answer, Cost, Load, Meter, Step};
 
 const USUAL: Meter = Meter::Packets { rate: 25, burst: 0 };
 
 fn traced(routers: usize, meter: Meter) -> Load {
-    Load {
-        is_steered: Some(false),
-        is_estimate: false,
-        ..Load::estimated(routers, meter)
-    }
+    let mut load = Load::estimated(&[(routers, 0)], Some(false));
+    load.is_estimate = false;
+    load.setup.meter = meter;
+    load.node_request = Some(Cost {
+        resubmits: routers * 121,
+        room: Some(33_usize.saturating_sub(routers)),
+    });
+    load
 }
 
 #[test]
@@ -70,7 +73,68 @@ fn steering_is_not_advised_for_a_localnet_flood() {
 
 #[test]
 fn an_estimate_is_marked_and_allows_for_steering() {
-    let text = Load::estimated(101, USUAL).need().to_string();
+    let text = Load::estimated(&[(101, 0)], None).need().to_string();
     assert!(text.starts_with("needs steering, unless it is steered already"));
     assert!(text.contains("(an estimate)"));
+}
+
+#[test]
+fn the_meters_load_is_routers_times_addresses() {
+    for (routers, addresses, step) in [
+        (1, 25, Step::Nothing),
+        (5, 5, Step::Nothing),
+        (12, 2, Step::Heal),
+        (16, 1, Step::Heal),
+        (26, 0, Step::Steer),
+    ] {
+        let need = traced(routers, USUAL).need();
+        assert_eq!((need.addresses_at_once, need.step), (Some(addresses), step));
+        assert_eq!(
+            need.summary.contains("does not need"),
+            step == Step::Nothing
+        );
+    }
+}
+
+#[test]
+fn what_was_observed_overrides_the_prediction() {
+    let mut load = traced(5, USUAL);
+    load.observed.stale_macs = true;
+    assert_eq!(load.need().step, Step::Heal);
+    load.observed.resubmit_limit = true;
+    assert_eq!(load.need().answer, Answer::Unknown);
+    load.observed.meter_loss = true;
+    assert_eq!(load.need().answer, Answer::Yes);
+}
+
+#[test]
+fn failovers_and_first_connections_concern_all_pods_only_in_shared_gateway_mode() {
+    let mut load = traced(40, USUAL);
+    assert!(load.need().to_string().contains("first IPv4 connections"));
+    load.setup.is_local_gateway = true;
+    let text = load.need().to_string();
+    assert_eq!(load.need().step, Step::Heal);
+    assert!(
+        text.contains("EgressIP") && !text.contains("old MAC") && !text.contains("connections"),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_verdict_has_one_figure_for_resubmits() {
+    let text = traced(31, USUAL).need().to_string();
+    assert_eq!(text.matches("of 4096").count(), 1, "{text}");
+    assert!(text.contains("3751 of 4096"), "{text}");
+}
+
+#[test]
+fn localnet_ports_count_on_their_own_vlan() {
+    let answer = |vlans: &[_]| {
+        let mut load = Load::estimated(vlans, None);
+        load.setup.meter = USUAL;
+        load.need().answer
+    };
+    assert_eq!(answer(&[(3, 300)]), Answer::NoCure);
+    assert_eq!(answer(&[(3, 0), (0, 300)]), Answer::NoCure);
+    assert_eq!(answer(&[(3, 150), (0, 150)]), Answer::No);
 }

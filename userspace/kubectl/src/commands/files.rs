@@ -70,7 +70,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     if found.nodes.is_empty() {
         let (report, _) = FilesReport::new(found);
-        (report.without_verdicts().iter()).for_each(|line| eprintln!("{line}"));
+        (report.without_verdicts(true).iter()).for_each(|line| eprintln!("{line}"));
         let paths = names(args.from.iter().map(|path| path.display()), false);
         bail!(
             "no node can be judged: {paths} has no readable database of OVN and no bundle. Give a must-gather with \
@@ -81,13 +81,18 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if !chosen.is_empty() {
         let missing = chosen.iter().filter(|node| !found.nodes.contains_key(node));
         let missing = names(missing, false);
-        ensure!(
-            missing.is_empty(),
-            "the files have no readable database of {missing}"
-        );
+        if !missing.is_empty() {
+            for (path, reason) in &found.unread {
+                eprintln!("not read: {path}: {reason}");
+            }
+            bail!("the files have no readable database of {missing}");
+        }
         found.nodes.retain(|node, _| chosen.contains(node));
         (found.logs).retain(|(node, ..)| node.as_ref().is_some_and(|node| chosen.contains(node)));
-        found.unread.clear();
+        // A file that cannot be read does not name its node.
+        if found.nodes.values().all(|node| node.gap().is_none()) {
+            found.unread.clear();
+        }
     }
     print(args.output, FilesReport::new(found))
 }

@@ -9,8 +9,8 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use neighsteer_bundles::{FORMAT, MANIFEST, MAX_UNPACKED_BYTES};
-use neighsteer_contract::manifest::Manifest;
-use neighsteer_ovn::constants::SYSTEM_ID_KEY;
+use neighsteer_contract::{manifest::Manifest, need::Need};
+use neighsteer_ovn::{constants::SYSTEM_ID_KEY, node_checks::Meters};
 use neighsteer_ovsdb::{Datum, Snapshot, Uuid};
 use serde::Deserialize;
 
@@ -19,7 +19,11 @@ use super::{Node, Source, names::Names, northbound, southbound, text};
 const NORTHBOUND: &str = "rows/northbound.jsonl";
 const BINDINGS: &str = "rows/mac-bindings.jsonl";
 const METERS: &str = "rows/meters.jsonl";
-const ROWS: [&str; 5] = [
+/// Up to 0.4.0, only this part shows the gateway mode.
+const ROUTING: &str = "rows/routing.jsonl";
+const STATUS: &str = "agent/status.json";
+const ROWS: [&str; 6] = [
+    ROUTING,
     METERS,
     NORTHBOUND,
     BINDINGS,
@@ -33,10 +37,17 @@ pub(super) struct Parts {
     manifest: Option<Manifest>,
     names: BTreeSet<String>,
     rows: Snapshot,
-    meters: Snapshot,
+    meters: Meters,
+    status: Status,
     /// Whether each bridge is steered.
     steered: BTreeMap<String, bool>,
     is_damaged: bool,
+}
+
+/// The agent's verdicts, by bridge.
+#[derive(Default, Deserialize)]
+struct Status {
+    need: BTreeMap<String, Need>,
 }
 
 #[derive(Deserialize)]
@@ -52,7 +63,7 @@ fn bridge(part: &str) -> Option<&str> {
 }
 
 fn is_needed(part: &str) -> bool {
-    ROWS.contains(&part) || bridge(part).is_some()
+    ROWS.contains(&part) || part == STATUS || bridge(part).is_some()
 }
 
 /// The bundle's folder and the part's name, if `path` is named like a part that a verdict needs.
@@ -76,27 +87,35 @@ impl Parts {
         if let Some(bridge) = bridge(&part) {
             let is_steered = text::is_steered(content).ok().flatten();
             (self.steered).extend(is_steered.map(|is_steered| (bridge.to_owned(), is_steered)));
+        } else if part == STATUS {
+            self.status = serde_json::from_reader(content).unwrap_or_default();
         } else {
-            let snapshot = if part == METERS {
-                &mut self.meters
-            } else {
-                &mut self.rows
-            };
             for row in serde_json::Deserializer::from_reader(content).into_iter() {
                 let Ok(RecordedRow { table, uuid, row }) = row else {
                     self.is_damaged = true;
                     break;
                 };
-                let rows = snapshot.tables.entry(table).or_default();
-                rows.push((uuid, row.into()));
+                if part == METERS || part == ROUTING {
+                    self.meters.insert(&table, uuid, &row.into());
+                } else {
+                    self.rows
+                        .tables
+                        .entry(table)
+                        .or_default()
+                        .push((uuid, row.into()));
+                }
             }
         }
         self.is_damaged |= !self.names.insert(part);
     }
 
-    /// Whether this is a bundle at all: other programs write a `manifest.json` too.
+    pub(super) fn is_empty(&self) -> bool {
+        self.manifest.is_none() && self.names.is_empty()
+    }
+
+    /// Whether this is a bundle at all: other programs write a `manifest.json` or a `status.json` too.
     pub(super) fn is_bundle(&self) -> bool {
-        self.manifest.is_some() || !self.names.is_empty()
+        self.manifest.is_some() || self.names.iter().any(|name| name != STATUS)
     }
 
     /// Whether the manifest and all needed parts that it lists have arrived.
@@ -108,7 +127,11 @@ impl Parts {
     }
 
     /// The node's name, and what the bundle at `path` shows of it.
-    pub(super) fn finish(self, path: &Path, names: &mut Names) -> anyhow::Result<(String, Node)> {
+    pub(super) fn finish(
+        mut self,
+        path: &Path,
+        names: &mut Names,
+    ) -> anyhow::Result<(String, Node)> {
         let is_sound = self.is_whole() && !self.is_damaged;
         let manifest = self.manifest.filter(|it| is_sound || it.format > FORMAT);
         let manifest = manifest.context("it is a damaged or incomplete bundle; copy it again")?;
@@ -121,12 +144,15 @@ impl Parts {
             .find_map(|(_, row)| row.string_map("external_ids").ok());
         let mut ids = ids.unwrap_or_default();
         let chassis = ids.remove(SYSTEM_ID_KEY);
+        self.meters.are_assumed = !self.names.contains(METERS);
         let mut nodes = northbound::by_node(&self.rows, &self.meters, names).into_iter();
         let own =
             nodes.find(|(_, routers)| chassis.as_ref().is_none_or(|own| *own == routers.chassis));
         let (name, routers) = own.context("this bundle has no gateway router")?;
         let bindings = southbound::by_node(&self.rows, names).remove(&name);
         let mut bindings = bindings.unwrap_or_default();
+        // A bundle has only some datapaths, so it cannot show that the databases disagree.
+        bindings.routers = routers.clone();
         let mappings = ids.remove("ovn-bridge-mappings");
         let mappings = mappings.map(|mappings| (Arc::clone(&routers.chassis), mappings));
         bindings.mappings = Arc::new(mappings.into_iter().collect());
@@ -139,6 +165,12 @@ impl Parts {
             routers: Some((source.clone(), routers)),
             bindings: Some((source, bindings)),
             steered: self.steered,
+            observed: self
+                .status
+                .need
+                .into_iter()
+                .map(|(bridge, need)| (bridge, need.observed))
+                .collect(),
             ..Node::default()
         };
         if !self.names.contains(BINDINGS) || !manifest.bindings_left_out.is_empty() {

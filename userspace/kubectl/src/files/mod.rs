@@ -5,7 +5,10 @@
 
 mod bundle;
 mod names;
+mod node;
 pub(crate) mod northbound;
+mod obfuscation;
+mod paths;
 pub(crate) mod southbound;
 pub(crate) mod text;
 
@@ -17,40 +20,23 @@ use std::{
 };
 
 use anyhow::ensure;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use neighsteer_bundles::Error;
-use neighsteer_ovn::rows::Database;
+use neighsteer_ovn::{node_checks::Meters, rows::Database};
 use neighsteer_ovsdb::file::{Contents, DatabaseFile, is_database};
 
-use self::{names::Names, northbound::Routers, southbound::Bindings, text::Logged};
+pub(crate) use self::node::{Node, Source};
+use self::{
+    names::Names,
+    paths::{SOS_COMMANDS, dumped_bridge, is_named_like_archive, is_named_like_database},
+    text::Logged,
+};
 use crate::text::Text;
 
 /// The most nodes, and the most entries of each other list: twice the nodes that Kubernetes supports.
 const MAX_ITEMS: usize = 10_000;
-/// The most notes of one node.
-const MAX_NOTES: usize = 20;
 /// The bytes by which a file is recognised.
-const HEAD_BYTES: u64 = 64;
-/// The folder of a sosreport with the output of commands. Its files are named after the commands' arguments.
-const SOS_COMMANDS: &str = "sos_commands";
-
-/// The file that a node's rows are from.
-#[derive(Clone)]
-pub(crate) struct Source {
-    pub(crate) path: PathBuf,
-    /// The time of the last change, ms since the epoch.
-    pub(crate) at_ms: Option<i64>,
-    pub(crate) is_cut_off: bool,
-}
-
-/// What the files show of one node.
-#[derive(Default)]
-pub(crate) struct Node {
-    pub(crate) routers: Option<(Source, Routers)>,
-    pub(crate) bindings: Option<(Source, Bindings)>,
-    /// Whether each bridge is steered, if there is a dump of its flows.
-    pub(crate) steered: BTreeMap<String, bool>,
-    pub(crate) notes: BTreeSet<Text>,
-}
+const HEAD_BYTES: u64 = 512;
 
 /// What all files show.
 #[derive(Default)]
@@ -73,69 +59,37 @@ pub(crate) struct Collector {
     bundles: BTreeMap<PathBuf, bundle::Parts>,
     /// Each dump of flows in a sosreport, with its bridge and whether that is steered.
     dumps: Vec<(PathBuf, String, bool)>,
-}
-
-impl Node {
-    fn add_note(&mut self, note: impl AsRef<str>) {
-        (self.notes).extend((self.notes.len() < MAX_NOTES).then(|| Text::new(note)));
-    }
-
-    pub(crate) fn sources(&self) -> impl Iterator<Item = &Source> {
-        let northbound = self.routers.iter().map(|(source, _)| source);
-        northbound.chain(self.bindings.iter().map(|(source, _)| source))
-    }
-
-    /// Adds what another file shows of this node. Of two copies of a database, the newer one counts.
-    fn merge(&mut self, other: Self) {
-        let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
-        if newest(&other) >= newest(self) {
-            self.steered.extend(other.steered);
-        }
-        other.notes.iter().for_each(|note| self.add_note(&**note));
-        let older = [
-            keep_newer(&mut self.routers, other.routers),
-            keep_newer(&mut self.bindings, other.bindings),
-        ];
-        for path in older.into_iter().flatten() {
-            self.add_note(format!(
-                "{} is ignored: another copy is newer",
-                path.display()
-            ));
-        }
-    }
-}
-
-/// Returns the path of the copy that is dropped, unless both are of the same time.
-fn keep_newer<T>(
-    kept: &mut Option<(Source, T)>,
-    mut other: Option<(Source, T)>,
-) -> Option<PathBuf> {
-    let time = |copy: &Option<(Source, T)>| copy.as_ref().map(|(source, _)| source.at_ms);
-    if time(&other) > time(kept) {
-        std::mem::swap(kept, &mut other);
-    }
-    let is_older = time(&other) < time(kept);
-    other.filter(|_| is_older).map(|(source, _)| source.path)
+    /// The nodes whose Node object a must-gather has.
+    listed: BTreeSet<Text>,
+    /// The last database that was found obfuscated. The archives around it are broken by that too.
+    obfuscated: PathBuf,
 }
 
 impl Collector {
     /// Reads a file that is no archive. `is_named` says that the user has named this very file.
     pub(crate) fn read(&mut self, path: &Path, content: &mut dyn Read, is_named: bool) {
+        // PowerShell's `>` writes UTF-16.
+        let mut content = DecodeReaderBytesBuilder::new()
+            .utf8_passthru(true)
+            .strip_bom(true)
+            .build(content);
         let mut head = Vec::new();
-        if let Err(error) = content.take(HEAD_BYTES).read_to_end(&mut head) {
+        if let Err(error) = content.by_ref().take(HEAD_BYTES).read_to_end(&mut head) {
             return self.failed(path, &error.into(), is_named);
         }
         let mut content = head.as_slice().chain(content);
         if is_database(&head) || is_named_like_database(path) || (is_named && head.is_empty()) {
-            if let Err(error) = self.read_database(path, &mut content) {
-                add_reason(&mut self.found.unread, path, error);
+            self.add_database(path, &mut content, is_named);
+        } else if let Some(node) = paths::listed_node(path) {
+            if self.listed.len() < MAX_ITEMS && !text::is_windows_node(content) {
+                self.listed.insert(Text::new(node));
             }
         } else if let Some((folder, part)) = bundle::part(path) {
             let mut parts = self.bundles.remove(folder).unwrap_or_default();
             parts.add(part, content);
             if parts.is_whole() {
                 self.finish_bundle(folder, parts);
-            } else if parts.is_bundle() && self.bundles.len() < MAX_ITEMS {
+            } else if !parts.is_empty() && self.bundles.len() < MAX_ITEMS {
                 self.bundles.insert(folder.to_owned(), parts);
             }
         } else if let Some(bridge) = dumped_bridge(path) {
@@ -144,7 +98,12 @@ impl Collector {
                 is_steered.map(|is_steered| (path.to_owned(), bridge.to_owned(), is_steered));
             (self.dumps).extend(dump.filter(|_| self.dumps.len() < MAX_ITEMS));
         } else if is_named_like_archive(path) {
-            self.failed(path, &Error::Damaged, is_named);
+            let reason = if head.is_empty() {
+                "it is empty; copy it again"
+            } else {
+                "it is no archive: a download has failed, or a shell's `>` has changed it; copy it with `kubectl cp` or scp"
+            };
+            add_reason(&mut self.found.unread, path, reason);
         } else {
             let mut hosts = BTreeMap::new();
             if let Err(error) = text::read_log(content, &mut hosts) {
@@ -159,7 +118,14 @@ impl Collector {
 
     /// Notes a file, folder or archive that could not be read to its end.
     pub(crate) fn failed(&mut self, path: &Path, error: &Error, is_named: bool) {
-        if is_named || is_named_like_database(path) || is_named_like_archive(path) {
+        let mut sources = self.found.nodes.values().flat_map(Node::sources);
+        if self.obfuscated.starts_with(path) {
+            add_reason(&mut self.found.unread, path, obfuscation::REASON);
+        } else if is_named
+            || is_named_like_database(path)
+            || is_named_like_archive(path)
+            || sources.any(|source| source.path.starts_with(path))
+        {
             add_reason(&mut self.found.unread, path, error);
         } else if !matches!(error, Error::Link) {
             // A sosreport has many links to the machine that it is unpacked on.
@@ -172,8 +138,32 @@ impl Collector {
         add_reason(&mut self.found.unread, path, "it has no files");
     }
 
-    fn read_database(&mut self, path: &Path, content: &mut dyn Read) -> anyhow::Result<()> {
-        let file = DatabaseFile::open(content)?;
+    fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_named: bool) {
+        let start = match obfuscation::read_start(content) {
+            Ok(start) => start,
+            Err(error) => return self.failed(path, &error.into(), is_named),
+        };
+        let file = DatabaseFile::open(start.as_slice().chain(content));
+        let is_needed = is_named
+            || is_named_like_database(path)
+            || file.is_ok() && !paths::is_named_like_leftover(path);
+        let Err(error) = file
+            .map_err(Into::into)
+            .and_then(|file| self.read_database(path, file))
+        else {
+            return;
+        };
+        if !is_needed {
+            add_reason(&mut self.found.unsearched, path, error);
+        } else if obfuscation::is_in(&start) {
+            path.clone_into(&mut self.obfuscated);
+            add_reason(&mut self.found.unread, path, obfuscation::REASON);
+        } else {
+            add_reason(&mut self.found.unread, path, error);
+        }
+    }
+
+    fn read_database(&mut self, path: &Path, file: DatabaseFile<impl Read>) -> anyhow::Result<()> {
         let source = |contents: &Contents| Source {
             path: path.to_owned(),
             at_ms: contents.at_ms,
@@ -182,9 +172,11 @@ impl Collector {
         let mut nodes = BTreeMap::<String, Node>::new();
         if file.name() == Database::Northbound.name() {
             let contents = file.read(&northbound::request())?;
-            for (node, routers) in
-                northbound::by_node(&contents.snapshot, &contents.snapshot, &mut self.names)
-            {
+            for (node, routers) in northbound::by_node(
+                &contents.snapshot,
+                &Meters::read(&contents.snapshot),
+                &mut self.names,
+            ) {
                 nodes.entry(node).or_default().routers = Some((source(&contents), routers));
             }
         } else if file.name() == Database::Southbound.name() {
@@ -220,7 +212,15 @@ impl Collector {
     /// Gives each log and dump of flows to its node.
     pub(crate) fn finish(mut self) -> Found {
         for (folder, parts) in std::mem::take(&mut self.bundles) {
-            self.finish_bundle(&folder, parts);
+            if parts.is_bundle() {
+                self.finish_bundle(&folder, parts);
+            }
+        }
+        self.found.ignore_unrelated_archives();
+        if !self.found.nodes.is_empty() {
+            for node in self.listed {
+                self.found.nodes.entry(node).or_default();
+            }
         }
         let Found { nodes, logs, .. } = &mut self.found;
         for (path, bridge, is_steered) in self.dumps {
@@ -245,6 +245,27 @@ impl Collector {
         }
         logs.sort_by(|one, other| one.1.cmp(&other.1));
         self.found
+    }
+}
+
+impl Found {
+    /// A must-gather or a sosreport has archives of other programs too, whose damage hides no node.
+    fn ignore_unrelated_archives(&mut self) {
+        let sources = || {
+            self.nodes
+                .values()
+                .flat_map(Node::sources)
+                .map(|source| &*source.path)
+        };
+        let reports: BTreeSet<_> = sources().filter_map(paths::report_of).collect();
+        let unrelated = self.unread.extract_if(.., |path, _| {
+            let path = Path::new(&**path);
+            is_named_like_archive(path)
+                && !paths::may_have_databases(path)
+                && path.ancestors().any(|folder| reports.contains(folder))
+                && !sources().any(|source| source.starts_with(path))
+        });
+        self.unsearched.extend(unrelated);
     }
 }
 
@@ -280,36 +301,4 @@ fn add_reason(reasons: &mut BTreeMap<Text, Text>, path: &Path, reason: impl Disp
         let entry = reasons.entry(Text::new(path.to_string_lossy()));
         entry.or_insert_with(|| Text::new(reason.to_string()));
     }
-}
-
-/// Whether the name of the file has one of these endings, apart from that of a compression.
-fn has_ending(path: &Path, endings: &[&str]) -> bool {
-    let name = path
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .to_lowercase();
-    let compressions = [".gz", ".xz", ".zst", ".bz2"].iter();
-    let name = compressions.fold(&*name, |name, ending| name.trim_end_matches(ending));
-    let is_output = path.iter().any(|folder| folder == SOS_COMMANDS);
-    !is_output && endings.iter().any(|ending| name.ends_with(ending))
-}
-
-fn is_named_like_database(path: &Path) -> bool {
-    has_ending(
-        path,
-        &["_nbdb", "_sbdb", "nb_db.db", "sb_db.db", "nb.db", "sb.db"],
-    )
-}
-
-fn is_named_like_archive(path: &Path) -> bool {
-    has_ending(path, &[".tar", ".tgz", ".txz", ".zip", ".7z", ".rar"])
-}
-
-/// The bridge of a sosreport's file such as `ovs-ofctl_-O_OpenFlow13_dump-flows_br-ex`.
-fn dumped_bridge(path: &Path) -> Option<&str> {
-    let command = path.file_name()?.to_str()?.strip_prefix("ovs-ofctl_")?;
-    let (_, bridge) = command.split_once("dump-flows_")?;
-    // The flows of OVN are many, and say nothing of steering.
-    (bridge != neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE).then_some(bridge)
 }

@@ -6,13 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_contract::need::Meter;
+use neighsteer_contract::need::Setup;
 use neighsteer_ovn::{
     gateway::network_name,
+    node_checks::Meters,
     rows::{Rows, Table},
-    topology::external_ports,
+    topology::{Prefix, external_ports},
 };
-use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest, Uuid};
+use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
 
 use super::names::Names;
 
@@ -31,7 +32,19 @@ pub(crate) struct Routers {
     /// The routers' external ports, by physical network.
     pub(crate) ports: BTreeMap<Arc<str>, Vec<Port>>,
     pub(crate) next_hops: BTreeSet<IpAddr>,
-    pub(crate) meter: Meter,
+    pub(crate) setup: Setup,
+    /// The subnets of the external ports, each with its VLAN.
+    pub(crate) subnets: BTreeSet<(Prefix, Option<u16>)>,
+    /// The number of ports of localnet networks, by physical network and VLAN.
+    pub(crate) localnet_ports: BTreeMap<(Arc<str>, Option<u16>), usize>,
+}
+
+impl Routers {
+    /// The stem of each router's first external port.
+    pub(crate) fn stems(&self) -> BTreeSet<&str> {
+        let stems = self.ports.values().flatten().map(|port| &*port.stem);
+        stems.filter(|stem| stem.starts_with("rtoe-")).collect()
+    }
 }
 
 /// A gateway router's external port.
@@ -49,24 +62,21 @@ pub(super) fn request() -> MonitorRequest {
         let request = TableRequest::new(table.name(), table.columns().iter().copied());
         match table {
             Table::LogicalRouter => request.optional_column("copp"),
+            Table::StaticRoute => request.optional_column("external_ids"),
             _ => request,
         }
     });
-    let request = tables.into_iter().fold(meters(), MonitorRequest::table);
-    request.table(TableRequest::new("Copp", ["meters"]))
+    let mut request = Meters::request();
+    request
+        .tables
+        .retain(|table| tables.iter().all(|wider| wider.table != table.table));
+    tables.into_iter().fold(request, MonitorRequest::table)
 }
 
-/// The tables of meters, which are alike in both databases.
-pub(super) fn meters() -> MonitorRequest {
-    MonitorRequest::new()
-        .table(TableRequest::new("Meter", ["name", "unit", "bands"]))
-        .table(TableRequest::new("Meter_Band", ["rate", "burst_size"]))
-}
-
-/// The gateway routers by node. `meters` has the rows that lead from a router to its meter, which a bundle keeps apart.
+/// The gateway routers by node.
 pub(super) fn by_node(
     snapshot: &Snapshot,
-    meters: &Snapshot,
+    meters: &Meters,
     names: &mut Names,
 ) -> BTreeMap<String, Routers> {
     let mut rows = Rows::default();
@@ -87,15 +97,32 @@ pub(super) fn by_node(
         }
     }
     let mut nodes = BTreeMap::<String, Routers>::new();
+    let mut router_names = BTreeMap::<String, Vec<&str>>::new();
+    let networks: BTreeMap<_, _> = rows
+        .router_ports
+        .values()
+        .map(|port| (&port.name, &port.networks))
+        .collect();
     for port in external_ports(&rows) {
         let Some((stem, node)) = names.split(&port.name) else {
             continue;
         };
         let routers = nodes.entry(node.to_owned()).or_insert_with(|| Routers {
             chassis: port.chassis,
-            meter: meter_of(meters, port.router),
             ..Routers::default()
         });
+        let name = rows.routers.get(&port.router).map(|router| &*router.name);
+        router_names
+            .entry(node.to_owned())
+            .or_default()
+            .extend(name);
+        for network in networks.get(&port.name).copied().into_iter().flatten() {
+            if let Ok(prefix) = network.parse::<Prefix>()
+                && !is_masquerade(prefix.address)
+            {
+                routers.subnets.insert((prefix.network(), port.vlan));
+            }
+        }
         let physical = names.share(&port.physical);
         routers.ports.entry(physical).or_default().push(Port {
             stem,
@@ -110,38 +137,47 @@ pub(super) fn by_node(
             routers.next_hops.extend(route.next_hop.parse::<IpAddr>());
         }
     }
+    // The database of a zone with several nodes does not say which node has a port.
+    let is_of_one_node = nodes.len() == 1;
+    for (routers, router_names) in nodes.values_mut().zip(router_names.into_values()) {
+        let addresses: Vec<_> = routers
+            .subnets
+            .iter()
+            .map(|(subnet, _)| subnet.address)
+            .collect();
+        routers.setup = meters.of_routers(router_names.into_iter(), &addresses);
+        if is_of_one_node {
+            routers.localnet_ports = localnet_ports(&rows);
+        }
+    }
     nodes
 }
 
-fn find<'a>(snapshot: &'a Snapshot, table: &str, wanted: Uuid) -> Option<&'a Row> {
-    (snapshot.rows(table)).find_map(|(uuid, row)| (uuid == wanted).then_some(row))
+/// Whether an address is in a usual masquerade subnet, which each node has for itself.
+const fn is_masquerade(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => matches!(address.segments(), [0xfd69, 0, 0, 0, ..]),
+    }
 }
 
-/// The meter for ARP in a router's `Copp` row. OVN-Kubernetes gives all routers the same row.
-fn meter_of(snapshot: &Snapshot, router: Uuid) -> Meter {
-    let router = find(snapshot, Table::LogicalRouter.name(), router);
-    let Some(Ok(copp)) = router.map(|router| router.uuids("copp")) else {
-        return Meter::NotRead;
-    };
-    let copp = copp.first().and_then(|copp| find(snapshot, "Copp", *copp));
-    let name = copp.and_then(|copp| copp.string_map("meters").ok()?.remove("arp"));
-    (name.and_then(|name| named_meter(snapshot, &name))).unwrap_or(Meter::Unlimited)
-}
-
-/// The meter with this name, if it exists. It counts as not read unless its unit is packets.
-pub(super) fn named_meter(snapshot: &Snapshot, name: &str) -> Option<Meter> {
-    let has = |row: &Row, column, text: &str| row.string(column).is_ok_and(|found| *found == *text);
-    let (_, meter) = (snapshot.rows("Meter")).find(|(_, row)| has(row, "name", name))?;
-    let bands = meter.uuids("bands").unwrap_or_default().into_iter();
-    let bands = bands
-        .filter(|_| has(meter, "unit", "pktps"))
-        .filter_map(|band| {
-            let band = find(snapshot, "Meter_Band", band)?;
-            let number = |column| band.integer(column).ok()?.try_into().ok();
-            Some(Meter::Packets {
-                rate: number("rate")?,
-                burst: number("burst_size")?,
-            })
-        });
-    Some(bands.min_by_key(|band| band.capacity()).unwrap_or_default())
+fn localnet_ports(rows: &Rows) -> BTreeMap<(Arc<str>, Option<u16>), usize> {
+    let mut ports = BTreeMap::new();
+    for switch in rows.switches.values() {
+        let topology = switch.external_ids.get("k8s.ovn.org/topology");
+        if topology.is_none_or(|topology| &**topology != "localnet") {
+            continue;
+        }
+        for port in switch
+            .ports
+            .iter()
+            .filter_map(|uuid| rows.switch_ports.get(uuid))
+        {
+            if let Some(physical) = port.options.get("network_name") {
+                *ports.entry((Arc::clone(physical), port.tag)).or_default() +=
+                    switch.ports.len() - 1;
+            }
+        }
+    }
+    ports
 }

@@ -8,20 +8,20 @@ use std::{
 };
 
 use neighsteer_contract::Mac;
-use neighsteer_ovn::constants::is_external_port;
+use neighsteer_ovn::{constants::is_external_port, node_checks::Meters};
 use neighsteer_ovsdb::{MonitorRequest, Row, Snapshot, TableRequest};
 
 use super::{
     names::Names,
-    northbound::{self, Port, Routers},
+    northbound::{Port, Routers},
 };
 
 /// The most addresses with several MACs that are kept of a node.
 const MAX_DISPUTES: usize = 32;
 /// OVN-Kubernetes' name for the physical network of the default network.
 const PHYSICAL: &str = "physnet";
-/// OVN-Kubernetes' name for the meter of ARP.
-const METER: &str = "arp-rate-limiter";
+/// The most addresses with one MAC that are kept of a node.
+const MAX_AGREED: usize = 256;
 
 /// The MAC bindings of one node.
 #[derive(Default)]
@@ -30,6 +30,8 @@ pub(crate) struct Bindings {
     pub(crate) disputes: Vec<(IpAddr, Vec<Binding>)>,
     /// How many more addresses have several MACs.
     pub(crate) left_out: usize,
+    /// The addresses with one MAC, in the same order.
+    pub(crate) agreed: Vec<(IpAddr, Mac)>,
     /// `ovn-bridge-mappings`, by chassis.
     pub(crate) mappings: Arc<BTreeMap<Arc<str>, Arc<str>>>,
     /// The routers as far as this database shows them, for a node whose northbound database is missing.
@@ -48,7 +50,7 @@ pub(crate) struct Binding {
 pub(super) fn request() -> MonitorRequest {
     let dynamic = TableRequest::new("MAC_Binding", ["logical_port", "ip", "mac"]);
     let columns = ["logical_port", "ip", "override_dynamic_mac"];
-    northbound::meters()
+    MonitorRequest::new()
         .table(TableRequest::new("Chassis", ["name", "other_config"]))
         .table(TableRequest::new("Datapath_Binding", ["external_ids"]))
         .table(TableRequest::new("Static_MAC_Binding", columns))
@@ -81,24 +83,37 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
         (row.string("name").ok()).zip(value(row, "other_config", "ovn-bridge-mappings"))
     });
     let mappings = Arc::new(BTreeMap::from_iter(mappings));
-    let mut disputes = disputes(snapshot, names);
-    for node in disputes.keys() {
+    let mut addresses = addresses(snapshot, names);
+    for node in addresses.keys() {
         // A bundle has no datapaths of routers with a name.
         nodes.entry(node.clone()).or_default();
     }
+    let mut meters = Meters::default();
+    meters.are_assumed = true;
     for (node, bindings) in &mut nodes {
-        let mut disputes = disputes.remove(node).unwrap_or_default();
-        disputes.sort_by_key(|(_, rows)| Reverse(rows.len()));
+        let mut addresses = addresses.remove(node).unwrap_or_default();
+        addresses.sort_by_key(|(_, rows)| Reverse(rows.len()));
+        let families: Vec<_> = addresses.iter().map(|(address, _)| *address).collect();
+        bindings.routers.setup = meters.of_routers(std::iter::empty(), &families);
+        let (mut disputes, agreed): (Vec<_>, Vec<_>) =
+            addresses.into_iter().partition(|(_, rows)| {
+                rows.iter()
+                    .zip(rows.iter().skip(1))
+                    .any(|(one, next)| one.mac != next.mac)
+            });
+        let agreed = agreed
+            .iter()
+            .filter_map(|(address, rows)| Some((*address, rows.first()?.mac)));
+        bindings.agreed = agreed.take(MAX_AGREED).collect();
         bindings.left_out = disputes.len().saturating_sub(MAX_DISPUTES);
         bindings.disputes = disputes.drain(..).take(MAX_DISPUTES).collect();
         bindings.mappings = Arc::clone(&mappings);
-        bindings.routers.meter = northbound::named_meter(snapshot, METER).unwrap_or_default();
     }
     nodes
 }
 
-/// The rows of each address that has several MACs, by node. A row that a static binding overrides does not count.
-fn disputes(
+/// The rows of each address, by node. A row that a static binding overrides does not count.
+fn addresses(
     snapshot: &Snapshot,
     names: &mut Names,
 ) -> BTreeMap<String, Vec<(IpAddr, Vec<Binding>)>> {
@@ -123,10 +138,10 @@ fn disputes(
     }
     let mut nodes = BTreeMap::<_, Vec<_>>::new();
     for ((node, address), bindings) in addresses {
-        if (bindings.iter().zip(bindings.iter().skip(1))).any(|(one, next)| one.mac != next.mac) {
-            let disputes = nodes.entry(node.to_string()).or_default();
-            disputes.push((address, bindings));
-        }
+        nodes
+            .entry(node.to_string())
+            .or_default()
+            .push((address, bindings));
     }
     nodes
 }

@@ -32,6 +32,10 @@ pub(crate) struct Logged {
 fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io::Result<()> {
     let (mut file, finder, mut line) = (BufReader::new(file), Finder::new(text), Vec::new());
     while (file.by_ref().take(MAX_LINE_BYTES)).read_until(b'\n', &mut line)? > 0 {
+        // UTF-16 without a byte order mark.
+        if line.iter().take(4).any(|byte| *byte == 0) {
+            line.retain(|byte| *byte != 0);
+        }
         if finder.find(&line).is_some() {
             take(&String::from_utf8_lossy(&line));
         }
@@ -74,8 +78,15 @@ pub(super) fn read_log(
 pub(super) fn is_steered(dump: impl Read) -> io::Result<Option<bool>> {
     let mut is_steered = None;
     each_line_with(dump, "actions=", |line| {
-        let flow = line.parse::<Flow>().ok();
+        let flow = line.trim().parse::<Flow>().ok();
         is_steered = is_steered.max(flow.map(|flow| is_steering(&flow)));
     })?;
     Ok(is_steered)
+}
+
+/// Whether a Node object is that of a Windows node, which runs no OVN.
+pub(super) fn is_windows_node(object: impl Read) -> bool {
+    let mut is_windows = false;
+    each_line_with(object, "kubernetes.io/os: windows", |_| is_windows = true).ok();
+    is_windows
 }

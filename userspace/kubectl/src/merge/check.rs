@@ -11,21 +11,13 @@ use neighsteer_contract::{
 };
 use serde::Serialize;
 
-use super::{Coverage, Report, cell, grouped, section, table, without_agent};
+use super::{
+    Coverage, Report, cell, grouped, short_section, table,
+    verdicts::{self, COLUMNS},
+    without_agent,
+};
 use crate::text::{Text, count};
 
-/// The columns that the table of `check --from` has too.
-pub(super) const COLUMNS: [&str; 9] = [
-    "NODE",
-    "BRIDGE",
-    "NETWORKS",
-    "STEER",
-    "RESUBMITS",
-    "LIMIT",
-    "ROOM",
-    "ERRORS",
-    "WARNINGS",
-];
 const LIMIT: u64 = RESUBMIT_LIMIT as u64;
 /// The percentage of the resubmit limit from which a bridge counts as near the limit.
 const NEAR: u64 = 80;
@@ -46,6 +38,9 @@ pub(crate) struct NodeCheck {
     writes: Option<Writes>,
     errors: Vec<Text>,
     warnings: Vec<Text>,
+    /// Those of `warnings` that repeat the verdict.
+    #[serde(skip)]
+    of_verdict: Vec<Text>,
 }
 
 #[derive(Debug, Serialize)]
@@ -136,7 +131,16 @@ impl NodeCheck {
         for check in checks {
             match check.verdict {
                 Verdict::Error => self.error(format!("doctor: {check}")),
-                Verdict::Warning => self.warn(format!("doctor: {check}")),
+                Verdict::Warning => {
+                    let text = format!("doctor: {check}");
+                    if ["verdict on ", "resubmits on "]
+                        .iter()
+                        .any(|name| check.check.starts_with(name))
+                    {
+                        self.of_verdict.push(Text::new(&text));
+                    }
+                    self.warn(text);
+                }
                 Verdict::Ok => {}
             }
         }
@@ -189,27 +193,45 @@ impl NodeCheck {
         (run.nodes.iter().flat_map(|nodes| &nodes.warnings.kept)).for_each(|warning| warn(warning));
     }
 
+    /// The warnings that the table and the verdicts do not already give.
+    fn other_warnings(&self) -> impl Iterator<Item = &Text> {
+        let has_verdict = self
+            .bridges
+            .iter()
+            .any(|bridge| matches!(bridge.answer(), Some(Answer::Yes | Answer::Soon)));
+        self.warnings
+            .iter()
+            .filter(move |warning| !has_verdict || !self.of_verdict.contains(warning))
+    }
+
     fn has_bridge(&self, limit: Limit) -> bool {
         self.bridges.iter().any(|bridge| bridge.limit == limit)
     }
 
     fn row(&self, node: &Text, bridge: Option<&Bridge>) -> Vec<String> {
-        let limit = bridge.map(|bridge| format!("{:?}", bridge.limit).to_lowercase());
+        let need = bridge.and_then(|bridge| bridge.need.as_ref());
+        // An agent up to 0.3.0 knows only the resubmit limit.
+        let by_limit = bridge.and_then(|bridge| match bridge.limit {
+            Limit::Over => Some("steer"),
+            Limit::Near => Some("steer-soon"),
+            Limit::Steered => Some("steered"),
+            Limit::Below | Limit::Unknown => None,
+        });
         let resubmits = bridge.and_then(|bridge| match bridge.limit {
-            Limit::Over => Some(format!(">{LIMIT}")),
-            _ => bridge.resubmits.map(|resubmits| resubmits.to_string()),
+            Limit::Over => Some(RESUBMIT_LIMIT.into()),
+            _ => bridge.resubmits?.try_into().ok(),
         });
         let writes = self.writes.as_ref();
         vec![
             node.to_string(),
             cell(bridge.map(|bridge| &bridge.bridge)),
             cell(bridge.and_then(|bridge| bridge.networks)),
-            cell(bridge.and_then(Bridge::answer)),
-            cell(resubmits),
-            cell(limit),
+            cell(need.map(verdicts::step).or(by_limit)),
+            cell(need.and_then(|need| need.addresses_at_once)),
+            verdicts::resubmits(resubmits, false),
             cell(bridge.and_then(Bridge::room)),
             self.errors.len().to_string(),
-            self.warnings.len().to_string(),
+            self.other_warnings().count().to_string(),
             cell(writes.map(|writes| writes.flows)),
             cell(writes.map(|writes| writes.rows)),
         ]
@@ -253,12 +275,23 @@ impl Report for CheckReport {
         lines.push(format!(
             "{over} of {all} over the limit of 4,096 resubmits, {near} near it"
         ));
+        let bridges = self.nodes.iter().flat_map(|(node, check)| {
+            check
+                .bridges
+                .iter()
+                .filter_map(move |bridge| Some((node, &bridge.bridge, bridge.need.as_ref()?)))
+        });
+        lines.extend(verdicts::lines(bridges, is_wide));
         let errors = (self.nodes.iter())
             .flat_map(|(node, check)| check.errors.iter().map(move |error| (node, error)));
-        lines.extend(section("errors:", grouped(errors, is_wide)));
+        lines.extend(short_section("errors:", grouped(errors, is_wide), is_wide));
         let warnings = (self.nodes.iter())
-            .flat_map(|(node, check)| check.warnings.iter().map(move |warning| (node, warning)));
-        lines.extend(section("warnings:", grouped(warnings, is_wide)));
+            .flat_map(|(node, check)| check.other_warnings().map(move |warning| (node, warning)));
+        lines.extend(short_section(
+            "warnings:",
+            grouped(warnings, is_wide),
+            is_wide,
+        ));
         lines.extend(without_agent(self.without_agent.as_deref(), is_wide));
         lines
     }

@@ -1,34 +1,23 @@
 //! `check --from`: each node's verdict from its databases, what is already wrong, and what files cannot show.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use jiff::Timestamp;
 use neighsteer_contract::{
-    Mac,
     audit::{Limit, RESUBMIT_LIMIT},
     need::{Answer, Cost, Load, Need},
 };
 use serde::Serialize;
 
-use super::{Coverage, Report, cell, check::COLUMNS, grouped, section, table};
-use crate::{
-    files::{
-        Found, Node,
-        northbound::{Port, Routers},
-        southbound::Binding,
-        text::Logged,
-    },
-    text::{Text, count, names},
+use super::{
+    Coverage, Report, cell,
+    disagreements::{Disagreement, between_nodes},
+    grouped, short_section, table,
+    verdicts::{self, COLUMNS},
 };
-
-/// The most MACs of one address that are listed.
-const MAX_MACS: usize = 8;
+use crate::{
+    files::{Found, Node, northbound::Port, text::Logged},
+    text::{Text, count},
+};
 
 #[derive(Default, Serialize)]
 pub(crate) struct FilesReport {
@@ -66,95 +55,22 @@ struct Bridge {
     need: Need<String>,
 }
 
-#[derive(Serialize)]
-struct Disagreement {
-    bridge: Text,
-    address: IpAddr,
-    is_next_hop: bool,
-    /// The MAC that OVN has written last comes first.
-    macs: Vec<Holders>,
-}
-
-/// The networks that have one MAC for an address.
-#[derive(Serialize)]
-struct Holders {
-    mac: Mac,
-    /// When OVN last wrote a row with this MAC, ms since the epoch; 0 if unknown.
-    at_ms: i64,
-    networks: Vec<Text>,
-}
-
 impl Bridge {
-    fn new(bridge: Text, networks: usize, routers: &Routers, is_steered: Option<bool>) -> Self {
-        let mut load = Load::estimated(networks, routers.meter);
-        load.is_steered = is_steered;
-        let mut limit = load.frames.map_or(Limit::Unknown, Cost::limit);
-        if is_steered == Some(true) {
-            // The estimate is that of a copy for each router.
-            (load.frames, load.node_request, limit) = (None, None, Limit::Steered);
-        }
-        let need = load.need();
+    fn new(bridge: Text, load: &Load) -> Self {
         Self {
             bridge,
-            networks,
-            resubmits: (load.frames).map(|cost| cost.resubmits.min(RESUBMIT_LIMIT.into())),
+            networks: load.routers,
+            resubmits: load
+                .frames
+                .map(|cost| cost.resubmits.min(RESUBMIT_LIMIT.into())),
             is_estimate: true,
-            limit,
+            limit: match load.frames.map(Cost::limit) {
+                None | Some(Limit::Below) if load.is_steered == Some(true) => Limit::Steered,
+                limit => limit.unwrap_or(Limit::Unknown),
+            },
             room: load.frames.and_then(|cost| cost.room),
-            need,
+            need: load.need(),
         }
-    }
-}
-
-impl Disagreement {
-    /// The MACs that these ports have for an address, if they are several.
-    fn macs(ports: &BTreeMap<&str, &Port>, rows: &[Binding]) -> Option<Vec<Holders>> {
-        let mut macs = BTreeMap::new();
-        for row in rows {
-            if let Some(port) = ports.get(&*row.stem) {
-                let (at_ms, networks): &mut (i64, BTreeSet<_>) = macs.entry(row.mac).or_default();
-                *at_ms = row.at_ms.max(*at_ms);
-                networks.insert(Text::new(&port.network));
-            }
-        }
-        let mut macs = Vec::from_iter(macs.into_iter().map(|(mac, (at_ms, networks))| Holders {
-            mac,
-            at_ms,
-            networks: networks.into_iter().collect(),
-        }));
-        macs.sort_by_key(|holders| Reverse((holders.at_ms, holders.networks.len())));
-        (macs.len() > 1).then_some(macs)
-    }
-
-    fn sentence(&self, is_wide: bool) -> Text {
-        let newest = self.macs.first().map(|holders| holders.at_ms);
-        let macs = self
-            .macs
-            .iter()
-            .take(MAX_MACS)
-            .enumerate()
-            .map(|(place, holders)| {
-                let (mac, networks) = (holders.mac, &holders.networks);
-                let number = count(networks.len(), "network");
-                let is_older = Some(holders.at_ms) < newest;
-                let age = if is_older { "the older MAC " } else { "" };
-                match place {
-                    0 => format!("{mac} on {number}"),
-                    _ => format!("{age}{mac} on {number} ({})", names(networks, is_wide)),
-                }
-            });
-        let macs = Vec::from_iter(macs).join("; ");
-        let kind = if self.is_next_hop {
-            "next hop"
-        } else {
-            "neighbour"
-        };
-        let Self {
-            bridge, address, ..
-        } = self;
-        Text::new(format!(
-            "{bridge}: routers disagree on the {kind} {address}: {macs}"
-        ))
     }
 }
 
@@ -166,7 +82,8 @@ fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical: &'a str) -> &'a str
 }
 
 impl NodeReport {
-    fn new(node: &Node) -> Self {
+    fn new(node: &Node, logs: &[(&Path, &Logged)]) -> Self {
+        let gap = node.gap();
         let bindings = node.bindings.as_ref().map(|(_, bindings)| bindings);
         let routers = node.routers.as_ref().map(|(_, routers)| routers);
         let mut report = Self {
@@ -174,6 +91,8 @@ impl NodeReport {
             ..Self::default()
         };
         let Some(routers) = routers.or(bindings.map(|bindings| &bindings.routers)) else {
+            report.errors.extend(gap.map(Text::new));
+            report.add_logs(logs);
             return report;
         };
         let mappings = bindings.and_then(|bindings| match &node.routers {
@@ -184,6 +103,21 @@ impl NodeReport {
         for (physical, ports) in &routers.ports {
             (bridges.entry(bridge_name(mappings, physical)).or_default()).extend(ports);
         }
+        if gap.is_some() {
+            // The northbound file may be the incomplete one.
+            let known = routers.stems();
+            for (physical, ports) in bindings.iter().flat_map(|bindings| &bindings.routers.ports) {
+                for port in ports
+                    .iter()
+                    .filter(|port| ports.len() > known.len() && !known.contains(&*port.stem))
+                {
+                    bridges
+                        .entry(bridge_name(mappings, physical))
+                        .or_default()
+                        .push(port);
+                }
+            }
+        }
         for (name, ports) in bridges {
             let (bridge, is_steered) = (Text::new(name), node.steered.get(name).copied());
             if is_steered.is_none() {
@@ -191,12 +125,6 @@ impl NodeReport {
                     "whether {bridge} is steered already: there is no dump of its flows"
                 ));
             }
-            (report.bridges).push(Bridge::new(
-                bridge.clone(),
-                ports.len(),
-                routers,
-                is_steered,
-            ));
             // The same address may be another host's on another VLAN.
             let mut vlans = BTreeMap::<_, BTreeMap<_, _>>::new();
             for port in ports {
@@ -216,6 +144,25 @@ impl NodeReport {
                     macs,
                 }));
             }
+            let mut sizes: BTreeMap<_, _> = vlans
+                .iter()
+                .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
+                .collect();
+            for ((physical, vlan), ports) in &routers.localnet_ports {
+                if bridge_name(mappings, physical) == name {
+                    sizes.entry(*vlan).or_default().1 += ports;
+                }
+            }
+            let mut load = Load::estimated(&sizes.into_values().collect::<Vec<_>>(), is_steered);
+            load.setup = routers.setup;
+            load.is_partial = gap.is_some();
+            load.observed = node.observed.get(name).copied().unwrap_or_default();
+            load.observed.stale_macs |= report
+                .disagreements
+                .iter()
+                .any(|found| found.bridge == bridge);
+            load.observed.resubmit_limit |= logs.iter().any(|(_, logged)| logged.neighbour > 0);
+            report.bridges.push(Bridge::new(bridge, &load));
         }
         (report.disagreements).sort_by_key(|found| (!found.is_next_hop, found.address));
         let sentences = report
@@ -223,7 +170,9 @@ impl NodeReport {
             .iter()
             .map(|found| found.sentence(false));
         report.errors = sentences.collect();
+        report.errors.extend(gap.map(Text::new));
         report.add_gaps(node);
+        report.add_logs(logs);
         report
     }
 
@@ -232,15 +181,27 @@ impl NodeReport {
     }
 
     fn add_gaps(&mut self, node: &Node) {
-        match &node.bindings {
-            None => self.warnings.push(Text::new(
-                "MAC bindings are not checked, and bridges have their physical networks' names: no southbound database was read",
-            )),
-            Some((_, bindings)) if bindings.left_out > 0 => self.warnings.push(Text::new(format!(
+        if let Some((_, bindings)) = &node.bindings
+            && bindings.left_out > 0
+        {
+            self.warnings.push(Text::new(format!(
                 "further addresses with several MACs are not listed: {}",
                 bindings.left_out
-            ))),
-            Some(_) => {}
+            )));
+        }
+        if let Some((_, routers)) = &node.routers
+            && routers.setup.is_meter_assumed
+            && self
+                .bridges
+                .iter()
+                .any(|bridge| bridge.need.addresses_at_once.is_some())
+        {
+            self.warnings.push(Text::new(
+                "its bundle lacks OVN's meter, so OVN-Kubernetes' rate is assumed",
+            ));
+        }
+        if !self.disagreements.is_empty() {
+            self.cannot_show("which MAC is right, because OVN renews wrong rows too: ask the neighbour with arping or ndisc6");
         }
         if node.routers.is_none() {
             self.cannot_show(
@@ -250,7 +211,7 @@ impl NodeReport {
         }
         if self.bridges.iter().any(|bridge| bridge.resubmits.is_some()) {
             self.cannot_show(
-                "the real resubmits, which depend on OVN's version and on localnet ports: ~ marks an estimate, and \
+                "the real resubmits, which depend on OVN's version and on the flows: ~ marks an estimate, and \
                  `neighsteer audit` counts them",
             );
         }
@@ -259,14 +220,27 @@ impl NodeReport {
         );
     }
 
+    fn add_logs(&mut self, logs: &[(&Path, &Logged)]) {
+        for (path, logged) in logs {
+            self.add_log(path, logged);
+        }
+        if logs.is_empty() {
+            self.cannot_show(
+                "whether ovs-vswitchd has logged \"over 4096\": no such line was found, but its log may be missing. A \
+                 must-gather has only those of the control plane",
+            );
+        }
+    }
+
     fn add_log(&mut self, path: &Path, logged: &Logged) {
-        let is_expected = self.has(Answer::Yes) || self.has(Answer::Soon);
+        let is_expected =
+            self.has(Answer::Yes) || self.has(Answer::Soon) || self.has(Answer::NoCure);
         let [neighbour, other] = log_sentences(path, logged);
         self.errors.extend(neighbour.map(|sentence| match is_expected {
             true => sentence,
             false => Text::new(format!(
-                "{sentence}; today's routers do not explain that: the lines may be older than the verdict, or \
-                 localnet ports take the resubmits"
+                "{sentence}; the estimate does not explain that: the lines may be older than the verdict, or \
+                 about requests for the node's address"
             )),
         }));
         self.warnings.extend(other);
@@ -304,27 +278,11 @@ impl FilesReport {
             answered: found.nodes.len(),
             ..Coverage::default()
         };
-        for (name, node) in found.nodes {
-            let cut_off = node
-                .sources()
-                .filter(|source| source.is_cut_off)
-                .map(|source| {
-                    let time = source
-                        .at_ms
-                        .and_then(|ms| Timestamp::from_millisecond(ms).ok());
-                    Text::new(format!(
-                        "{} is cut off: its last record is dropped, and its rows are those of {}",
-                        source.path.display(),
-                        cell(time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S UTC")))
-                    ))
-                });
-            coverage.add_caveats(&name, cut_off.chain(node.notes.iter().cloned()));
-            report.nodes.insert(name, NodeReport::new(&node));
-        }
+        let mut logs = BTreeMap::<_, Vec<_>>::new();
         for (host, path, logged) in &found.logs {
             report.has_logged_loss |= logged.neighbour > 0;
-            if let Some(node) = host.as_ref().and_then(|host| report.nodes.get_mut(host)) {
-                node.add_log(path, logged);
+            if let Some(node) = host.as_ref().filter(|host| found.nodes.contains_key(host)) {
+                logs.entry(node).or_default().push((&**path, logged));
                 continue;
             }
             let sentences = log_sentences(path, logged).into_iter().flatten();
@@ -335,44 +293,80 @@ impl FilesReport {
                     None => sentence,
                 }));
         }
-        let logged = BTreeSet::from_iter(found.logs.iter().filter_map(|(host, ..)| host.as_ref()));
-        for (_, node) in (report.nodes.iter_mut()).filter(|(name, _)| !logged.contains(name)) {
-            node.cannot_show(
-                "whether ovs-vswitchd has logged \"over 4096\": no such line was found, but its log may be missing. A \
-                 must-gather has only those of the control plane",
-            );
+        for (name, node) in &found.nodes {
+            coverage.add_caveats(name, node.notes.iter().cloned());
+            for source in node.sources().filter(|source| source.is_cut_off) {
+                let caveat = format!(
+                    "{} is cut off: its last record is dropped",
+                    source.path.display()
+                );
+                coverage.add_caveats(name, [Text::new(caveat)]);
+            }
+            let logs = logs.remove(name).unwrap_or_default();
+            report
+                .nodes
+                .insert(name.clone(), NodeReport::new(node, &logs));
+        }
+        for (name, warning) in between_nodes(&found.nodes) {
+            if let Some(node) = report.nodes.get_mut(name) {
+                node.warnings.push(warning);
+            }
         }
         (report, coverage)
     }
 
     /// The sections that do not depend on any node's verdict.
-    pub(crate) fn without_verdicts(&self) -> Vec<String> {
+    pub(crate) fn without_verdicts(&self, is_wide: bool) -> Vec<String> {
         let unread = self.unread.iter();
         let unread = unread.map(|(path, reason)| format!("{path}: {reason}"));
-        let mut lines = section(
+        let mut lines = short_section(
             "in other logs:",
             self.other_logs.iter().map(Text::to_string),
+            is_wide,
         );
-        lines.extend(section("not read:", unread));
+        lines.extend(short_section("not read:", unread, is_wide));
         lines
     }
 
-    /// Each distinct verdict with its nodes, and its reasons below it. The verdict on the most networks comes first.
-    fn verdicts(&self, is_wide: bool) -> impl Iterator<Item = String> {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
+    fn rows(&self) -> Vec<Vec<String>> {
+        let unknown = |name: &str, errors: usize| {
+            [
+                name,
+                "-",
+                "-",
+                "unknown",
+                "-",
+                "-",
+                "-",
+                &errors.to_string(),
+                "0",
+            ]
+            .map(str::to_owned)
+            .to_vec()
+        };
+        let mut rows = Vec::new();
         for (name, node) in &self.nodes {
-            for Bridge { bridge, need, .. } in &node.bridges {
-                let key = (Reverse(need.routers), bridge, &need.summary, &*need.reasons);
-                groups.entry(key).or_default().push(name);
+            if node.bridges.is_empty() {
+                rows.push(unknown(name, node.errors.len()));
+            }
+            for bridge in &node.bridges {
+                rows.push(vec![
+                    name.to_string(),
+                    bridge.bridge.to_string(),
+                    bridge.networks.to_string(),
+                    verdicts::step(&bridge.need).to_owned(),
+                    cell(bridge.need.addresses_at_once),
+                    verdicts::resubmits(bridge.resubmits, true),
+                    cell(bridge.need.room),
+                    node.errors.len().to_string(),
+                    node.warnings.len().to_string(),
+                ]);
             }
         }
-        groups
-            .into_iter()
-            .flat_map(move |((_, bridge, summary, reasons), nodes)| {
-                let verdict = format!("{}: {bridge} {summary}", names(nodes, is_wide));
-                let reasons = reasons.iter().map(|reason| format!("  {reason}"));
-                [verdict].into_iter().chain(reasons)
-            })
+        if !self.unread.is_empty() {
+            rows.push(unknown("<unread>", self.unread.len()));
+        }
+        rows
     }
 
     /// A section with the texts of all nodes; equal texts share a line.
@@ -384,61 +378,74 @@ impl FilesReport {
     ) -> Vec<String> {
         let nodes = Vec::from_iter(self.nodes.iter().map(|(name, node)| (name, texts(node))));
         let texts = (nodes.iter()).flat_map(|(name, texts)| texts.iter().map(|text| (*name, text)));
-        section(heading, grouped(texts, is_wide))
+        short_section(heading, grouped(texts, is_wide), is_wide)
     }
 }
 
 impl Report for FilesReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let rows = self.nodes.iter().flat_map(|(name, node)| {
-            node.bridges.iter().map(move |bridge| {
-                vec![
-                    name.to_string(),
-                    bridge.bridge.to_string(),
-                    bridge.networks.to_string(),
-                    bridge.need.answer.to_string(),
-                    cell(bridge.resubmits.map(|resubmits| match bridge.limit {
-                        Limit::Over => format!("~>{resubmits}"),
-                        _ => format!("~{resubmits}"),
-                    })),
-                    format!("{:?}", bridge.limit).to_lowercase(),
-                    cell(bridge.need.room),
-                    node.errors.len().to_string(),
-                    node.warnings.len().to_string(),
-                ]
-            })
-        });
-        let mut lines = table(&COLUMNS, COLUMNS.len(), rows);
+        let mut lines = table(&COLUMNS, COLUMNS.len(), self.rows().into_iter());
         let number = |answer| self.nodes.values().filter(|node| node.has(answer)).count();
         let (now, soon) = (number(Answer::Yes), number(Answer::Soon));
         let all = count(self.nodes.len(), "node");
+        let is_unknown = |node: &&NodeReport| node.bridges.is_empty() || node.has(Answer::Unknown);
+        let unknown = match self.nodes.values().filter(is_unknown).count() {
+            0 => String::new(),
+            nodes => format!("; {nodes} not judged"),
+        };
         let unread = match self.unread.len() {
             0 => String::new(),
             paths => format!("; {} not read", count(paths, "path")),
         };
         lines.push(format!(
-            "\n{now} of {all} in need of steering, {soon} soon{unread}"
+            "\n{now} of {all} in need of steering, {soon} soon{unknown}{unread}"
         ));
-        lines.extend(section("verdicts:", self.verdicts(is_wide)));
-        lines.extend(self.section("errors:", is_wide, |node| {
-            let sentences = node
-                .disagreements
+        let bridges = self.nodes.iter().flat_map(|(name, node)| {
+            node.bridges
                 .iter()
-                .map(|found| found.sentence(is_wide));
+                .map(move |bridge| (name, &bridge.bridge, &bridge.need))
+        });
+        lines.extend(verdicts::lines(bridges, is_wide));
+        let disagreeing = self
+            .nodes
+            .values()
+            .filter(|node| !node.disagreements.is_empty());
+        let names_networks = is_wide || disagreeing.count() == 1;
+        lines.extend(self.section("errors:", is_wide, |node| {
+            let sentences = node.disagreements.iter().map(|found| {
+                if names_networks {
+                    found.sentence(is_wide)
+                } else {
+                    found.short_sentence()
+                }
+            });
             let others = node.errors.iter().skip(node.disagreements.len()).cloned();
             sentences.chain(others).collect()
         }));
         lines.extend(self.section("warnings:", is_wide, |node| node.warnings.clone()));
-        lines.extend(self.without_verdicts());
-        lines.extend(self.section("these files cannot show:", is_wide, |node| {
-            node.cannot_show.clone()
-        }));
+        lines.extend(self.without_verdicts(is_wide));
+        if is_wide {
+            lines.extend(self.section("these files cannot show:", is_wide, |node| {
+                node.cannot_show.clone()
+            }));
+        } else {
+            lines.push(
+                "\nRESUBMITS is an estimate, and databases show neither whether a node is steered already nor which MAC is right.\n\
+                 `-o wide` has the reasons, and all that these files cannot show.".to_owned(),
+            );
+        }
         lines
     }
 
     fn has_findings(&self) -> bool {
         let needs_care = |node: &NodeReport| {
-            node.has(Answer::Yes) || node.has(Answer::Soon) || !node.errors.is_empty()
+            node.has(Answer::Yes)
+                || node.has(Answer::Soon)
+                || node
+                    .bridges
+                    .iter()
+                    .any(|bridge| bridge.limit == Limit::Over)
+                || !node.errors.is_empty()
         };
         self.nodes.values().any(needs_care) || self.has_logged_loss || !self.unread.is_empty()
     }

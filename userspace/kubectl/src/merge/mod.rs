@@ -7,6 +7,7 @@ pub(crate) mod bindings;
 pub(crate) mod bundle;
 pub(crate) mod caveats;
 pub(crate) mod check;
+mod disagreements;
 pub(crate) mod doctor;
 pub(crate) mod files;
 pub(crate) mod incidents;
@@ -16,6 +17,7 @@ pub(crate) mod pause;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 pub(crate) mod why;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +29,8 @@ use crate::text::{Text, count, names};
 
 /// The most caveats that are kept of a node.
 const MAX_CAVEATS: usize = 20;
+/// The most lines of a short section without `-o wide`.
+const MAX_LINES: usize = 6;
 
 /// The merged result of a command, which is printed as text, JSON or YAML.
 pub(crate) trait Report: Serialize {
@@ -64,7 +68,7 @@ impl Coverage {
     pub(crate) fn lines(&self, is_wide: bool) -> Vec<String> {
         let caveats = self.caveats.iter();
         let caveats = caveats.flat_map(|(node, texts)| texts.iter().map(move |text| (node, text)));
-        let mut lines = section("caveats:", grouped(caveats, is_wide));
+        let mut lines = short_section("caveats:", grouped(caveats, is_wide), is_wide);
         let all = count(self.answered + self.unanswered.len(), "node");
         let heading = format!("{} of {all} did not answer:", self.unanswered.len());
         lines.extend(section(&heading, grouped(self.unanswered.iter(), true)));
@@ -105,6 +109,16 @@ fn section(heading: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
         section.clear();
     }
     section
+}
+
+/// Like [`section`], but without `is_wide` the last of many lines are only counted.
+fn short_section(heading: &str, lines: impl Iterator<Item = String>, is_wide: bool) -> Vec<String> {
+    let mut lines: Vec<_> = lines.collect();
+    if !is_wide && lines.len() > MAX_LINES {
+        let more = lines.split_off(MAX_LINES - 1).len();
+        lines.push(format!("and {more} more, which `-o wide` lists"));
+    }
+    section(heading, lines.into_iter())
 }
 
 /// The section that lists the nodes without an agent; empty if there are none, or if they are unknown.

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_contract::need::Need;
+use neighsteer_contract::need::{Need, Observed};
 use neighsteer_contract::status::Problem;
 use neighsteer_ovn::{lenient::or_default, node_checks::Resubmits, shared_lookup};
 use serde::{Deserialize, Serialize};
@@ -199,6 +199,12 @@ impl AgentStatus {
             incidents: parts.incidents.open().cloned().collect(),
             ..Self::new(config.connection.host.mode)
         }
+    }
+
+    /// What the agent has seen go wrong on a bridge, for the verdict of a command.
+    pub(crate) fn observed(&self, bridge: &str) -> Observed {
+        let need = self.need.as_ref().and_then(|all| all.get(bridge));
+        need.map(|need| need.observed).unwrap_or_default()
     }
 
     /// Whether the steering gate is on and the agent is not paused.

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, fmt, fs};
 
+use neighsteer_contract::need::Answer;
 use neighsteer_ovn::shared_lookup::State;
 use prometheus_client::{
     collector::Collector,
@@ -222,6 +223,11 @@ pub(crate) const RESUBMITS_LEFT: Metric = gauge(
     &["bridge"],
     "Resubmits that the most expensive frame has left before Open vSwitch's limit; 0 if it exceeds the limit",
 );
+const NEEDS_STEERING: Metric = gauge(
+    "neighsteer_needs_steering",
+    &["bridge"],
+    "1 if the verdict says that the bridge needs steering now, else 0. Absent if it cannot be judged",
+);
 const MEMORY: Metric = gauge(
     "process_resident_memory_bytes",
     &[],
@@ -272,6 +278,7 @@ pub const METRICS: &[Metric] = &[
     RESOLVER_DROPS,
     RESUBMITS,
     RESUBMITS_LEFT,
+    NEEDS_STEERING,
 ];
 
 /// The label values and the value of one series.
@@ -305,6 +312,15 @@ impl Samples {
             samples.add(STEERING, name, f64::from(is_steering));
             samples.add(CONVERGED, name, f64::from(bridge.converged));
             samples.add(CONTENDED, name, f64::from(bridge.contended));
+        }
+        for (bridge, need) in status.need.iter().flatten() {
+            if need.answer != Answer::Unknown {
+                samples.add(
+                    NEEDS_STEERING,
+                    [&**bridge],
+                    f64::from(need.answer == Answer::Yes),
+                );
+            }
         }
         for (name, database) in &status.databases {
             samples.add(CONNECTED, [name], f64::from(database.connected));
@@ -479,6 +495,16 @@ neighsteer_frames_total{bridge=\"br\\\"ex\\n\",interface=\"eth1\",direction=\"in
 neighsteer_incidents{cause=\"scan\"} 0.0
 # EOF
 "
+        );
+    }
+
+    #[test]
+    fn the_verdict_is_a_gauge_unless_it_is_unknown() {
+        let need = serde_json::json!({"need": {"a": {"answer": "yes"}, "b": {"answer": "steered"}, "c": {}}});
+        let samples = Samples::of(&serde_json::from_value(need).unwrap());
+        assert_eq!(
+            samples.0[NEEDS_STEERING.name],
+            [(vec!["a".to_owned()], 1.0), (vec!["b".to_owned()], 0.0)]
         );
     }
 

@@ -89,8 +89,16 @@ impl Bridge {
         }
     }
 
-    pub(super) fn configure(&mut self, group: &BridgeGroup, rows: &Rows, mode: AgentMode) {
-        self.configured = Gateway::of(group).with_nat_addresses(rows);
+    pub(super) fn configure(
+        &mut self,
+        group: &BridgeGroup,
+        rows: &Rows,
+        mode: AgentMode,
+        is_local_gateway: bool,
+    ) {
+        self.configured = Gateway::of(group)
+            .with_nat_addresses(rows)
+            .with_local_mode(is_local_gateway);
         self.mode = mode;
         self.growth = BindingGrowth::of(group, rows);
     }

@@ -109,6 +109,7 @@ impl Neighbours {
                 (bridge.carrier).explain(group, &mut findings, sees_requests, read_at);
             }
         }
+        self.node_checks.needs.observe(&findings, &self.meters);
         let unchecked = &mut self.node_checks.unchecked;
         unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);
         let is_unchecked = |incident: &Incident| {

@@ -227,7 +227,8 @@ impl Neighbours {
             if bridge.mode != mode {
                 self.node_checks.note_change();
             }
-            bridge.configure(group, rows, mode);
+            let setup = self.node_checks.needs.setup(&group.bridge);
+            bridge.configure(group, rows, mode, setup.is_local_gateway);
         }
         self.budget.ports = rows.interfaces.len();
         self.poller.read_counters(groups);

@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use neighsteer_contract::need::{Load, Meter, Need};
+use neighsteer_contract::need::{Load, Meter, Need, Observed, Setup};
 use neighsteer_ovn::node_checks::Meters;
 use tokio::task::JoinSet;
 
 use crate::{
     agent::{config::Connection, db::oneshot, errors::chain},
+    diagnosis::incidents::{Finding, MeterHistory},
     time::Millis,
     topology::BridgeGroup,
 };
@@ -15,13 +16,16 @@ use crate::{
 /// The pause between two reads of the meters, in ms. Their rates almost never change.
 const PAUSE_MS: u64 = 30_000;
 
-/// The inputs of the verdicts. The meters are read only while a bridge is not steered.
+/// The inputs of the verdicts. The meters are read only while a bridge is not steered, and after a new incident.
 #[derive(Debug)]
 pub(crate) struct Needs {
     connection: Connection,
-    /// The load of each bridge at its last check, without the meter.
+    /// The load of each bridge at its last check, without `setups` and `observed`.
     pub(super) loads: BTreeMap<Arc<str>, Load>,
-    meters: BTreeMap<Arc<str>, Meter>,
+    setups: BTreeMap<Arc<str>, Setup>,
+    observed: BTreeMap<Arc<str>, Observed>,
+    /// Whether an incident has opened since the last read. Its effect depends on the gateway mode.
+    pub(super) has_new_incident: bool,
     read: JoinSet<Meters>,
     due: Millis,
 }
@@ -31,7 +35,9 @@ impl Needs {
         Self {
             connection: connection.clone(),
             loads: BTreeMap::new(),
-            meters: BTreeMap::new(),
+            setups: BTreeMap::new(),
+            observed: BTreeMap::new(),
+            has_new_incident: false,
             read: JoinSet::new(),
             due: Millis::default(),
         }
@@ -41,23 +47,56 @@ impl Needs {
     pub(super) fn poll(&mut self, groups: &[BridgeGroup], now: Millis) {
         if let Some(Ok(meters)) = self.read.try_join_next() {
             let of_group = |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.of(group));
-            self.meters = groups.iter().map(of_group).collect();
+            let former = std::mem::replace(&mut self.setups, groups.iter().map(of_group).collect());
+            // A loss says nothing about a meter with another rate.
+            self.observed.retain(|bridge, _| {
+                let old = former
+                    .get(bridge)
+                    .map_or(Meter::NotRead, |setup| setup.meter);
+                self.setups.get(bridge).is_some_and(|new| {
+                    new.meter == old || [old, new.meter].contains(&Meter::NotRead)
+                })
+            });
         }
         let is_steered = |group: &BridgeGroup| {
             let load = self.loads.get(&group.bridge);
             load.is_some_and(|load| load.is_steered == Some(true))
         };
-        if now >= self.due && self.read.is_empty() && !groups.iter().all(is_steered) {
+        let is_needed = self.has_new_incident || !groups.iter().all(is_steered);
+        if now >= self.due && self.read.is_empty() && is_needed {
+            self.has_new_incident = false;
             self.due = now.after(PAUSE_MS);
             let connection = self.connection.clone();
             self.read.spawn(async move { read(&connection).await });
         }
     }
 
+    pub(super) fn setup(&self, bridge: &str) -> Setup {
+        self.setups.get(bridge).copied().unwrap_or_default()
+    }
+
+    /// Notes what the current findings show. A loss by the meter still counts after its incident has ended.
+    pub(super) fn observe(&mut self, findings: &[Finding], meters: &MeterHistory) {
+        for (bridge, load) in &self.loads {
+            let mut here = findings.iter().filter(|finding| {
+                load.is_steered != Some(true)
+                    && finding
+                        .diagnosis
+                        .bridge
+                        .as_ref()
+                        .is_none_or(|name| name == bridge)
+            });
+            let observed = self.observed.entry(Arc::clone(bridge)).or_default();
+            observed.stale_macs = here.clone().any(Finding::has_stale_routers);
+            observed.meter_loss |= here.any(|finding| meters.has_caused(finding));
+        }
+    }
+
     pub(crate) fn verdicts(&self) -> BTreeMap<Arc<str>, Need<String>> {
         let verdicts = self.loads.iter().map(|(bridge, load)| {
             let load = Load {
-                meter: self.meters.get(bridge).copied().unwrap_or_default(),
+                setup: self.setup(bridge),
+                observed: self.observed.get(bridge).copied().unwrap_or_default(),
                 ..load.clone()
             };
             (Arc::clone(bridge), load.need())
@@ -68,16 +107,11 @@ impl Needs {
 
 /// Reads the meters. After a failure they are empty, and the verdict says that they were not checked.
 pub(crate) async fn read(connection: &Connection) -> Meters {
-    let mut meters = Meters::default();
     match oneshot::read(connection, Meters::request()).await {
-        Ok(snapshot) => {
-            for (table, rows) in &snapshot.tables {
-                for (uuid, row) in rows {
-                    meters.insert(table, *uuid, row);
-                }
-            }
+        Ok(snapshot) => Meters::read(&snapshot),
+        Err(error) => {
+            tracing::debug!(error = %chain(&error), "OVN's meters not read");
+            Meters::default()
         }
-        Err(error) => tracing::debug!(error = %chain(&error), "OVN's meters not read"),
     }
-    meters
 }

@@ -123,6 +123,7 @@ impl NodeChecks {
     /// Brings the checks forward, because a fault of the node may explain a new incident.
     pub(super) fn note_incident(&mut self, cause: Cause, now: Millis) {
         self.urgent_until = now.after(PAUSE_MS);
+        self.needs.has_new_incident = true;
         self.has_changed |= matches!(cause, Cause::AnswerLost | Cause::OldMac | Cause::NotLearnt);
     }
 

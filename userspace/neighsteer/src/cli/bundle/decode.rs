@@ -71,14 +71,17 @@ impl Bundle {
         Ok(northbound)
     }
 
-    pub(crate) fn meters(&self) -> anyhow::Result<Meters> {
+    pub(crate) fn meters(&self) -> Meters {
         let mut meters = Meters::default();
-        self.rows(parts::METERS, |change| {
+        let mut insert = |change: Change| {
             if let Some(row) = &change.new {
                 meters.insert(&change.table, change.uuid, row);
             }
-        })?;
-        Ok(meters)
+        };
+        // Up to 0.4.0, only this part shows the gateway mode.
+        self.rows(parts::ROUTING, &mut insert).ok();
+        meters.are_assumed = self.rows(parts::METERS, &mut insert).is_err();
+        meters
     }
 
     /// The `MAC_Binding` rows of these ports in `part`, without unreadable rows and, on a DPU, IPv6 rows. Fails if the

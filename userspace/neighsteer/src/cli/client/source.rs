@@ -176,11 +176,11 @@ impl Source {
         }
     }
 
-    /// OVN's meters; empty if they cannot be read, as from the bundle of an earlier release.
+    /// OVN's meters; empty if the database does not answer, and assumed if a bundle lacks them.
     pub(crate) async fn meters(&self) -> Meters {
         match self {
             Self::Live { connection, .. } => needs::read(connection).await,
-            Self::Recorded { bundle, .. } => bundle.meters().unwrap_or_default(),
+            Self::Recorded { bundle, .. } => bundle.meters(),
         }
     }
 

@@ -93,6 +93,16 @@ impl Finding {
     pub const fn cause(&self) -> Cause {
         self.diagnosis.cause
     }
+
+    /// Whether the finding says that gateway routers have an old MAC for one neighbour or for many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_stale_routers(&self) -> bool {
+        self.cause() == Cause::OldMac
+            && self.figures.as_ref().is_some_and(|figures| {
+                !figures.networks.is_empty() || !figures.addresses.is_empty()
+            })
+    }
 }
 
 impl From<Diagnosis> for Finding {

@@ -66,14 +66,15 @@ impl Inspection<'_> {
             self.add_shared(address, &mut routers);
         }
         let with_mac = routers.len();
-        routers.retain(|(_, known)| is_old(*known));
+        routers.retain(|(port, known)| is_old(*known) && !self.gateway.is_bypassed(port));
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
+        let has_only_solicited =
+            address.is_ipv6() && holder.last_answer.max(holder.last_announcement()) < Some(since);
         let (effect, advice) = match (routers.is_empty(), beside.first()) {
-            (false, _) if self.is_next_hop(address) => (
-                format!("these networks are cut off from everything that is routed through {address}"),
-                self.stale_rows_advice(address, is_source_stale),
+            (false, _) => (
+                self.stale_rows_effect(address, host.is_some_and(is_old)),
+                self.stale_rows_advice(address, is_source_stale, has_only_solicited),
             ),
-            (false, _) => (format!("their pods cannot reach {address}"), self.stale_rows_advice(address, is_source_stale)),
             (true, Some((_, HOST))) => (
                 format!("this node itself cannot reach {address}"),
                 format!("`ip neigh del {address} dev {}` makes the kernel resolve it again", self.evidence.group.bridge),
@@ -123,14 +124,32 @@ impl Inspection<'_> {
         answered.map(|attempts| attempts.mac).collect()
     }
 
-    fn stale_rows_advice(&self, address: IpAddr, is_source_stale: bool) -> String {
+    pub(super) fn stale_rows_effect(&self, address: IpAddr, is_host_stale: bool) -> String {
+        if self.gateway.is_local && !is_host_stale {
+            format!(
+                "in local gateway mode pods leave by the host, so only traffic of an EgressIP or to an external gateway cannot reach {address}"
+            )
+        } else if self.is_next_hop(address) {
+            format!("these networks are cut off from everything that is routed through {address}")
+        } else {
+            format!("their pods cannot reach {address}")
+        }
+    }
+
+    fn stale_rows_advice(
+        &self,
+        address: IpAddr,
+        is_source_stale: bool,
+        has_only_solicited: bool,
+    ) -> String {
         let refused = self
             .evidence
             .mirror
             .and_then(|mirror| mirror.refuses(address, self.now));
         let are_requests_learnt = self.gateway.learns_from_requests_of(address);
         let manual = format!(
-            "have the host announce its address ({}), or delete the MAC_Binding rows of {address}",
+            "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host announce its address ({}); \
+             --heal repairs the paths that are in use",
             advice::announce_command(address, are_requests_learnt)
         );
         match self.mode {
@@ -140,6 +159,9 @@ impl Inspection<'_> {
             }
             // The agent corrects rows only from frames that OVN accepts.
             _ if is_source_stale && !are_requests_learnt => manual,
+            _ if is_source_stale && has_only_solicited => format!(
+                "the new MAC has only sent neighbour solicitations, and OVN ignores those for other hosts: {manual}"
+            ),
             AgentMode::Steering { .. } => {
                 format!(
                     "see `neighsteer status`: the mirror corrects followers' rows unless it lacks a database or the lock; or {manual}"
@@ -148,10 +170,18 @@ impl Inspection<'_> {
             AgentMode::Paused => {
                 format!("{manual}; after `neighsteer resume` the mirror corrects followers' rows")
             }
-            AgentMode::Observing if self.evidence.group.routers().count() > METER_RATE => format!(
-                "{manual}; on a bridge with this many networks, OVN's meter can keep an announcement from some routers: \
-                 steer this node (--steer) if `neighsteer audit` says so"
-            ),
+            AgentMode::Observing
+                if address.is_ipv4() && self.evidence.group.routers().count() > METER_RATE =>
+            {
+                format!(
+                    "start the agent with {}: with this many networks, OVN's meter can keep an announcement from some routers",
+                    if self.gateway.is_local {
+                        "--heal"
+                    } else {
+                        "--steer, or at least with --heal"
+                    }
+                )
+            }
             AgentMode::Observing | AgentMode::StandingDown => manual,
         }
     }

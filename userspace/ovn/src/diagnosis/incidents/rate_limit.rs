@@ -94,6 +94,31 @@ impl MeterHistory {
         !self.meters.is_empty()
     }
 
+    /// Whether a finding shows that a meter has dropped frames from which routers learn.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_caused(&self, finding: &Finding) -> bool {
+        let subject = &finding.diagnosis.subject;
+        let listed = finding
+            .figures
+            .iter()
+            .flat_map(|figures| &figures.addresses);
+        let addresses = listed.copied().chain(subject.address());
+        let mut meters = self
+            .meters
+            .keys()
+            .filter(|meter| !meter.contains("resolve"));
+        meters.any(|meter| match finding.cause() {
+            Cause::RateLimit => **subject == **meter,
+            _ => {
+                finding.has_stale_routers()
+                    && addresses
+                        .clone()
+                        .any(|address| limits_family_of(meter, address))
+            }
+        })
+    }
+
     /// A finding for each meter with harmful drops since the last call. `busiest` is the table of the bridge with the
     /// most frames.
     pub(crate) fn take_findings(
@@ -103,7 +128,7 @@ impl MeterHistory {
     ) -> Vec<Finding> {
         let new = self.meters.iter_mut().filter_map(|(meter, drops)| {
             let is_found = std::mem::take(&mut drops.is_new) && drops.are_harmful(meter, busiest);
-            is_found.then(|| drops.finding(meter, mode, busiest, None, &[]))
+            is_found.then(|| drops.finding(meter, remedy(mode), busiest, None, &[]))
         });
         new.collect()
     }
@@ -119,6 +144,13 @@ impl MeterHistory {
             return self.take_findings(AgentMode::default(), None);
         };
         let table = Some(busiest.evidence.book);
+        let remedy = match busiest.mode {
+            AgentMode::Observing if busiest.gateway.is_local => {
+                "in local gateway mode, only pods with an EgressIP or an external gateway need these MACs: for them, start the agent with --heal; "
+            }
+            AgentMode::Observing if busiest.evidence.group.followers.is_empty() => "",
+            mode => remedy(mode),
+        };
         let found = self.meters.iter_mut().filter_map(|(meter, drops)| {
             let is_for_learning = !meter.contains("resolve");
             let is_due = std::mem::take(&mut drops.is_new)
@@ -137,7 +169,7 @@ impl MeterHistory {
                     .is_none_or(|addresses| !addresses.is_empty());
             drops
                 .is_reported
-                .then(|| drops.finding(meter, busiest.mode, table, unlearnt.as_deref(), others))
+                .then(|| drops.finding(meter, remedy, table, unlearnt.as_deref(), others))
         });
         found.collect()
     }
@@ -149,10 +181,16 @@ impl Inspection<'_> {
     fn unlearnt(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
         let (bindings, now) = (self.requests.and(self.bindings)?, self.now.at);
         let rows = bindings.index();
+        let in_use = self
+            .evidence
+            .group
+            .routers()
+            .filter(|router| !self.gateway.is_bypassed(&router.external_port));
         let receivers = match self.mode {
             AgentMode::Steering { .. } | AgentMode::StandingDown => 1,
-            AgentMode::Observing | AgentMode::Paused => (self.evidence.group.followers.len() + 1)
-                .saturating_sub(bindings.routers_not_read()),
+            AgentMode::Observing | AgentMode::Paused => {
+                in_use.count().saturating_sub(bindings.routers_not_read())
+            }
         };
         let waiting = self
             .evidence
@@ -168,10 +206,9 @@ impl Inspection<'_> {
             {
                 return false;
             }
-            let (macs, current) = (
-                rows.macs_on_wire(address, self.is_next_hop(address)),
-                neighbour.current_macs(now),
-            );
+            let mut macs = rows.macs_on_wire(address, self.is_next_hop(address));
+            macs.retain(|(port, _)| !self.gateway.is_bypassed(port));
+            let current = neighbour.current_macs(now);
             let has_replied = neighbour.claims.iter().any(|claim| {
                 claim.last_answer >= Some(since) && self.has_lasted(claim.first, LEARN_MS)
             });
@@ -219,14 +256,19 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
 }
 
 /// The advice for a meter that limits the frames from which routers learn.
-fn advice_for_learning(mode: AgentMode, busiest: Option<&NeighborTable>) -> String {
+fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String {
     let is_own = busiest.is_some_and(|table| table.solicited() * 2 > table.rate().frames);
     let own = if is_own {
         "most frames are replies to this node's own requests; "
     } else {
         ""
     };
-    let remedy = match mode {
+    format!("{remedy}{own}`neighsteer top` shows who sends most")
+}
+
+/// How the agent can take load off a meter, as the start of an advice.
+const fn remedy(mode: AgentMode) -> &'static str {
+    match mode {
         AgentMode::Observing => {
             "steer this node (--steer): a frame then counts once, and not once for each gateway router; "
         }
@@ -234,8 +276,7 @@ fn advice_for_learning(mode: AgentMode, busiest: Option<&NeighborTable>) -> Stri
             "run `neighsteer resume`: a frame then counts once, and not once for each gateway router; "
         }
         AgentMode::Steering { .. } | AgentMode::StandingDown => "",
-    };
-    format!("{remedy}{own}`neighsteer top` shows who sends most")
+    }
 }
 
 fn has_word(meter: &str, word: &str) -> bool {
@@ -258,7 +299,7 @@ impl Drops {
     fn finding(
         &self,
         meter: &str,
-        mode: AgentMode,
+        remedy: &str,
         busiest: Option<&NeighborTable>,
         unlearnt: Option<&[IpAddr]>,
         others: &[Finding],
@@ -276,7 +317,7 @@ impl Drops {
                 Some([]) => "no gateway router lacks a MAC now; while it drops frames, routers may learn new neighbours late".to_owned(),
                 Some(addresses) => format!("gateway routers lack the current MAC of {}: packets to these addresses may be delayed or lost", names(addresses)),
             };
-            (effect, advice_for_learning(mode, busiest))
+            (effect, advice_for_learning(remedy, busiest))
         };
         let diagnosis = Diagnosis {
             cause: Cause::RateLimit,

@@ -214,7 +214,14 @@ impl Inspection<'_> {
             0 => String::new(),
             count => format!(", used by {}", counted(count, "gateway router")),
         };
-        let effect = if self.is_next_hop(address) {
+        let has_host_moved = self
+            .evidence
+            .host
+            .get(&address)
+            .is_some_and(|known| *known != mac);
+        let effect = if self.gateway.is_local && has_host_moved {
+            self.stale_rows_effect(address, false)
+        } else if self.is_next_hop(address) {
             format!("whole networks are cut off from everything that is routed through {address}")
         } else {
             format!("pods cannot reach {address} until routers resolve it again")

@@ -1,18 +1,24 @@
-//! OVN's meter for the frames from which gateway routers learn (`Copp`, `Meter` and `Meter_Band`, ovn-nb(5)).
+//! What the verdict reads from the northbound database: OVN's meters (`Copp`, `Meter` and `Meter_Band`, ovn-nb(5)), and
+//! the gateway mode, which decides whose traffic depends on them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-use neighsteer_contract::need::Meter;
+use neighsteer_contract::need::{Meter, Setup};
 
 use crate::{
     model::{
+        constants::{METER_RATE, NETWORK_KEY},
+        prefix::Prefix,
         rows::{StringMap, Table},
         topology::BridgeGroup,
     },
-    ovsdb::{MonitorRequest, Row, RowError, TableRequest, Uuid},
+    ovsdb::{
+        Clause, MonitorCondition, MonitorRequest, Row, RowError, Snapshot, TableRequest, Uuid,
+    },
 };
 
 const ROUTER: &str = Table::LogicalRouter.name();
+const ROUTE: &str = Table::StaticRoute.name();
 const POLICY: &str = "Copp";
 const METER: &str = "Meter";
 const BAND: &str = "Meter_Band";
@@ -27,17 +33,35 @@ pub struct Meters {
     /// Each meter's unit and bands, by its name.
     meters: BTreeMap<Arc<str>, (Arc<str>, Vec<Uuid>)>,
     bands: BTreeMap<Uuid, Meter>,
+    is_local_gateway: bool,
+    /// Whether the input has no meters, as a bundle up to 0.3.0. OVN-Kubernetes' meter is then assumed.
+    pub are_assumed: bool,
 }
 
 impl Meters {
     /// The request for the rows that [`insert`](Self::insert) needs.
     #[must_use]
     pub fn request() -> MonitorRequest {
+        let routes = TableRequest::new(ROUTE, ["ip_prefix", "nexthop", "policy", "external_ids"]);
+        let by_source = MonitorCondition::AnyOf(vec![Clause::equal("policy", "src-ip")]);
         MonitorRequest::new()
+            .table(routes.filter(by_source))
             .table(TableRequest::new(ROUTER, ["name", "copp"]))
             .table(TableRequest::new(POLICY, ["meters"]))
             .table(TableRequest::new(METER, ["name", "unit", "bands"]))
             .table(TableRequest::new(BAND, ["rate", "burst_size"]))
+    }
+
+    /// Reads all rows of a northbound snapshot.
+    #[must_use]
+    pub fn read(snapshot: &Snapshot) -> Self {
+        let mut meters = Self::default();
+        for (table, rows) in &snapshot.tables {
+            for (uuid, row) in rows {
+                meters.insert(table, *uuid, row);
+            }
+        }
+        meters
     }
 
     /// Adds a northbound row. A meter that depends on an unreadable row counts as not read.
@@ -49,6 +73,7 @@ impl Meters {
         let packets = |column| Ok(u32::try_from(row.integer(column)?).unwrap_or(u32::MAX));
         match table {
             ROUTER => drop(self.routers.insert(row.string("name")?, row.uuids("copp")?)),
+            ROUTE => self.is_local_gateway |= leads_to_host(row)?,
             POLICY => drop(self.policies.insert(uuid, row.string_map("meters")?)),
             METER => {
                 let meter = (row.string("unit")?, row.uuids("bands")?);
@@ -63,22 +88,55 @@ impl Meters {
         Ok(())
     }
 
-    /// The tightest meter that an announcement of the node's address families meets on a bridge's routers.
+    /// The setup of a bridge's routers.
     #[must_use]
-    pub fn of(&self, group: &BridgeGroup) -> Meter {
-        let protocol = |is_ipv4| if is_ipv4 { "arp" } else { "nd-na" };
-        let addresses = group.node_addresses.iter();
-        let protocols = Vec::from_iter(addresses.map(|address| protocol(address.is_ipv4())));
+    pub fn of(&self, group: &BridgeGroup) -> Setup {
+        self.of_routers(
+            group.routers().map(|router| &*router.name),
+            &group.node_addresses,
+        )
+    }
+
+    /// The setup of the routers with these names, on a node with these addresses.
+    pub fn of_routers<'a>(
+        &self,
+        routers: impl Iterator<Item = &'a str>,
+        addresses: &[IpAddr],
+    ) -> Setup {
         // A router that was added after the read is missing.
-        let known = group
-            .routers()
-            .filter_map(|router| self.routers.get(&router.name));
-        let known = Vec::from_iter(known);
-        let bands = known.iter().copied().flatten().flat_map(|policy| {
-            (protocols.iter()).map(move |protocol| self.bands_of(*policy, protocol))
+        let known: Vec<_> = routers.filter_map(|name| self.routers.get(name)).collect();
+        let meters = addresses.iter().map(|address| {
+            let meter = match address {
+                IpAddr::V4(_) if self.are_assumed => Meter::Packets {
+                    rate: METER_RATE.try_into().unwrap_or(u32::MAX),
+                    burst: 0,
+                },
+                IpAddr::V6(_) if self.are_assumed => Meter::Unlimited,
+                IpAddr::V4(_) => self.tightest(&known, "arp"),
+                IpAddr::V6(_) => self.tightest(&known, "nd-na"),
+            };
+            (meter, address.is_ipv6())
         });
-        match bands.collect::<Option<Vec<_>>>() {
-            Some(bands) if !known.is_empty() => {
+        // A meter that was not read has no capacity, and sorts first.
+        let tightest =
+            meters.min_by_key(|(meter, _)| (*meter == Meter::Unlimited, meter.capacity()));
+        let (meter, is_meter_for_ipv6) = tightest.unwrap_or_default();
+        Setup {
+            meter,
+            is_meter_for_ipv6,
+            is_meter_assumed: self.are_assumed,
+            is_local_gateway: self.is_local_gateway,
+        }
+    }
+
+    /// The tightest meter for a protocol, given each router's policy.
+    fn tightest(&self, routers: &[&Vec<Uuid>], protocol: &str) -> Meter {
+        let policies = routers.iter().copied().flatten();
+        let bands: Option<Vec<_>> = policies
+            .map(|policy| self.bands_of(*policy, protocol))
+            .collect();
+        match bands {
+            Some(bands) if !routers.is_empty() => {
                 let tightest = bands
                     .into_iter()
                     .flatten()
@@ -98,5 +156,46 @@ impl Meters {
         };
         let bands = bands.iter().map(|band| self.bands.get(band).copied());
         bands.collect::<Option<_>>().filter(|_| &**unit == "pktps")
+    }
+}
+
+/// Whether a route sends all traffic of the default network's pods to an address in their own subnet. That is the
+/// management port, as in local gateway mode. In shared mode the next hop is on the join switch.
+fn leads_to_host(route: &Row) -> Result<bool, RowError> {
+    if route.optional_string("policy")?.as_deref() != Some("src-ip") {
+        return Ok(false);
+    }
+    let ids = route.string_map("external_ids").unwrap_or_default();
+    let is_default = ids
+        .get(NETWORK_KEY)
+        .is_none_or(|network| &**network == "default");
+    let subnet = route.string("ip_prefix")?.parse::<Prefix>().ok();
+    let next_hop = route.string("nexthop")?.parse().ok();
+    Ok(is_default
+        && subnet
+            .zip(next_hop)
+            .is_some_and(|(subnet, hop)| subnet.contains(hop)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::Recorded;
+
+    #[test]
+    fn the_routes_of_a_real_node_show_its_gateway_mode() {
+        for (node, is_local) in [
+            (Recorded::LOCAL_GATEWAY, true),
+            (Recorded::EGRESS_IP, false),
+        ] {
+            let mut meters = Meters::default();
+            for change in node.routing_rows().unwrap() {
+                meters.insert(&change.table, change.uuid, &change.new.unwrap());
+            }
+            assert_eq!(
+                meters.of(&node.topology().groups[0]).is_local_gateway,
+                is_local
+            );
+        }
     }
 }

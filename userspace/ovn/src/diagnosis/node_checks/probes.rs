@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use neighsteer_contract::need::Meter;
+use neighsteer_contract::need::{Observed, Setup};
 
 use crate::{
     diagnosis::audit::{Fields, PortNames, TrafficKind, neighbour_of, probes},
@@ -33,8 +33,10 @@ pub struct Subject {
     pub names: PortNames,
     /// The ports that do not `receive` or do not `forward`, if the caller has read them.
     pub blocked: BTreeMap<OfPort, &'static str>,
-    /// The meter for announcements, if the caller has read it.
-    pub meter: Meter,
+    /// The meter and the gateway mode, if the caller has read them.
+    pub setup: Setup,
+    /// What a running agent has seen go wrong, if the caller has asked it.
+    pub observed: Observed,
     /// The name and VLAN of each secondary localnet network, by its patch port.
     pub(super) localnets: BTreeMap<Arc<str>, (String, Option<u16>)>,
 }
@@ -56,7 +58,8 @@ impl Subject {
             group: group.clone(),
             names: PortNames::of(rows, &group.bridge),
             blocked: BTreeMap::new(),
-            meter: Meter::NotRead,
+            setup: Setup::default(),
+            observed: Observed::default(),
             localnets: localnets(group, rows),
         }
     }

@@ -49,7 +49,7 @@ impl fmt::Display for Resubmits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the most expensive frame, {}{}, ",
+            "the most expensive reply or announcement, {}{}, ",
             self.frame,
             on_vlan(self.vlan)
         )?;

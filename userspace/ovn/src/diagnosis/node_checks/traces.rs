@@ -64,7 +64,7 @@ impl Traced {
     }
 
     fn advice(&self) -> String {
-        const SPREAD: &str = "move pods or virtual machines of these networks to other nodes, or give the networks VLANs of their own";
+        const SPREAD: &str = need::SPREAD_LOCALNETS;
         match self.followers {
             _ if !self.is_localnet_flood() => {
                 "turn steering on, or if it is on, see `neighsteer audit`".to_owned()
@@ -221,7 +221,7 @@ impl Traces {
         (self.is_steered() && traced < all).then(|| {
             format!(
                 "replies were traced inside the integration bridge for only {traced} of {all} followers; a running agent \
-                 traces all in turn, and `neighsteer incidents` shows a loss"
+                 traces all in turn"
             )
         })
     }
@@ -419,8 +419,7 @@ fn dropped(
                 listed(&networks)
             ),
             effect,
-            advice: "wait; if it takes more than a few minutes, read the log of ovnkube-node"
-                .to_owned(),
+            advice: Fault::STARTUP_ADVICE.to_owned(),
             networks,
             nature: Nature::Startup,
             ..Fault::on(bridge, Cause::FramesDropped, frames)

@@ -22,7 +22,9 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
     Load {
         routers: subject.group.routers().count(),
         is_steered: Some(is_steered),
-        meter: subject.meter,
+        setup: subject.setup,
+        observed: subject.observed,
+        is_partial: false,
         frames,
         // The localnet ports get the request too, and then take most of its resubmits.
         node_request: traces.node_request.filter(|_| localnet.is_none()),

@@ -46,6 +46,8 @@ pub struct Gateway {
     nat_addresses: BTreeSet<IpAddr>,
     host_addresses: BTreeSet<IpAddr>,
     service_addresses: Arc<BTreeSet<IpAddr>>,
+    /// Whether the node is in local gateway mode, in which pods leave by the host.
+    pub(crate) is_local: bool,
 }
 
 impl Gateway {
@@ -63,6 +65,7 @@ impl Gateway {
             nat_addresses: BTreeSet::new(),
             host_addresses: BTreeSet::new(),
             service_addresses: Arc::default(),
+            is_local: false,
         }
     }
 
@@ -88,6 +91,19 @@ impl Gateway {
     pub fn with_service_addresses(mut self, addresses: Arc<BTreeSet<IpAddr>>) -> Self {
         self.service_addresses = addresses;
         self
+    }
+
+    /// Sets whether the node is in local gateway mode.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_local_mode(mut self, is_local: bool) -> Self {
+        self.is_local = is_local;
+        self
+    }
+
+    /// Whether no pod's traffic leaves by the router with this external port, so that its MAC bindings do not matter.
+    pub(crate) fn is_bypassed(&self, port: &str) -> bool {
+        self.is_local && self.routes.without_egress_ip.contains(port)
     }
 
     /// Whether an address is the external or load-balancer address of a Service, and no next hop. Unanswered requests

@@ -45,6 +45,8 @@ pub struct NextHops {
     hops: BTreeMap<IpAddr, NextHop>,
     /// The routes and policies without a working next hop, by their set of next hops.
     outages: BTreeMap<BTreeSet<IpAddr>, Outage>,
+    /// The external ports of the UDN routers without a policy. Each pod with an EgressIP gives such a router one.
+    pub(crate) without_egress_ip: BTreeSet<Arc<str>>,
 }
 
 /// One ECMP group, which may have a single member: the next hops of a router's equal routes, or of one policy.
@@ -78,6 +80,12 @@ impl NextHops {
         );
         let former = std::mem::take(self);
         for (router, port) in routers {
+            if router.network.is_some()
+                && router.policies.is_empty()
+                && *port != group.source.external_port
+            {
+                self.without_egress_ip.insert(Arc::clone(port));
+            }
             for choice in routes.choices(router) {
                 self.add(&choice, port, &nodes, now);
             }

@@ -44,7 +44,7 @@ const ONLY_OBSERVED: &str =
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Needs no agent. Begins with a verdict for each bridge: whether it needs steering, by OVN's meter and the resubmit limit.
+Needs no agent. Begins with a verdict for each bridge: whether it needs healing or steering, by OVN's meter and the resubmit limit.
 Exit code 1 if there is a finding. While the agent only observes, the fan-out is listed, and counts only if a reply or an announcement exceeds the limit.
 
 Examples:
@@ -265,6 +265,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
     };
     let mut control = source.control().await?;
     let (gates, meters) = (Gates::new(true, true)?, source.meters().await);
+    let status: AgentStatus = source.agent(Command::Status).await.unwrap_or_default();
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
         let observed = control.observe(group, &model).await?;
@@ -312,7 +313,8 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         }
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
         let mut subject = subject_of(source, group, model.rows()).await;
-        subject.meter = meters.of(group);
+        subject.setup = meters.of(group);
+        subject.observed = status.observed(&group.bridge);
         let (mut traces, mut node_faults) =
             bridge_faults(&subject, &observed.flows, no_flood.as_ref(), &mut control).await?;
         match trace_node_requests(&subject, &mut traces, &mut control).await {

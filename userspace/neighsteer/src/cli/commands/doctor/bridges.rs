@@ -3,8 +3,8 @@
 use super::{node_checks, report::Report};
 use crate::{
     agent::{
-        AgentConfig, Connection, NodeMode, chain, ebpf::drop_support::why_tc_cannot_drop,
-        model::Model,
+        AgentConfig, Connection, NodeMode, api::agent_status::AgentStatus, chain,
+        ebpf::drop_support::why_tc_cannot_drop, model::Model,
     },
     audit,
     cli::{client::node_checks::live_subject, commands::plural::count},
@@ -31,6 +31,7 @@ pub(super) async fn check(
     model: &Model,
     connection: &Connection,
     config: Option<&AgentConfig>,
+    agent: Option<&AgentStatus>,
     expected: Expected,
 ) {
     let topology = model.topology();
@@ -91,7 +92,10 @@ pub(super) async fn check(
         ) {
             Ok((flows, ports)) => {
                 check_steering(report, &check, group, &flows, expected);
-                let subject = live_subject(connection, group, model.rows()).await;
+                let mut subject = live_subject(connection, group, model.rows()).await;
+                if let Some(agent) = agent {
+                    subject.observed = agent.observed(&group.bridge);
+                }
                 let will_steer = expected.steering && !expected.is_running;
                 node_checks::check_bridge(
                     report,

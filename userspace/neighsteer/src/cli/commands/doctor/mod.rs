@@ -18,6 +18,7 @@ use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
         AgentConfig, Connection, HostConfig, NodeMode,
+        api::agent_status::AgentStatus,
         api::socket::{Command, ControlError, request_as},
         chain,
         model::Model,
@@ -68,7 +69,14 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
             is_running: !matches!(agent, Err(ControlError::Connect { .. })),
             install: settings.flows,
         };
-        let model = check_ovs_and_ovn(&mut report, config.as_ref(), &connection, expected).await;
+        let model = check_ovs_and_ovn(
+            &mut report,
+            config.as_ref(),
+            agent.as_ref().ok(),
+            &connection,
+            expected,
+        )
+        .await;
         let nodes = settings.node_config();
         let annotated = nodes::check(&mut report, &nodes, model.as_ref()).await;
         if let Some(model) = &model {
@@ -137,6 +145,7 @@ fn check_interfaces(report: &mut Report, host: &HostConfig) {
 async fn check_ovs_and_ovn(
     report: &mut Report,
     config: Option<&AgentConfig>,
+    agent: Option<&AgentStatus>,
     connection: &Connection,
     expected: Expected,
 ) -> Option<Model> {
@@ -153,7 +162,7 @@ async fn check_ovs_and_ovn(
     let model = check_databases(report, connection).await?;
     northd::check(report, connection, &model).await;
     node_checks::check_controller(report, connection).await;
-    bridges::check(report, &model, connection, config, expected).await;
+    bridges::check(report, &model, connection, config, agent, expected).await;
     table_sizes::check_bridges(report, connection, &model).await;
     if let Some(config) = config {
         mirror::check_release(report, &dry_run::mode(config, &model));

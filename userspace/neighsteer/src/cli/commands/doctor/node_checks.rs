@@ -81,7 +81,7 @@ pub(super) async fn check_bridge(
         }
     }
     let load = Load {
-        meter: needs::read(connection).await.of(&subject.group),
+        setup: needs::read(connection).await.of(&subject.group),
         ..load(subject, &traces)
     };
     let (check, need) = (format!("verdict on {bridge}"), load.need());

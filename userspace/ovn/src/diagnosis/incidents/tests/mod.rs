@@ -56,6 +56,7 @@ struct Segment {
     inventory: Option<Inventory>,
     records: Vec<(Listed, Record)>,
     mode: AgentMode,
+    is_local_gateway: bool,
     redirects: Vec<crate::steering::redirect::Redirect>,
     stalled: Millis,
     counted: u64,
@@ -110,6 +111,7 @@ impl Segment {
             mode: AgentMode::Steering {
                 limits_scans: false,
             },
+            is_local_gateway: false,
             redirects: Vec::new(),
             stalled: Millis(0),
             counted: 0,
@@ -223,7 +225,9 @@ impl Segment {
                 nodes: None,
             };
             let gateway = Gateway::of(&self.group).with_host_addresses(self.host_addresses.clone());
-            let gateway = gateway.with_routes(&self.next_hops);
+            let gateway = gateway
+                .with_routes(&self.next_hops)
+                .with_local_mode(self.is_local_gateway);
             let bindings = Bindings::from(&self.mirror).with_redirects(&self.redirects);
             let (bindings, now) = (Some(bindings), self.now);
             self.requests

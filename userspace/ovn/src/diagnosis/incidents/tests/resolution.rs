@@ -275,3 +275,79 @@ fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
         assert_eq!(segment.open().len(), open, "{:?}", segment.open());
     }
 }
+
+#[test]
+fn a_sweep_of_the_subnet_is_one_incident_from_its_first_address_to_its_last() {
+    for per_reading in [3, 5, 10, 40] {
+        let mut segment = Segment::new();
+        segment.mode = AgentMode::Observing;
+        let mut opened = Vec::new();
+        for reading in 0..40_u8 {
+            for batch in reading.saturating_sub(2)..=reading.min(7) {
+                for host in 1..=per_reading {
+                    segment.request([172, 18, 1 + batch, host].into(), 2);
+                }
+            }
+            let changes = segment.pass(1);
+            opened.extend(
+                changes
+                    .iter()
+                    .filter(|incident| !incident.is_over)
+                    .map(Incident::cause),
+            );
+        }
+        assert_eq!(opened, [Cause::Scan], "{per_reading}");
+    }
+}
+
+/// The `old-mac` incident after a next hop has sent these requests, replies and announcements from a new MAC.
+fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
+    segment.group.on_link = Arc::new(OnLink::new(segment.group.on_link.networks(), [ip(hop)]));
+    segment.learn(hop, A, 3);
+    segment.pass(2);
+    segment.send(ip(hop), B, Some("eth1"), frames);
+    let issue = segment.pass(4).remove(0).issue;
+    assert_eq!(issue.cause, Cause::OldMac);
+    issue
+}
+
+#[test]
+fn a_solicitation_that_ovn_ignores_is_not_blamed_on_the_mirror() {
+    let advice = old_mac(Segment::new(), "fd00:18::9", [1, 0, 0]).advice;
+    assert!(
+        advice.contains("OVN ignores") && !advice.contains("mirror"),
+        "{advice}"
+    );
+    assert!(
+        advice.contains("--heal") && !advice.contains("delete"),
+        "{advice}"
+    );
+}
+
+#[test]
+fn an_old_mac_cuts_off_no_network_in_local_gateway_mode_unless_the_host_has_it_too() {
+    for (is_local, of_host, is_cut_off) in [(false, B, true), (true, B, false), (true, A, true)] {
+        let mut segment = Segment::new();
+        segment.is_local_gateway = is_local;
+        segment.host.insert(ip(HOST), of_host);
+        let effect = old_mac(segment, HOST, [0, 0, 1]).effect;
+        assert_eq!(effect.contains("cut off"), is_cut_off, "{effect}");
+    }
+}
+
+#[test]
+fn in_local_gateway_mode_the_old_mac_of_a_udn_is_an_incident_only_with_an_egress_ip() {
+    for (without_egress_ip, incidents) in [(2, 0), (1, 1)] {
+        let mut segment = Segment::new();
+        segment.is_local_gateway = true;
+        let followers = segment.group.followers.iter().take(without_egress_ip);
+        segment.next_hops.without_egress_ip = followers
+            .map(|router| Arc::clone(&router.external_port))
+            .collect();
+        segment.learn(HOST, A, 3);
+        segment.pass(2);
+        segment.answer(HOST, B, 1);
+        segment.learn(HOST, B, 1);
+        assert_eq!(segment.pass(4).len(), incidents);
+    }
+}

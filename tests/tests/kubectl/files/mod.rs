@@ -1,5 +1,8 @@
 //! `check --from` judges nodes by their database files, as a must-gather, a sosreport or `kubectl cp` delivers them.
 
+mod partial;
+mod verdicts;
+
 use std::{
     fs,
     io::Write as _,
@@ -21,8 +24,8 @@ const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sample");
 const WORKER_1: &str = "ovnk_database_store/ovnkube-node-7xk2p";
 const WORKER_2: &str = "ovnk_database_store/ovnkube-node-b9q4d";
 const WORKER_3: &str = "ovnk_database_store/ovnkube-node-m5t8w";
-const DISAGREEMENT: &str = "routers disagree on the next hop 172.18.0.1: 02:aa:00:00:00:02 on 25 networks; \
-                            the older MAC 02:42:ac:12:00:01 on 21 networks";
+const DISAGREEMENT: &str =
+    "routers disagree on the next hop 172.18.0.1: 02:42:ac:12:00:01 on 21 networks (";
 const OVER: &str = "|00007|ofproto_dpif_xlate(handler1)|WARN|over 4096 resubmit actions on bridge br-int while processing";
 
 /// A folder with the unpacked databases of the sample.
@@ -47,6 +50,17 @@ impl Case {
         fs::write(path, content).unwrap();
     }
 
+    /// Writes both databases of a node into a folder, with texts replaced.
+    fn copy(&self, pod: &str, folder: &str, changes: &[(&str, &str)]) {
+        for database in ["nb", "sb"] {
+            let mut file = self.read(pod, database);
+            for (old, new) in changes {
+                file = replaced(&file, old, new);
+            }
+            self.write(&format!("{folder}/a_{database}db"), file);
+        }
+    }
+
     fn command(&self, program: impl AsRef<Path>, line: &str) -> Command {
         let mut command = Command::new(program.as_ref());
         command
@@ -64,30 +78,41 @@ impl Case {
 
 /// A database file with a text replaced in each record.
 fn replaced(file: &str, old: &str, new: &str) -> String {
-    let records = file.lines().skip(1).step_by(2).map(|record| {
-        let record = record.replace(old, new) + "\n";
-        let hash = String::from_iter(
-            Sha1::digest(&record)
-                .iter()
-                .map(|byte| format!("{byte:02x}")),
-        );
-        format!("OVSDB JSON {} {hash}\n{record}", record.len())
-    });
-    records.collect()
+    let records = file.lines().skip(1).step_by(2);
+    records
+        .map(|json| record(&json.replace(old, new)))
+        .collect()
+}
+
+fn record(json: &str) -> String {
+    let body = format!("{json}\n");
+    let hash: Vec<_> = Sha1::digest(&body)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    format!("OVSDB JSON {} {}\n{body}", body.len(), hash.concat())
 }
 
 #[test]
 fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit() {
     let case = Case::new();
     let texts = [
-        "worker-1 br-ex 5 no ~",
-        "worker-2 br-ex 46 yes ~",
-        "worker-3 br-ex 101 yes ~>4096 over",
-        "(an estimate)",
+        "worker-1 br-ex 5 nothing 5 ~",
+        "worker-2 br-ex 46 steer 0 ~",
+        "worker-3 br-ex 101 steer 0 >4096",
+        "is an estimate",
+        "02:aa:00:00:00:02 on 25 networks (",
         DISAGREEMENT,
-        "worker-1, worker-2, worker-3: whether br-ex is steered already",
+        "worker-2, worker-3: steer: ",
     ];
     case.check(SAMPLE).expect(1, &texts);
+    case.check(". -o wide").expect(
+        1,
+        &[
+            "worker-1, worker-2, worker-3: whether br-ex is steered already",
+            "only 25 of 46",
+        ],
+    );
     let report = case.check(&format!("{SAMPLE} -o json")).json();
     for (node, answer, errors) in [
         ("worker-1", "no", 0),
@@ -213,9 +238,12 @@ fn a_sosreport_adds_its_log_and_its_flows() {
     let mut xz = XzWriter::new(Vec::new(), XzOptions::with_preset(0)).unwrap();
     xz.write_all(&tar.into_inner().unwrap()).unwrap();
     let xz = xz.finish().unwrap();
-    case.write("sos.tar.xz", &xz);
+    case.write(
+        "sos.tar.xz",
+        [&xz[..], b"\nRemoving debug pod ...\n"].concat(),
+    );
     let texts = [
-        "worker-3 br-ex 101 steered - steered",
+        "worker-3 br-ex 101 steered - - -",
         "worker-3: 1 line \"over 4096 resubmit actions\" for ARP or NDP in sos.tar.xz/sosreport/var/log/",
         "the lines may be older than the verdict",
         "for other frames",
@@ -263,10 +291,10 @@ fn a_journals_lines_belong_to_the_host_that_they_name() {
 #[test]
 fn a_bundle_is_judged_like_the_databases() {
     let case = Case::new();
-    let bundle = include_bytes!("../bundles/format-1.tar.gz");
+    let bundle = include_bytes!("../../bundles/format-1.tar.gz");
     case.write("bundle.tar.gz", bundle);
     case.check("bundle.tar.gz")
-        .expect(0, &["worker-7 br-ex 3 steered - steered"]);
+        .expect(0, &["worker-7 br-ex 3 steered - - -"]);
     case.write("bundle.tar.gz", &bundle[..bundle.len() / 4]);
     case.check(".")
         .expect(1, &["of 3 nodes", "bundle.tar.gz: it is damaged"]);

@@ -1,0 +1,104 @@
+//! Partial input gives no all-clear, and files that are not needed change nothing.
+
+use super::{Case, OVER, WORKER_1, WORKER_3, replaced};
+
+const CLEAR: &str = "worker-1 br-ex 5 nothing";
+const UNKNOWN: &str = "worker-1 br-ex 5 unknown";
+
+#[test]
+fn a_northbound_file_with_fewer_routers_than_the_southbound_one_is_an_error() {
+    let case = Case::new();
+    case.copy(
+        WORKER_1,
+        "n",
+        &[("worker-1", "worker-3"), ("08bebfc0", "08bebfc2")],
+    );
+    case.write("n/a_sbdb", case.read(WORKER_3, "sb"));
+    case.check("n").expect(
+        1,
+        &[
+            "worker-3 br-ex 101 steer",
+            "northbound one has 5, the southbound one 101",
+        ],
+    );
+}
+
+#[test]
+fn a_damaged_or_missing_database_of_a_chosen_node_is_an_error() {
+    let case = Case::new();
+    case.write(&format!("{WORKER_1}_nbdb"), "");
+    case.check(". --node worker-1")
+        .expect(1, &[UNKNOWN, "<unread> - - unknown", "nbdb: it is empty"]);
+    case.check(&format!("{WORKER_1}_sbdb"))
+        .expect(1, &[UNKNOWN, "1 not judged"]);
+}
+
+#[test]
+fn a_node_does_not_hide_another_of_its_name() {
+    let case = Case::new();
+    case.copy(WORKER_1, "n/one", &[]);
+    case.copy(WORKER_1, "n/two", &[]);
+    case.check("n").expect(0, &[CLEAR]);
+    case.copy(WORKER_3, "n/two", &[("worker-3", "worker-1")]);
+    case.check("n").expect(
+        1,
+        &["two nodes have this name, in n/one/a_nbdb and n/two/a_nbdb"],
+    );
+}
+
+#[test]
+fn unrelated_files_and_a_lost_last_record_change_nothing_but_a_listed_node_without_files_does() {
+    let case = Case::new();
+    let north = case.read(WORKER_1, "nb");
+    case.copy(WORKER_1, "n/network_logs", &[]);
+    case.write(
+        "n/network_logs/a_nbdb",
+        format!("{north}OVSDB JSON 900 0\n{{\"Logerror: unexpected EOF\n"),
+    );
+    case.write("n/network_logs/a_nbdb.tmp", &north[..25_000]);
+    case.write("n/network_logs/conf.db", &north[..100]);
+    case.write("n/insights/report.tar.gz", "");
+    case.write("n/etc/usb.db", "text");
+    let nodes = "n/cluster-scoped-resources/core/nodes";
+    case.write(&format!("{nodes}/worker-1.yaml"), "kind: Node");
+    case.write(
+        &format!("{nodes}/win.yaml"),
+        "    kubernetes.io/os: windows\n",
+    );
+    case.check("n").expect(0, &[CLEAR]);
+    case.write(&format!("{nodes}/worker-9.yaml"), "kind: Node");
+    case.check("n").expect(1, &[CLEAR, "worker-9 - - unknown"]);
+}
+
+#[test]
+fn an_obfuscated_file_and_the_end_of_a_file_are_named_as_such() {
+    let case = Case::new();
+    let north = case.read(WORKER_1, "nb");
+    case.write(
+        "n/a_nbdb",
+        north.replace("172.18.0.3", "x-ipv4-0000000001-x"),
+    );
+    case.check("n")
+        .expect(2, &["it is obfuscated", "on the original"]);
+    case.write("n/a_nbdb", &north[25_000..]);
+    case.check("n").expect(2, &["only the end of a database"]);
+}
+
+#[test]
+fn a_database_and_a_log_in_utf_16_are_read_and_the_verdict_does_not_contradict_the_log() {
+    let case = Case::new();
+    let utf16 = |text: String| -> Vec<u8> {
+        format!("\u{feff}{text}")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect()
+    };
+    case.copy(WORKER_1, "n", &[]);
+    case.write(
+        "n/a_nbdb",
+        utf16(replaced(&case.read(WORKER_1, "nb"), "layer3", "läyer3")),
+    );
+    case.check("n").expect(0, &[CLEAR]);
+    case.write("n/log", utf16(format!("2026{OVER} arp,in_port=1\r\n")));
+    case.check("n").expect(1, &[UNKNOWN, "1 line \"over 4096"]);
+}

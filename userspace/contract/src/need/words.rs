@@ -1,0 +1,166 @@
+//! The verdict in words.
+
+use super::{Answer, Cost, LIMIT, Limit, Load, Meter, Step};
+use crate::List;
+
+impl Load {
+    pub(super) fn summary(&self, answer: Answer, room: Option<usize>) -> String {
+        let room = match room {
+            None => String::new(),
+            Some(0) => ": it has no room for another network".to_owned(),
+            Some(1) => ": it has room for one more network".to_owned(),
+            Some(more) => format!(": it has room for about {more} more networks"),
+        };
+        let unless = match self.is_steered {
+            None => ", unless it is steered already",
+            Some(_) => "",
+        };
+        match (answer, self.frames.map(Cost::limit)) {
+            (Answer::Yes, _) => format!("needs steering{unless}"),
+            (Answer::Soon, _) => format!("needs steering soon{unless}{room}"),
+            (Answer::No, _) if self.step(answer) == Step::Heal => self.healing_summary(),
+            (Answer::No, _) => format!("does not need steering{room}"),
+            (Answer::NoCure, _) => {
+                "is over the resubmit limit, and steering does not cure that".to_owned()
+            }
+            (Answer::Steered, Some(Limit::Over)) => {
+                "is steered, but over the resubmit limit".to_owned()
+            }
+            (Answer::Steered, Some(Limit::Near)) => {
+                "is steered, but near the resubmit limit".to_owned()
+            }
+            (Answer::Steered, _) => "is steered".to_owned(),
+            (Answer::Unknown, _) => "cannot be judged".to_owned(),
+        }
+    }
+
+    fn healing_summary(&self) -> String {
+        match self.addresses_at_once() {
+            _ if self.setup.is_local_gateway => {
+                "needs healing if pods use an EgressIP or an external gateway".to_owned()
+            }
+            Some(addresses) if !self.observed.stale_macs && !self.observed.meter_loss => format!(
+                "needs healing if {} or more addresses move at once, and steering if many do",
+                addresses + 1
+            ),
+            _ => "needs healing: gateway routers have missed a neighbour's MAC".to_owned(),
+        }
+    }
+
+    pub(super) fn reasons(&self) -> List<String> {
+        let mut reasons = Vec::new();
+        if self.is_partial {
+            reasons.push("its files are incomplete, or contradict each other".to_owned());
+        }
+        if !self.is_steered() {
+            if self.observed.meter_loss {
+                reasons.push("OVN's meter has already caused an incident on this node".to_owned());
+            }
+            reasons.push(self.meter_reason());
+            if self.setup.is_local_gateway {
+                reasons.push(
+                    "in local gateway mode pods leave by the host, so only traffic of an EgressIP or to an external \
+                     gateway needs the routers' MAC bindings".to_owned(),
+                );
+            }
+        }
+        reasons.push(
+            self.request_reason()
+                .unwrap_or_else(|| self.frames_reason()),
+        );
+        if self.observed.resubmit_limit {
+            reasons.push("ARP or NDP has exceeded the resubmit limit before: `neighsteer audit` shows which frame does now".to_owned());
+        }
+        List(reasons)
+    }
+
+    fn meter_reason(&self) -> String {
+        let Self { routers, setup, .. } = *self;
+        let rate = match setup.meter {
+            Meter::NotRead => return "OVN's meter was not checked".to_owned(),
+            Meter::Unlimited => return "no meter of OVN limits announcements".to_owned(),
+            Meter::Packets { rate, .. } => rate,
+        };
+        let mut meter = format!("OVN's meter of {rate} packets a second");
+        if setup.is_meter_assumed {
+            meter += " (assumed: OVN-Kubernetes' rate)";
+        }
+        let family = if setup.is_meter_for_ipv6 {
+            "IPv6"
+        } else {
+            "IPv4"
+        };
+        if let Some(addresses @ 1..) = self.addresses_at_once() {
+            let noun = if addresses == 1 {
+                "address"
+            } else {
+                "addresses"
+            };
+            return format!(
+                "{meter} counts an announcement once for each gateway router, so at most {addresses} {family} {noun} can move at once"
+            );
+        }
+        let capacity = setup.meter.capacity().unwrap_or_default();
+        let limit = format!(
+            "{meter} lets only {capacity} of {routers} gateway routers follow one announcement"
+        );
+        if setup.is_local_gateway {
+            return limit;
+        }
+        let missed = routers.saturating_sub(capacity);
+        format!(
+            "{limit}: after a failover, the pods of {missed} network{} send to the old MAC, and first {family} \
+             connections to new hosts can wait 1 to 2 s",
+            if missed == 1 { "" } else { "s" }
+        )
+    }
+
+    fn takes(&self, cost: Cost) -> String {
+        let resubmits = cost.resubmits;
+        match (cost.limit(), self.is_estimate) {
+            (Limit::Over, false) => format!("needs more than {LIMIT} resubmits"),
+            (Limit::Over, true) => format!("needs more than {LIMIT} resubmits (an estimate)"),
+            (_, false) => format!("takes up to {resubmits} of {LIMIT} resubmits"),
+            (_, true) => format!("takes about {resubmits} of {LIMIT} resubmits (an estimate)"),
+        }
+    }
+
+    fn frames_reason(&self) -> String {
+        let Some(cost) = self.frames else {
+            return "resubmits were not checked: no frame was traced".to_owned();
+        };
+        let takes = format!("a frame for the gateway routers {}", self.takes(cost));
+        match (cost.limit(), &self.localnet_advice) {
+            (Limit::Over | Limit::Near, Some(advice)) => format!("{takes}; {advice}"),
+            (Limit::Over, None) => format!(
+                "{takes}: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", and the last routers miss the frame{}",
+                if self.setup.is_local_gateway {
+                    ""
+                } else {
+                    ", so their pods may not reach its sender"
+                }
+            ),
+            _ if cost.room.is_some() => takes,
+            _ if self.is_steered() => format!("{takes}, for any number of networks"),
+            _ => format!("{takes}, but the traced frames do not reach the routers"),
+        }
+    }
+
+    /// The reason about a request for the node's address, if that is the frame that limits the bridge.
+    fn request_reason(&self) -> Option<String> {
+        let cost = self.node_request?;
+        let frames = self.frames?;
+        if frames.limit() == Limit::Over || frames.resubmits >= cost.resubmits {
+            return None;
+        }
+        let takes = format!("a request for the node's address {}", self.takes(cost));
+        match cost.limit() {
+            Limit::Over => Some(format!(
+                "{takes}, because every router answers it: ovs-vswitchd logs \"over {LIMIT} resubmit actions\", but the first \
+                 answers still leave, so pods lose no packet by that"
+            )),
+            _ if self.is_steered() || frames.room.is_none() => None,
+            _ => Some(takes),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What the files show of one node, and whether that is all of it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
+
+use neighsteer_contract::need::Observed;
+
+use super::{northbound::Routers, southbound::Bindings};
+use crate::text::Text;
+
+/// The most notes of one node.
+const MAX_NOTES: usize = 20;
+
+/// The file that a node's rows are from.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) path: PathBuf,
+    /// The time of the last change, ms since the epoch.
+    pub(crate) at_ms: Option<i64>,
+    pub(crate) is_cut_off: bool,
+}
+
+/// What the files show of one node.
+#[derive(Default)]
+pub(crate) struct Node {
+    pub(crate) routers: Option<(Source, Routers)>,
+    pub(crate) bindings: Option<(Source, Bindings)>,
+    /// Whether each bridge is steered, if there is a dump of its flows.
+    pub(crate) steered: BTreeMap<String, bool>,
+    pub(crate) notes: BTreeSet<Text>,
+    /// What the agent in a bundle has seen go wrong, by bridge.
+    pub(crate) observed: BTreeMap<String, Observed>,
+    /// The files of two different nodes with this name.
+    pub(super) namesakes: Option<[PathBuf; 2]>,
+}
+
+impl Node {
+    pub(super) fn add_note(&mut self, note: impl AsRef<str>) {
+        if self.notes.len() < MAX_NOTES {
+            self.notes.insert(Text::new(note));
+        }
+    }
+
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &Source> {
+        let northbound = self.routers.iter().map(|(source, _)| source);
+        northbound.chain(self.bindings.iter().map(|(source, _)| source))
+    }
+
+    /// Why the files are not those of one whole node.
+    pub(crate) fn gap(&self) -> Option<String> {
+        let of_two_nodes = |one: &PathBuf, other: &PathBuf| {
+            format!(
+                "two nodes have this name, in {} and {}: check their files separately",
+                one.display(),
+                other.display()
+            )
+        };
+        if let Some([one, other]) = &self.namesakes {
+            return Some(of_two_nodes(one, other));
+        }
+        let (Some((north, routers)), Some((south, bindings))) = (&self.routers, &self.bindings)
+        else {
+            let missing = match (&self.routers, &self.bindings) {
+                (Some(_), _) => "MAC bindings are not checked: no southbound database was read",
+                (_, Some(_)) => {
+                    "the meter and the gateway mode are not known: no northbound database was read"
+                }
+                _ => "the must-gather lists this node, but no database of it was read",
+            };
+            return Some(missing.to_owned());
+        };
+        if !bindings.mappings.is_empty() && !bindings.mappings.contains_key(&routers.chassis) {
+            return Some(of_two_nodes(&north.path, &south.path));
+        }
+        // A lost last record may have added or deleted one router.
+        let tolerated = usize::from(north.is_cut_off || south.is_cut_off);
+        if routers
+            .stems()
+            .symmetric_difference(&bindings.routers.stems())
+            .count()
+            <= tolerated
+        {
+            return None;
+        }
+        Some(format!(
+            "its databases disagree on the gateway routers: the northbound one has {}, the southbound one {}; copy both \
+             again, and check that ovn-northd runs",
+            routers.stems().len(),
+            bindings.routers.stems().len()
+        ))
+    }
+
+    /// Adds what another file shows of this node. Of two copies of a database, the newer one counts.
+    pub(super) fn merge(&mut self, other: Self) {
+        if let (Some((one, kept)), Some((another, new))) = (&self.routers, &other.routers)
+            && (kept.chassis != new.chassis
+                || one.at_ms == another.at_ms && kept.stems() != new.stems())
+        {
+            let mut paths = [one.path.clone(), another.path.clone()];
+            paths.sort();
+            self.namesakes = Some(paths);
+        }
+        let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
+        if newest(&other) >= newest(self) {
+            self.steered.extend(other.steered);
+            self.observed.extend(other.observed);
+        }
+        other.notes.iter().for_each(|note| self.add_note(&**note));
+        let older = [
+            keep_newer(&mut self.routers, other.routers),
+            keep_newer(&mut self.bindings, other.bindings),
+        ];
+        for path in older.into_iter().flatten() {
+            self.add_note(format!(
+                "{} is ignored: another copy is newer",
+                path.display()
+            ));
+        }
+    }
+}
+
+/// Returns the path of the copy that is dropped, unless both are of the same time.
+fn keep_newer<T>(
+    kept: &mut Option<(Source, T)>,
+    mut other: Option<(Source, T)>,
+) -> Option<PathBuf> {
+    let time = |copy: &Option<(Source, T)>| copy.as_ref().map(|(source, _)| source.at_ms);
+    if time(&other) > time(kept) {
+        std::mem::swap(kept, &mut other);
+    }
+    let is_older = time(&other) < time(kept);
+    other.filter(|_| is_older).map(|(source, _)| source.path)
+}
