@@ -265,7 +265,7 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
         0,
         "steering on br-ex1",
     );
-    prints(&rig, &["status"], 0, "mirror br-ex1");
+    prints(&rig, &["status", "--details"], 0, "mirror br-ex1");
 
     agent.kill().unwrap();
     let theirs = ["cookie=0xdeff105,priority=1,actions=NORMAL"];

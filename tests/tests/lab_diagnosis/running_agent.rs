@@ -73,7 +73,7 @@ fn status_and_cleanup_count_the_flows_that_they_say() {
             .count()
     };
     let steering = listed(COOKIE) / 2;
-    let status = plain(&rig, "status");
+    let status = plain(&rig, "status --details");
     let words = format!(
         " {steering} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl lists a lasting flow twice)"
     );

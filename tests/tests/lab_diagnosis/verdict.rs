@@ -1,6 +1,9 @@
 //! The verdict, against what one announcement and ordinary requests really do to a node.
 
-use std::{net::IpAddr, ops::Range, time::Duration};
+use std::{
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
 
 use neighsteer_tests::{
     browser::Browser,
@@ -80,41 +83,130 @@ fn the_predicted_room_is_right_if_flows_flood() {
     the_predicted_networks_fit_and_no_more(Release::V1_3);
 }
 
-/// Gives each router a row for the gateway, announces another MAC once, and counts the routers that follow.
-fn followers_of_one_announcement(lab: &Lab) -> u64 {
-    let (ip, old) = (GATEWAY_IPV4.to_string(), GATEWAY_MAC.to_string());
+/// The packets that have reached OVN's meters.
+fn metered(lab: &Lab) -> u64 {
+    let stats = lab
+        .ofctl_on("br-int", &["-O", "OpenFlow15", "meter-stats"], &[])
+        .unwrap();
+    let counts = stats
+        .split_whitespace()
+        .filter_map(|word| word.strip_prefix("packet_in_count:"));
+    counts.map(|count| count.parse::<u64>().unwrap()).sum()
+}
+
+/// Gives each router a row for each of so many addresses, and announces another MAC once for each. Returns how many
+/// packets the meter may have regained meanwhile, or what has disturbed the trial.
+fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
+    let ips: Vec<_> = (1..=addresses)
+        .map(|host| Ipv4Addr::new(172, 18, addresses, host))
+        .collect();
     lab.clear_mac_bindings().unwrap();
     for network in lab.networks() {
-        lab.insert_mac_binding(network, &ip, &old, now_ms())
-            .unwrap();
+        for ip in &ips {
+            lab.insert_mac_binding(network, &ip.to_string(), &GATEWAY_MAC.to_string(), now_ms())
+                .unwrap();
+        }
     }
     lab.sync().unwrap();
-    control_plane::wait_for_refill();
-    send(lab, &[arp_announcement(NEW_MAC, GATEWAY_IPV4)]);
+    let frames: Vec<_> = ips
+        .iter()
+        .map(|ip| arp_announcement(NEW_MAC, *ip))
+        .collect();
+    let before = eventually("a full meter", || {
+        let before = metered(lab);
+        control_plane::wait_for_refill();
+        if metered(lab) == before {
+            Ok(before)
+        } else {
+            Err("frames use it")
+        }
+    });
+    let began = Instant::now();
+    lab.send_from_outside(&frames, Duration::ZERO).unwrap();
+    lab.sync_datapath().unwrap();
+    let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap();
+    let regained = (rate * elapsed_ms).div_ceil(1_000);
+    let copies = (lab.networks().count() * frames.len()) as u64;
+    // After v1.3, the default network's router gets a second copy.
+    if metered(lab) > before + copies + u64::from(addresses) {
+        // New routers announce themselves for half a minute.
+        Err("other frames have used the meter")
+    } else if addresses > 1 && (rate..=rate + regained).contains(&copies) {
+        Err("the machine has stalled between the announcements")
+    } else {
+        Ok(regained)
+    }
+}
+
+/// Moves so many addresses, and compares the rows that follow with the verdict. Returns whether all have followed.
+fn all_follow(lab: &Lab, addresses: u8, need: &Value) -> bool {
+    let [routers, rate, at_once] =
+        ["routers", "meter_rate", "addresses_at_once"].map(|field| need[field].as_u64().unwrap());
+    let regained = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
+        announce(lab, addresses, rate)
+    })
+    .unwrap();
     let mut last = None;
-    eventually("rows that no longer change", || {
+    let followed = eventually("rows that no longer change", || {
         // ovn-controller delays each row that it learns from a broadcast at random, and shows no queue.
         control_plane::wait_for_refill();
         lab.sync().unwrap();
-        let rows = lab.mac_bindings(IpAddr::V4(GATEWAY_IPV4)).unwrap();
-        let new = rows.iter().filter(|row| row.mac != old).count() as u64;
+        let rows = lab.all_mac_bindings().unwrap();
+        let new = rows
+            .iter()
+            .filter(|row| row.mac == NEW_MAC.to_string())
+            .count() as u64;
         let is_settled = last.replace(new) == Some(new);
         is_settled.then_some(new).ok_or(new)
-    })
+    });
+    let rows = routers * u64::from(addresses);
+    let result = format!("{routers} routers, {addresses} addresses: {followed} of {rows} rows");
+    println!("{result}");
+    assert!(
+        (rate.min(rows)..=rate + regained).contains(&followed),
+        "{result}"
+    );
+    assert_eq!(
+        followed == rows,
+        u64::from(addresses) <= at_once,
+        "{result}"
+    );
+    followed == rows
 }
 
-/// The count of the first trial with the expected result. For half a minute, new routers announce themselves, and use
-/// up the meter in a trial that meets them.
-fn followers_in(lab: &Lab, expected: Range<u64>) -> u64 {
-    let what = format!("{expected:?} routers to follow");
-    wait_until(Duration::from_secs(90), what, || {
-        let followers = followers_of_one_announcement(lab);
-        expected
-            .contains(&followers)
-            .then_some(followers)
-            .ok_or(followers)
-    })
-    .unwrap()
+#[test]
+fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss() {
+    let rig = node(Release::V1_3, 17);
+    let need = verdict(&rig)["need"].clone();
+    assert_eq!(need["step"], "heal", "{need}");
+    assert!(all_follow(&rig.lab, 1, &need));
+    assert!(!all_follow(&rig.lab, 2, &need));
+    let agent = rig.agent(&[]);
+    let wait_for = |answer| {
+        rig.wait_for_status(answer, |status| {
+            (status["need"][BRIDGE]["answer"] == answer).then_some(())
+        })
+    };
+    wait_for("no");
+    assert!(!all_follow(&rig.lab, 16, &need));
+    wait_for("yes");
+    for name in ["audit", "doctor"] {
+        let mut command = rig.command(&[name]);
+        command.env("NEIGHSTEER_STATE_DIR", rig.lab.state_directory());
+        let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(
+            text.contains("needs steering") && text.contains("already caused"),
+            "{text}"
+        );
+    }
+    let log = agent.log();
+    assert!(
+        log.lines()
+            .next()
+            .unwrap()
+            .contains(env!("CARGO_PKG_VERSION")),
+        "{log}"
+    );
 }
 
 fn send(lab: &Lab, frames: &[Vec<u8>]) {
@@ -139,15 +231,12 @@ fn the_verdict_agrees_with_an_experiment(release: Release, usual: &str) {
         let rig = node(release, udns);
         let verdict = verdict(&rig);
         let (need, text) = (&verdict["need"], verdict["description"].as_str().unwrap());
-        // The meter regains a packet every 40 ms, also while a busy machine translates the frame.
-        let predicted = need["routers_within_meter"].as_u64().unwrap();
-        let followers = followers_in(&rig.lab, predicted..predicted + 3);
-        let is_logged = logs_limit_after_requests(&rig.lab);
-        let routers = u64::from(udns) + 1;
-        println!(
-            "{release}, {udns} UDNs: {followers} of {routers} follow; logged: {is_logged}; {verdict}"
+        assert_eq!(
+            need["answer"] == "yes",
+            !all_follow(&rig.lab, 1, need),
+            "{text}"
         );
-        assert_eq!(need["answer"] == "yes", followers < routers, "{text}");
+        let is_logged = logs_limit_after_requests(&rig.lab);
         assert_eq!(text.contains(LOGGED), is_logged, "{text}");
     }
 }
@@ -168,7 +257,7 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     control_plane::set(&rig.lab, 4).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
-    followers_in(&rig.lab, 4..5);
+    assert!(!all_follow(&rig.lab, 1, &verdict["need"]));
     let words = verdict["description"].as_str().unwrap();
     assert!(words.contains("only 4 of 6 gateway routers"), "{words}");
 
@@ -178,7 +267,9 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     });
     let status = rig.query(&["status"]).output().unwrap();
     for output in [status, rig.run(&["doctor"])] {
-        let text = String::from_utf8(output.stdout).unwrap();
+        let text = String::from_utf8(output.stdout)
+            .unwrap()
+            .replace("\n  ", "; ");
         let reasons = words.strip_prefix("br-ex ").unwrap();
         let advice = format!("{reasons}; to do: start the agent with --steer");
         assert!(text.contains(&advice), "{text}");

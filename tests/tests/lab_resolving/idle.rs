@@ -204,7 +204,7 @@ fn status_and_doctor_warn_of_no_probes_in_the_default_mode() {
     let _agent = rig.steering_agent();
     let mode = &rig.status()["mirror"]["br-ex"]["mode"];
     assert_eq!([&mode["setting"], &mode["in_use"]], ["auto", "asked"]);
-    let status = rig.query(&["status"]).output().unwrap().stdout;
+    let status = rig.query(&["status", "--details"]).output().unwrap().stdout;
     let doctor = rig.run(&[&["doctor"], &STEER[..]].concat()).stdout;
     for (text, line) in [(status, "mirror br-ex: "), (doctor, "mirror on br-ex: ")] {
         let text = String::from_utf8(text).unwrap();

@@ -268,7 +268,7 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     let text = format!("packets to {} go to {B} instead of {A}", HOSTS[0]);
     wait_for_text(
         &rig,
-        &["status"],
+        &["status", "--details"],
         &format!("redirect br-ex: {text}"),
         announce,
     );

@@ -28,7 +28,9 @@ fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
 
 /// Checks what the commands print on the node, and `why` and `bindings` for its bundle too.
 fn expect_reports(rig: &Rig, lookup: &str, binding: &str, rows: &str) {
-    expect(0, &[lookup], || rig.query(&["status"]).output().unwrap());
+    expect(0, &[lookup], || {
+        rig.query(&["status", "--details"]).output().unwrap()
+    });
     let check = format!("ok      shared lookup on br-ex: {lookup}");
     expect(0, &[&check], || rig.run(&["doctor", STEER[0], STEER[1]]));
     expect(0, &["no findings"], || rig.run(&["audit"]));

@@ -87,7 +87,10 @@ fn a_foreign_flow_that_hides_the_lookup_is_reported_and_followers_resolve_on_dem
 
     let lookup = rig.wait_for_lookup(BRIDGE, "unavailable");
     let reason = lookup["reason"].as_str().unwrap();
-    for mut command in [rig.query(&["status"]), rig.command(&["doctor", "--steer"])] {
+    for mut command in [
+        rig.query(&["status", "--details"]),
+        rig.command(&["doctor", "--steer"]),
+    ] {
         let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
         let words: Vec<_> = text.split_whitespace().collect();
         assert!(words.join(" ").contains(reason), "{reason}: {text}");

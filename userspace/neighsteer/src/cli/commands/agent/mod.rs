@@ -46,6 +46,12 @@ pub(crate) async fn run(
     if let Some(detail) = args.dry_run {
         return dry_run::dry_run(&config, detail, output).await;
     }
+    tracing::info!(
+        version = %env!("CARGO_PKG_VERSION"),
+        mode = %config.connection.host.mode,
+        steer = config.gates.steering(),
+        "starting neighsteer"
+    );
     process::run(config, args.settings.wait_for_lock, command).await?;
     Ok(Finding::Clean)
 }

@@ -1,13 +1,16 @@
 //! `neighsteer status`: the state of the running agent.
 
 pub(crate) mod nodes;
-mod resubmits;
+mod summary;
 
 use std::io;
 
 use clap::ValueEnum as _;
 use neighsteer_contract::status::shared_lookup_warning;
-use neighsteer_ovn::shared_lookup::{self, State};
+use neighsteer_ovn::{
+    node_checks::Fault,
+    shared_lookup::{self, State},
+};
 
 use super::plural::count;
 use crate::{
@@ -16,7 +19,7 @@ use crate::{
         api::{
             agent_status::{AgentStatus, DatapathStatus},
             problems::problems,
-            socket::{Command, request_as},
+            socket::{Command, IncidentsAnswer, request_as},
         },
         steering::{BridgeSteering, lasting::Lasting},
     },
@@ -29,21 +32,24 @@ use crate::{
     mirror,
     plan::COOKIE,
     redirect,
-    scans::RATE,
-    topology::UplinkPath,
 };
 
 /// The flags of `neighsteer status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
+The output begins with OK, WARNING or NOT OK.
 The exit code is 1 if a problem of the agent or an incident is listed, and 2 if no agent answers.
 
 Examples:
   neighsteer status
+  neighsteer status --details
   neighsteer status --output json | jq .mirror")]
 pub struct StatusArgs {
     #[command(flatten)]
     state: StateArgs,
+    /// Also print the flows, the mirror's rows, the verdict's reasons and all incidents
+    #[arg(long)]
+    details: bool,
 }
 
 /// Prints the agent's status; [`Finding::Found`] if there is a problem.
@@ -53,14 +59,24 @@ pub(crate) async fn run(args: &StatusArgs, output: &mut Output<'_>) -> anyhow::R
     let problems = problems(&status);
     // An older agent's status has no `problems`.
     status.set("problems", serde_json::to_value(&problems)?);
+    let mut incidents = IncidentsAnswer::default();
+    if !output.is_json() {
+        // An agent on the host of a DPU has no incidents.
+        incidents = request_as(&args.state.state_dir, Command::Incidents)
+            .await
+            .unwrap_or_default();
+    }
+    let starting = incidents
+        .not_seen
+        .values()
+        .filter(|note| note.contains(Fault::STARTUP_ADVICE));
+    let starting: Vec<_> = starting.map(|note| &**note).collect();
     output.report(&status, |output| {
-        print(&status, output)?;
-        output.lines("", resubmits::verdicts(&status))?;
-        output.lines("", resubmits::lines(&status))?;
-        let (incidents, others): (Vec<_>, Vec<_>) =
-            problems.iter().partition(|problem| problem.is_incident);
-        output.lines("problem: ", others)?;
-        output.lines("incident: ", incidents)
+        output.lines("", summary::lines(&status, &starting, args.details))?;
+        if args.details {
+            print_details(&status, output)?;
+        }
+        Ok(())
     })?;
     Ok(Finding::if_any(!problems.is_empty()))
 }
@@ -92,8 +108,7 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     words.to_owned()
 }
 
-fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
-    writeln!(output, "{} is {}", heading(status), activity(status))?;
+fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
     for group in &status.groups {
         let followers = count(group.followers.len(), "follower");
         let ports = count(group.external_ingress_ports.len(), "external-ingress port");
@@ -103,13 +118,6 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
             output,
             "bridge {bridge} ({mac}): source {source}, {followers}, {ports}, host on port {host}"
         )?;
-        output.lines(&format!("uplink of {bridge}: "), &group.uplink_path)?;
-        let level = match group.not_counted.as_deref() {
-            Some(UplinkPath::DPDK) => "note",
-            _ => "warning",
-        };
-        let not_counted = format!("{level}: frames of {bridge} are not counted: ");
-        output.lines(&not_counted, &group.not_counted)?;
     }
     output.lines("", status.datapath.iter().filter_map(datapath_line))?;
     let lasting = status.lasting_flows.as_ref();
@@ -121,28 +129,14 @@ fn print(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()> {
     }
     for (bridge, mirror) in &status.mirror {
         output.lines(&format!("mirror {bridge}: "), mirror_lines(mirror))?;
-        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
-            writeln!(
-                output,
-                "warning: bridge {bridge}: {warning}; to do: use --mirror auto"
-            )?;
-        }
     }
     for (bridge, lookup) in status.shared_lookup.iter().flatten() {
-        let text = describe_lookup(lookup);
-        match lookup.state {
-            State::Unavailable => writeln!(output, "warning: bridge {bridge}: {text}")?,
-            _ => writeln!(output, "mirror {bridge}: {text}")?,
+        if lookup.state != State::Unavailable {
+            writeln!(output, "mirror {bridge}: {}", describe_lookup(lookup))?;
         }
     }
     for (bridge, redirects) in &status.redirects {
         output.lines(&format!("redirect {bridge}: "), redirect_lines(redirects))?;
-    }
-    for router in &status.limited_routers {
-        writeln!(
-            output,
-            "limited: {router} has sent too many unanswered ARP requests, and may send {RATE} a second"
-        )?;
     }
     output.lines("", nodes::lines(status))?;
     if status.bad_bindings > 0 {
@@ -321,9 +315,8 @@ mod tests {
             "mirror": { "br-ex": { "source": "GR_a", "bindings": 1, "followers": 1, "rows": 2 } },
         }));
         assert_eq!(
-            printed(|output| print(&status, output)),
+            printed(|output| print_details(&status, output)),
             "\
-agent 1.0.0 on a (pid 7) is steering and mirroring
 bridge br-ex (02:00:00:00:00:01): source GR_a, 1 follower, 1 external-ingress port, host on port LOCAL
 steering br-ex: 2 steering flows with the cookie 0x6e65696768737472 (without fallback flows; ovs-ofctl lists a lasting flow twice), 1 no-flood port
 steering br-ex: no other program has removed these flows in the past minute
@@ -337,7 +330,8 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
         for state in ["active", "starting", "off", "unavailable"] {
             let lookup = json!({ "state": state, "reason": "no table" });
             let status = read(json!({ "shared_lookup": { "br-ex": lookup } }));
-            let text = printed(|output| print(&status, output));
+            let text = summary::lines(&status, &[], true).join("\n")
+                + &printed(|output| print_details(&status, output));
             assert!(text.contains("no table"), "{text}");
             for words in ["warning: ", "may wait a second"] {
                 assert_eq!(text.contains(words), state == "unavailable", "{text}");

@@ -1,0 +1,212 @@
+//! The first screen of `status`: one word for the node, what is wrong, and what to do.
+
+use neighsteer_contract::need::{Answer, Need, Step};
+use neighsteer_ovn::shared_lookup::State;
+
+use super::{activity, describe_lookup, heading};
+use crate::{
+    agent::api::{agent_status::AgentStatus, problems::problems},
+    plural::count,
+    scans::RATE,
+    topology::UplinkPath,
+};
+
+/// The most incidents that are listed without `--details`.
+const MAX_INCIDENTS: usize = 4;
+
+/// `starting` has the faults that are no incident yet, because ovnkube-node is starting.
+pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) -> Vec<String> {
+    let faults = faults(status, has_details);
+    let mut warnings = warnings(status);
+    warnings.extend(starting.iter().map(|fault| format!("warning: {fault}")));
+    let word = if !faults.is_empty() {
+        "NOT OK"
+    } else if !warnings.is_empty() {
+        "WARNING"
+    } else {
+        "OK"
+    };
+    let mut lines = vec![format!(
+        "{word}: {} is {}",
+        heading(status),
+        activity(status)
+    )];
+    lines.extend(faults);
+    lines.extend(warnings);
+    for (bridge, need) in status.need.iter().flatten() {
+        if need.answer != Answer::Yes {
+            lines.push(format!("verdict: {bridge} {}", need.summary));
+            lines.extend(explanation(status, need, has_details));
+        }
+    }
+    for group in &status.groups {
+        let bridge = &group.bridge;
+        let networks = count(group.followers.len() + 1, "network");
+        let uplink = group
+            .uplink_path
+            .as_ref()
+            .or(group.external_ingress_ports.first());
+        lines.push(format!(
+            "bridge {bridge}: {networks}, uplink {}",
+            uplink.map_or("unknown", String::as_str)
+        ));
+        if let Some(reason @ UplinkPath::DPDK) = group.not_counted.as_deref() {
+            lines.push(format!(
+                "note: frames of {bridge} are not counted: {reason}"
+            ));
+        }
+    }
+    if !has_details && !status.skipped.is_empty() {
+        lines.push(format!(
+            "left out: {}; see --details",
+            count(status.skipped.len(), "object")
+        ));
+    }
+    lines
+}
+
+fn faults(status: &AgentStatus, has_details: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut has_advice = !status.incidents.is_empty();
+    for problem in problems(status)
+        .iter()
+        .filter(|problem| !problem.is_incident)
+    {
+        lines.push(format!("problem: {}", problem.found));
+        let advice = problem.advice.as_deref();
+        lines.extend(advice.map(|advice| format!("  to do: {advice}")));
+        has_advice |= advice.is_some();
+    }
+    if !lines.is_empty() && !has_advice {
+        lines.push(
+            "  to do: run `neighsteer doctor`, which checks each daemon and bridge".to_owned(),
+        );
+    }
+    let listed = if has_details {
+        usize::MAX
+    } else {
+        MAX_INCIDENTS
+    };
+    for incident in status.incidents.iter().take(listed) {
+        let issue = &incident.issue;
+        lines.push(format!("incident: {} ({})", issue.what, issue.cause));
+        lines.push(format!("  effect: {}", issue.effect));
+        lines.push(format!("  to do: {}", issue.advice));
+    }
+    if let more @ 1.. = status.incidents.len().saturating_sub(listed) {
+        lines.push(format!(
+            "{}: see `neighsteer incidents`",
+            count(more, "more incident")
+        ));
+    }
+    lines
+}
+
+/// What is no fault yet, and does not change the exit code.
+fn warnings(status: &AgentStatus) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (bridge, need) in status.need.iter().flatten() {
+        if need.answer == Answer::Yes {
+            lines.push(format!("warning: {bridge} {}", need.summary));
+            lines.extend(explanation(status, need, true));
+        }
+    }
+    for (bridge, cost) in status.resubmits.iter().flatten() {
+        // Over the limit, an incident has the advice.
+        if let Some(advice) = cost.advice.as_ref().filter(|_| cost.is_near_limit()) {
+            lines.push(format!(
+                "warning: bridge {bridge} is near the resubmit limit; to do: {advice}"
+            ));
+        }
+    }
+    for group in &status.groups {
+        if let Some(reason) = group
+            .not_counted
+            .as_deref()
+            .filter(|reason| *reason != UplinkPath::DPDK)
+        {
+            lines.push(format!(
+                "warning: frames of {} are not counted: {reason}",
+                group.bridge
+            ));
+        }
+    }
+    for (bridge, mirror) in &status.mirror {
+        if let Some(warning) = mirror.mode.as_ref().and_then(|mode| mode.warning.as_ref()) {
+            lines.push(format!(
+                "warning: bridge {bridge}: {warning}; to do: use --mirror auto"
+            ));
+        }
+    }
+    for (bridge, lookup) in status.shared_lookup.iter().flatten() {
+        if lookup.state == State::Unavailable {
+            lines.push(format!(
+                "warning: bridge {bridge}: {}",
+                describe_lookup(lookup)
+            ));
+        }
+    }
+    for router in &status.limited_routers {
+        lines.push(format!("limited: {router} has sent too many unanswered ARP requests, and may send {RATE} a second"));
+    }
+    lines
+}
+
+/// The lines below a verdict: its reasons, and how to take its step. The last reason is about resubmits.
+fn explanation(status: &AgentStatus, need: &Need<String>, has_all_reasons: bool) -> Vec<String> {
+    let listed = match need.answer {
+        Answer::Steered if !has_all_reasons => 0,
+        Answer::No if !has_all_reasons => need.reasons.len().saturating_sub(1),
+        _ => usize::MAX,
+    };
+    let mut lines: Vec<_> = need
+        .reasons
+        .iter()
+        .take(listed)
+        .map(|reason| format!("  {reason}"))
+        .collect();
+    let advice = match need.step {
+        Step::Nothing | Step::Unknown if need.answer != Answer::Yes => return lines,
+        _ if status.should_steer() => "see `neighsteer audit` for why the agent does not steer it",
+        _ if status.steering_gate => "run `neighsteer resume`",
+        Step::Heal => "start the agent with --heal",
+        _ => "start the agent with --steer",
+    };
+    lines.push(format!("  to do: {advice}"));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{super::tests::read, lines};
+
+    #[test]
+    fn a_healthy_node_is_ok_in_three_lines() {
+        let status = read(json!({
+            "version": "1.0.0", "node": "a", "pid": 7, "steering_gate": true, "settled": true,
+            "groups": [{ "bridge": "br-ex", "followers": ["GR_blue"], "external_ingress_ports": ["eth1"] }],
+            "need": { "br-ex": { "answer": "steered", "summary": "is steered", "reasons": ["a figure"] } },
+        }));
+        assert_eq!(
+            lines(&status, &[], false),
+            [
+                "OK: agent 1.0.0 on a (pid 7) is steering and mirroring",
+                "verdict: br-ex is steered",
+                "bridge br-ex: 2 networks, uplink eth1"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_need_for_steering_is_a_warning_and_many_incidents_fit_on_a_screen() {
+        assert!(lines(&read(json!({})), &["a start"], false)[0].starts_with("WARNING: "));
+        let mut status = json!({ "need": { "br-ex": { "answer": "yes" } } });
+        assert!(lines(&read(status.clone()), &[], false)[0].starts_with("WARNING: "));
+        status["incidents"] = vec![json!({}); 50].into();
+        let lines = lines(&read(status), &[], false);
+        assert!(lines[0].starts_with("NOT OK: ") && lines[1].starts_with("incident: "));
+        assert!(lines.len() < 24, "{lines:?}");
+    }
+}
