@@ -5,7 +5,10 @@ use neighsteer_ovn::shared_lookup::State;
 
 use super::{activity, describe_lookup, heading};
 use crate::{
-    agent::api::{agent_status::AgentStatus, problems::problems},
+    agent::{
+        api::{agent_status::AgentStatus, problems::problems},
+        healing,
+    },
     plural::count,
     scans::RATE,
     topology::UplinkPath,
@@ -36,7 +39,7 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
     for (bridge, need) in status.need.iter().flatten() {
         if need.answer != Answer::Yes {
             lines.push(format!("verdict: {bridge} {}", need.summary));
-            lines.extend(explanation(status, need, has_details));
+            lines.extend(explanation(status, bridge, need, has_details));
         }
     }
     for group in &status.groups {
@@ -108,7 +111,7 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
     for (bridge, need) in status.need.iter().flatten() {
         if need.answer == Answer::Yes {
             lines.push(format!("warning: {bridge} {}", need.summary));
-            lines.extend(explanation(status, need, true));
+            lines.extend(explanation(status, bridge, need, true));
         }
     }
     for (bridge, cost) in status.resubmits.iter().flatten() {
@@ -153,7 +156,12 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
 }
 
 /// The lines below a verdict: its reasons, and how to take its step. The last reason is about resubmits.
-fn explanation(status: &AgentStatus, need: &Need<String>, has_all_reasons: bool) -> Vec<String> {
+fn explanation(
+    status: &AgentStatus,
+    bridge: &str,
+    need: &Need<String>,
+    has_all_reasons: bool,
+) -> Vec<String> {
     let listed = match need.answer {
         Answer::Steered if !has_all_reasons => 0,
         Answer::No if !has_all_reasons => need.reasons.len().saturating_sub(1),
@@ -165,10 +173,16 @@ fn explanation(status: &AgentStatus, need: &Need<String>, has_all_reasons: bool)
         .take(listed)
         .map(|reason| format!("  {reason}"))
         .collect();
+    let healing = status.healing.get(bridge).map(|healing| healing.state);
+    if need.step == Step::Heal && healing == Some(healing::State::Active) {
+        lines.push("  the agent heals already".to_owned());
+        return lines;
+    }
     let advice = match need.step {
         Step::Nothing | Step::Unknown if need.answer != Answer::Yes => return lines,
         _ if status.should_steer() => "see `neighsteer audit` for why the agent does not steer it",
         _ if status.steering_gate => "run `neighsteer resume`",
+        Step::Heal if status.paused => "run `neighsteer resume`",
         Step::Heal => "start the agent with --heal",
         _ => "start the agent with --steer",
     };
@@ -197,6 +211,20 @@ mod tests {
                 "bridge br-ex: 2 networks, uplink eth1"
             ]
         );
+    }
+
+    #[test]
+    fn an_agent_that_heals_is_not_told_to_heal() {
+        for (state, is_told) in [("off", true), ("active", false)] {
+            let status = read(json!({
+                "need": { "br-ex": { "answer": "no", "step": "heal" } },
+                "healing": { "br-ex": { "state": state } },
+            }));
+            assert_eq!(
+                lines(&status, &[], false).concat().contains("--heal"),
+                is_told
+            );
+        }
     }
 
     #[test]
