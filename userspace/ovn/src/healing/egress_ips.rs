@@ -33,8 +33,8 @@ const OTHER_CLAIM_MS: u64 = 10_000;
 const UPLINK_ANSWER_MS: u64 = 500;
 /// The interval at which a waiting entry is checked, ms.
 const POLL_MS: u64 = 100;
-/// A packet that comes back this soon after the first announcement counts as its effect, ms.
-const EFFECT_MS: u64 = 5_000;
+/// An announcement has had an effect if the first packet after it is answered within this time, ms.
+const EFFECT_MS: u64 = 500;
 /// The longest backoff, ms.
 const MAX_BACKOFF_MS: u64 = 480_000;
 /// For how long after its last packet an address is listed as silent, ms.
@@ -64,8 +64,9 @@ struct Entry {
     poll_at: Option<Millis>,
     /// The host that has replied for the address in the last attempt.
     other_mac: Option<Mac>,
-    /// The time of the last attempt's first announcement.
+    /// The time of the last attempt's last announcement, and of the first packet after that.
     announced: Option<Millis>,
+    next_packet: Option<Millis>,
 }
 
 #[derive(Debug, Default)]
@@ -118,6 +119,7 @@ impl EgressIps {
             poll_at: None,
             other_mac: None,
             announced: None,
+            next_packet: None,
         };
         let entry = self.table.entry(ip).or_insert(new(now));
         if entry.silent_since != silent_since && entry.state == State::Stale {
@@ -177,7 +179,8 @@ impl EgressIps {
                 entry.is_postponed = true;
                 return false;
             }
-            entry.announced.get_or_insert(now);
+            entry.announced = Some(now);
+            entry.next_packet = None;
             entry.poll_at = Some(now.after(POLL_MS));
         }
         true
@@ -199,12 +202,12 @@ impl EgressIps {
         else {
             return;
         };
-        if entry.state == State::Announce {
+        // A host that replied in the last attempt may only be away for a moment.
+        if entry.state == State::Announce || entry.other_mac.take().is_some() {
             entry.state = State::Stale;
             return;
         }
         entry.state = State::Announce;
-        entry.other_mac = None;
         let announcements = Probe {
             class: Class::Interrupted,
             turn: Turn::Started(entry.silent_since),
@@ -339,18 +342,20 @@ impl Entry {
     }
 
     fn look_for_effect(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
-        if self.announced.is_none_or(|at| now.since(at) > EFFECT_MS) {
+        let traffic = traffic(ip, node);
+        if Some(traffic.sent) > self.announced {
+            self.next_packet.get_or_insert(traffic.sent);
+        }
+        if self.announced.is_none() || self.next_packet.is_some_and(|at| now.since(at) > EFFECT_MS)
+        {
             return;
         }
-        let Some(answered) = traffic(ip, node)
-            .answered
-            .filter(|at| *at > self.silent_since)
-        else {
-            self.poll_at = Some(now.after(POLL_MS));
+        let Some(answered) = traffic.answered.filter(|at| *at > self.silent_since) else {
+            if traffic.is_still_silent(self.silent_since, now) {
+                self.poll_at = Some(now.after(POLL_MS));
+            }
             return;
         };
-        // The fault was real, so a further one needs no backoff.
-        self.not_before = now;
         let own_mac = node.group().bridge_mac;
         output.outcomes.push(Outcome::Repaired(Repair {
             address: ip,

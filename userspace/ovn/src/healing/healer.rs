@@ -57,7 +57,7 @@ impl Healer {
     pub fn set_healing(&mut self, is_on: bool) {
         if mem::replace(&mut self.is_healing, is_on) && !is_on {
             for family in [&mut self.ipv4, &mut self.ipv6] {
-                family.neighbours = Neighbours::default();
+                family.neighbours.stop();
                 family.egress_ips.stop();
             }
         }
@@ -103,7 +103,7 @@ impl Healer {
 
     /// Applies a reply or an announcement by which another host names `mac` for `ip`.
     pub fn reply(&mut self, ip: IpAddr, mac: Mac, is_announcement: bool, now: Millis) {
-        if mac.is_multicast() || mac.is_zero() {
+        if mac == Mac::BROADCAST || mac.is_zero() {
             return;
         }
         let (family, output) = self.family(ip);

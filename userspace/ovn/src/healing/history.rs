@@ -7,6 +7,10 @@ use crate::{base::time::Millis, ids::Mac, model::constants::BINDING_AGE_MS};
 pub(super) const REACHABLE_TIME_MS: u64 = 60_000;
 /// The longest pause between two probes of a next hop that does not answer, ms.
 const MAX_NEXT_HOP_PAUSE_MS: u64 = 4_000;
+/// The least pause between two probes of a replaced MAC that only had one-way traffic, ms. The move was probably real.
+const MIN_REPLACED_PAUSE_MS: u64 = 15_000;
+/// For how long a result is kept, ms. Without the agent, a replaced MAC could have stayed in its rows for this long.
+pub(super) const HISTORY_MS: u64 = 2 * BINDING_AGE_MS;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastResult {
@@ -14,6 +18,8 @@ pub(super) struct LastResult {
     pub(super) kind: ResultKind,
     /// The other MAC that had claimed the address by then.
     pub(super) claimant: Option<Mac>,
+    /// Whether this probe came within a minute of a healthy result. The next one must not.
+    pub(super) is_early: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +47,11 @@ impl ResultKind {
     ) -> Self {
         let length = now.since(since);
         let pause = if is_next_hop && successor.is_none() {
-            (length / 8).min(MAX_NEXT_HOP_PAUSE_MS)
+            (length / 32).min(MAX_NEXT_HOP_PAUSE_MS)
         } else if was_two_way {
-            length / 8
+            length / 32
+        } else if successor.is_some() {
+            length.max(MIN_REPLACED_PAUSE_MS)
         } else {
             length
         };
@@ -76,9 +84,10 @@ impl LastResult {
             ResultKind::Recovered { .. } => has_new_answers,
         };
         is_due
-            || node
-                .other_claim(ip, mac)
-                .is_some_and(|claim| claim.at > self.at && Some(claim.mac) != self.claimant)
+            || !self.is_early
+                && node
+                    .other_claim(ip, mac)
+                    .is_some_and(|claim| claim.at > self.at && Some(claim.mac) != self.claimant)
     }
 
     /// Since when the MAC has answered neither a probe nor a packet.
@@ -89,8 +98,8 @@ impl LastResult {
         }
     }
 
-    /// Whether a replaced MAC is due for a probe. Without the agent, its rows would have stayed for their age limit.
+    /// Whether a replaced MAC is due for a probe.
     pub(super) fn may_be_back(&self, now: Millis) -> bool {
-        matches!(self.kind, ResultKind::Failed { since, retry_at, .. } if now >= retry_at && now.since(since) < 2 * BINDING_AGE_MS)
+        matches!(self.kind, ResultKind::Failed { since, retry_at, .. } if now >= retry_at && now.since(since) < HISTORY_MS)
     }
 }

@@ -11,6 +11,8 @@ pub(super) const FRAME_GAP_MS: u64 = 100;
 pub(super) const MAX_UNICAST_SOLICIT: u8 = 3;
 /// The pause after ovs-vswitchd has failed to send a frame, ms.
 const FAILURE_PAUSE_MS: u64 = 1_000;
+/// A later class gets a frame at least this often, unless next hops need them all, ms.
+const MAX_CLASS_WAIT_MS: u64 = 500;
 /// With more waiting addresses than this, a MAC goes last in its class: it may be a proxy that a tenant scans.
 const MAX_ADDRESSES_PER_MAC: usize = 16;
 /// The size of the table beyond which the mirror's probes are refused. The mirror repeats its requests, and all other
@@ -20,7 +22,7 @@ const MAX_PROBES: usize = 4_096;
 /// The address that a probe is about, and the MAC that it goes to.
 pub(super) type Target = (IpAddr, Mac);
 
-/// Why a probe is sent. The first two classes go first, and the others take turns.
+/// Why a probe is sent. The first two classes go first, and the others take turns: see [`MAX_CLASS_WAIT_MS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     /// A next hop has become silent.
@@ -43,6 +45,8 @@ pub(super) enum Turn {
     /// The latest goes first, so that it does not wait for the backlog of a scan.
     Steady(Reverse<Millis>),
     /// The same for a path with few answers.
+    Answered(Reverse<Millis>),
+    /// The same for the first probe of a path without answers.
     First(Reverse<Millis>),
     /// The earliest goes first.
     Repeated(Millis),
@@ -74,6 +78,8 @@ pub(super) struct Prober {
     next_frame: Millis,
     /// The earliest start of a probe of [`Class::Routine`].
     next_routine: Millis,
+    /// Every other routine probe is the earliest, so that a scan which keeps adding addresses buries none.
+    takes_earliest: bool,
     served: BTreeMap<Class, Millis>,
 }
 
@@ -142,6 +148,7 @@ impl Prober {
                 entry.probe.turn = Turn::Started(now);
                 if entry.probe.class == Class::Routine {
                     self.next_routine = now.after(routine_gap_ms);
+                    self.takes_earliest = !self.takes_earliest;
                 }
             }
             self.served.insert(entry.probe.class, now);
@@ -162,13 +169,24 @@ impl Prober {
         }
         ready.sort_by_cached_key(|((_, mac), entry)| {
             let Probe { class, turn, .. } = entry.probe;
-            let served = self
-                .served
-                .get(&class)
-                .filter(|_| class > Class::Interrupted);
+            let rank = match class {
+                Class::NextHop => None,
+                Class::Interrupted => Some(now),
+                _ => Some(
+                    self.served
+                        .get(&class)
+                        .copied()
+                        .unwrap_or_default()
+                        .after(MAX_CLASS_WAIT_MS),
+                ),
+            };
+            let turn = match turn {
+                Turn::First(Reverse(at)) if self.takes_earliest => Turn::Repeated(at),
+                turn => turn,
+            };
             let is_crowded = !matches!(turn, Turn::Started(_))
                 && addresses.get(mac) > Some(&MAX_ADDRESSES_PER_MAC);
-            (served, class, is_crowded, turn)
+            (rank, class, is_crowded, turn)
         });
         ready.into_iter().map(|(target, _)| *target).collect()
     }

@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{Mac, OfPort};
+use crate::{
+    base::time::Millis,
+    ids::{Mac, OfPort},
+};
 
 /// The most MACs that are kept for one address.
 const MAX_REPLIERS: usize = 8;
@@ -14,6 +17,8 @@ const MAX_REPLIERS: usize = 8;
 pub(super) struct Replies {
     /// The MAC to which packets went unanswered.
     pub(super) old: Mac,
+    /// The MAC that gets the unicast probes: `old`, or the MAC that `old` has replaced.
+    pub(super) probed: Mac,
     /// The routers' rows before the first probe; `None` until then.
     pub(super) rows_before: Option<BTreeMap<OfPort, Mac>>,
     /// The MACs that have replied, the earliest first.
@@ -22,21 +27,26 @@ pub(super) struct Replies {
     host_corrections: u8,
     /// The last MAC that has announced the address, which all routers would get without the agent too.
     pub(super) announcer: Option<Mac>,
+    /// When no row was left with the silent MAC. If a row gets that MAC later, another frame has given it.
+    pub(super) healed: Option<Millis>,
 }
 
 impl Replies {
-    pub(super) const fn new(old: Mac) -> Self {
+    pub(super) const fn new(old: Mac, probed: Mac) -> Self {
         Self {
             old,
+            probed,
             rows_before: None,
             repliers: Vec::new(),
             host_corrections: 0,
             announcer: None,
+            healed: None,
         }
     }
 
     pub(super) fn add(&mut self, mac: Mac) {
-        if !self.repliers.contains(&mac) && (self.repliers.len() < MAX_REPLIERS || mac == self.old)
+        if !self.repliers.contains(&mac)
+            && (self.repliers.len() < MAX_REPLIERS || mac == self.probed)
         {
             self.repliers.push(mac);
         }
@@ -46,6 +56,17 @@ impl Replies {
         }
     }
 
+    /// Forgets a MAC that has stopped answering.
+    pub(super) fn remove(&mut self, mac: Mac) {
+        self.repliers.retain(|replier| *replier != mac);
+        self.announcer.take_if(|announcer| *announcer == mac);
+    }
+
+    /// Whether `mac` is the probed MAC, and has the address by its reply. That host may ignore further unicast probes.
+    pub(super) fn is_confirmed(&self, mac: Mac) -> bool {
+        mac == self.probed && self.announcer.is_none()
+    }
+
     /// Whether the host needs the owner's reply again, because several MACs have replied.
     pub(super) const fn take_conflict(&mut self) -> bool {
         let has_conflict = self.host_corrections > 0;
@@ -53,15 +74,14 @@ impl Replies {
         has_conflict
     }
 
-    /// The MAC that has the address. The old MAC goes first, then a MAC that other routers use. A router's MAC goes last,
+    /// The MAC that has the address. The probed MAC goes first, then a MAC that other routers use. A router's MAC goes last,
     /// and an earlier reply before a later one, because proxies are routers that reply late.
     pub(super) fn owner(&self, is_router: impl Fn(Mac) -> bool) -> Option<Mac> {
         let rows = self.rows_before.iter().flat_map(BTreeMap::values);
-        let in_use: BTreeSet<&Mac> = rows.collect();
+        let in_use: BTreeSet<&Mac> = rows.filter(|mac| **mac != self.old).collect();
         let repliers = self.repliers.iter().copied();
-        self.announcer
-            .or(repliers
-                .min_by_key(|mac| (*mac != self.old, !in_use.contains(mac), is_router(*mac))))
+        self.announcer.or(repliers
+            .min_by_key(|mac| (*mac != self.probed, !in_use.contains(mac), is_router(*mac))))
     }
 
     /// The right MAC for each router whose row still has the silent MAC, or has got a wrong one from a reply.
@@ -86,7 +106,9 @@ impl Replies {
         }
         for (port, mac) in &rows() {
             let right = before.and_then(|rows| rows.get(port)).unwrap_or(&owner);
-            if mac != right && (*mac == self.old || self.repliers.contains(mac)) {
+            if mac != right
+                && ((*mac == self.old && self.healed.is_none()) || self.repliers.contains(mac))
+            {
                 corrections.insert(*port, *right);
             }
         }

@@ -28,7 +28,7 @@ fn an_egress_ip_that_no_other_host_has_is_announced_once_and_again_at_the_next_f
     for count in 1..=3 {
         world.pass(4_500);
         assert_eq!(announcements(&world), count);
-        world.pass(10_000);
+        world.pass(60_000);
         assert_eq!(world.repairs().len(), count);
         assert_eq!(world.healer.silent_egress_ips(&world.node, world.now), []);
         world.misdirected.insert(EGRESS_IP);
@@ -111,4 +111,27 @@ fn an_observer_lists_the_silence_and_sends_nothing() {
         world.healer.silent_egress_ips(&world.node, world.now)[0].address,
         EGRESS_IP
     );
+}
+
+#[test]
+fn rare_answers_cost_one_attempt_a_minute_and_are_no_repair() {
+    for silent_ms in [1_500, 2_500, 6_000] {
+        let mut world = misdirected();
+        world.misdirected.clear();
+        world.answer_rarely(GATEWAY, Host::one_way(mac(1)), silent_ms);
+        assert!(world.wire.len() <= 6, "{:?}", world.wire);
+        assert_eq!(world.repairs(), []);
+    }
+}
+
+#[test]
+fn an_owner_that_misses_one_attempt_keeps_the_address() {
+    let mut world = misdirected();
+    for (hosts, ms) in [(1, 55_000), (0, 20_000), (1, 200_000)] {
+        world
+            .hosts
+            .insert(EGRESS_IP, vec![Host::one_way(NEW); hosts]);
+        world.pass(ms);
+    }
+    assert_eq!(announcements(&world), 0);
 }

@@ -226,6 +226,22 @@ impl World {
         repairs.collect()
     }
 
+    /// Lets almost a minute pass, in which a host answers one packet after each `silent_ms`.
+    fn answer_rarely(&mut self, ip: IpAddr, host: Host, silent_ms: u64) {
+        for _ in 0..58_000 / (silent_ms + PACKET_MS) {
+            for (answers_packets, ms) in [(false, silent_ms), (true, PACKET_MS)] {
+                self.hosts.insert(
+                    ip,
+                    vec![Host {
+                        answers_packets,
+                        ..host
+                    }],
+                );
+                self.pass(ms);
+            }
+        }
+    }
+
     /// Lets time pass, and checks the rate limit.
     fn pass(&mut self, ms: u64) {
         for _ in 0..ms / STEP_MS {

@@ -136,7 +136,7 @@ fn a_host_that_restarts_gets_its_address_back_from_a_proxy() {
         world
             .hosts
             .insert(HOST, vec![Host::two_way(OLD), Host::one_way(PROXY)]);
-        world.pass(2_000 + down_ms / 8);
+        world.pass(4_000 + down_ms / 32);
         assert!(world.all_rows_have(HOST, OLD), "{down_ms}");
     }
 }
@@ -163,6 +163,8 @@ fn the_former_owners_late_reply_does_not_undo_an_announcement() {
     while world.wire.is_empty() {
         world.step();
     }
+    let hosts = world.hosts.entry(HOST).or_default();
+    hosts.push(Host::two_way(NEW));
     world.learn(HOST, NEW);
     world.healer.reply(HOST, NEW, true, world.now);
     world.pass(5_000);
@@ -194,9 +196,9 @@ fn a_dead_host_is_probed_ever_more_rarely_and_heals_when_it_is_back() {
     world.pass(240_000);
     world.wire.clear();
     world.pass(60_000);
-    assert!(world.wire.len() <= 9, "{:?}", world.wire);
+    assert!(world.wire.len() <= 18, "{:?}", world.wire);
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
-    world.pass(45_000);
+    world.pass(15_000);
     assert!(world.all_rows_have(HOST, NEW));
 }
 
@@ -222,4 +224,57 @@ fn turning_healing_off_ends_a_running_probe() {
     world.pass(70_000);
     assert_eq!(world.frames().len(), 1);
     assert_eq!(world.healer.next_deadline(), None);
+}
+
+#[test]
+fn a_probe_that_an_answer_cuts_short_counts_for_the_minute() {
+    let ignores_unicast = Host {
+        ignores_unicast: true,
+        ..Host::one_way(OLD)
+    };
+    for host in [ignores_unicast, Host::one_way(OLD).after(900)] {
+        let mut world = World::with(HOST, host);
+        world.answer_rarely(HOST, host, 1_500);
+        assert!((1..=4).contains(&world.wire.len()), "{:?}", world.wire);
+    }
+}
+
+#[test]
+fn a_proxy_keeps_no_address_after_an_idle_time_whichever_way_the_host_comes_back() {
+    let ignores_unicast = Host {
+        ignores_unicast: true,
+        ..Host::two_way(OLD)
+    };
+    for host in [Host::two_way(OLD), ignores_unicast, Host::two_way(NEW)] {
+        let proxy = Host::one_way(PROXY).after(300);
+        let mut world = World::with(HOST, Host::two_way(OLD));
+        world.pass(5_000);
+        world.hosts.insert(HOST, vec![proxy]);
+        world.pass(10_000);
+        let streams = std::mem::take(&mut world.streams);
+        world.pass(280_000);
+        world.hosts.insert(HOST, vec![host, proxy]);
+        world.streams = streams;
+        world.pass(2_000);
+        assert!(world.all_rows_have(HOST, host.mac));
+    }
+}
+
+#[test]
+fn a_further_move_right_after_a_repair_is_not_undone() {
+    for (mac, is_reply) in [(PROXY, true), (OLD, true), (OLD, false)] {
+        let mut world = World::with(HOST, Host::two_way(OLD));
+        world.pass(5_000);
+        world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
+        world.pass(2_500);
+        world.hosts.insert(HOST, vec![Host::two_way(mac)]);
+        world.learn(HOST, mac);
+        if is_reply {
+            world.healer.reply(HOST, mac, false, world.now);
+        }
+        for _ in 0..300 {
+            world.step();
+            assert!(world.all_rows_have(HOST, mac));
+        }
+    }
 }

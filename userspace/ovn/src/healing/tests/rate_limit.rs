@@ -143,3 +143,39 @@ fn the_unanswered_probes_of_a_former_mac_are_no_incident() {
     world.pass(20_000);
     assert_eq!(world.healer.healing(&world.node, world.now), [].into());
 }
+
+#[test]
+fn a_scan_that_keeps_adding_addresses_buries_no_other_path() {
+    let mut world = World::new();
+    for step in 0..30 {
+        for host in 100 + 5 * step..105 + 5 * step {
+            world.add(ip(host), Host::one_way(mac(host)));
+        }
+        world
+            .streams
+            .retain(|stream| stream.neighbour == HOST || stream.neighbour >= ip(85 + 5 * step));
+        if step == 14 {
+            world.add(HOST, Host::one_way(OLD));
+            world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
+        }
+        world.pass(PACKET_MS);
+    }
+    assert!(world.all_rows_have(HOST, NEW));
+}
+
+#[test]
+fn a_rack_that_has_lost_power_does_not_starve_a_path_with_one_answer() {
+    let mut world = World::new();
+    for host in 100..200 {
+        world.add(ip(host), Host::two_way(mac(host)));
+    }
+    world.pass(5_000);
+    world
+        .hosts
+        .extend((100..200).map(|host| (ip(host), Vec::new())));
+    world.add(HOST, Host::two_way(OLD));
+    world.pass(PACKET_MS);
+    world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
+    world.pass(5_000);
+    assert!(world.all_rows_have(HOST, NEW));
+}

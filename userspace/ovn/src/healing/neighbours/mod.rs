@@ -12,17 +12,21 @@
 //! | INCOMPLETE | any MAC replies | REACHABLE |
 //! | INCOMPLETE | the requests time out | STALE, with a backoff |
 //! | REACHABLE | a row has a wrong MAC | REACHABLE: the router gets the right reply |
+//! | REACHABLE | a further MAC replies | REACHABLE: a new owner keeps the address if it answers a probe |
 //! | REACHABLE | no late reply is expected any more | STALE, and no probe for a minute |
+
+mod conclude;
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    mem,
     net::IpAddr,
 };
 
 use super::{
-    Frame, Node, Outcome, Output, Path, Repair,
-    history::{LastResult, REACHABLE_TIME_MS, ResultKind},
+    Node, Outcome, Output, Path,
+    history::{HISTORY_MS, LastResult, REACHABLE_TIME_MS, ResultKind},
     inputs::end_of_delay,
     prober::{Class, FRAME_GAP_MS, MAX_UNICAST_SOLICIT, Probe, Prober, Target, Turn},
     replies::Replies,
@@ -45,14 +49,13 @@ const LATE_REPLY_MS: u64 = 2_000;
 const MAX_CORRECTION_MS: u64 = 10_000;
 /// The interval at which rows are compared after a reply, ms. It is also the old MAC's time to reply after another MAC.
 const COMPARE_MS: u64 = 50;
-/// So many routers get a reply in each [`CORRECTION_MS`], which stays below OVN's meter.
-const CORRECTIONS: usize = 5;
-const CORRECTION_MS: u64 = 250;
 /// The number of answers from which traffic counts as two-way, and as steady.
 const TWO_WAY_ANSWERS: u32 = 3;
 const STEADY_ANSWERS: u32 = 8;
 /// The most entries and results for routine probes. Two-way traffic has twice the room, and next hops always have room.
 const MAX_ENTRIES: usize = 8_192;
+/// A routine probe does not start this long after the last packet, ms. A scan has moved on by then.
+const ROUTINE_IDLE_MS: u64 = 2_500;
 /// For how long the MACs of the next hops are cached, ms.
 const NEXT_HOPS_MS: u64 = 500;
 
@@ -70,19 +73,17 @@ struct Entry {
     /// The silent path.
     path: Path,
     silent_since: Millis,
-    /// The MAC that gets the unicast probes: the one in use, or the one that it has replaced.
-    probed: Mac,
     probe: Probe,
     is_next_hop: bool,
-    /// Since when `probed` has failed earlier probes.
+    /// Since when the probed MAC has failed earlier probes.
     failed_since: Option<Millis>,
     /// Whether the unicast probes have timed out.
     has_timed_out: bool,
     replies: Replies,
     /// The MAC that the rest of the agent was last given.
     owner: Option<Mac>,
-    /// When no row was left with the silent MAC.
-    healed: Option<Millis>,
+    /// Whether `owner` is being probed, because another MAC has replied after it. The address may have moved again.
+    is_owner_doubted: bool,
     /// The last router that got a correction. The others come first next time.
     corrected: Option<OfPort>,
 }
@@ -95,6 +96,8 @@ pub(super) struct Neighbours {
     next_hops: BTreeMap<Mac, BTreeSet<IpAddr>>,
     next_hops_expiry: Millis,
     next_correction: Millis,
+    /// The earliest time at which an EgressIP may force a probe of its next hop again.
+    next_forced: Millis,
 }
 
 impl Neighbours {
@@ -103,7 +106,7 @@ impl Neighbours {
         if now >= self.next_hops_expiry {
             self.next_hops_expiry = now.after(NEXT_HOPS_MS);
             self.history
-                .retain(|_, last| now.since(last.at) < 3 * REACHABLE_TIME_MS);
+                .retain(|_, last| now.since(last.at) < HISTORY_MS);
             self.next_hops.clear();
             for hop in node.next_hops() {
                 for mac in node.macs_in_use(hop) {
@@ -125,7 +128,8 @@ impl Neighbours {
         }
     }
 
-    /// Applies the report that a path through the neighbour `ip` is silent. `is_forced` overrides a healthy result.
+    /// Applies the report that a path through the neighbour `ip` is silent. `is_forced` overrides the last result,
+    /// once a minute.
     pub(super) fn suspect(
         &mut self,
         ip: IpAddr,
@@ -144,22 +148,26 @@ impl Neighbours {
         }
         let last = self.history.get(&(ip, mac));
         let has_new_answers = traffic.answered > last.map(|last| last.at);
-        let is_allowed = last.is_none_or(|last| {
-            last.allows_probe((ip, mac), path, &traffic, node, now)
-                || (is_forced && last.failed_since(&traffic).is_none())
-        });
+        let is_due =
+            last.is_none_or(|last| last.allows_probe((ip, mac), path, &traffic, node, now));
+        let is_forced = is_forced && !is_due && now >= self.next_forced;
+        if is_forced {
+            self.next_forced = now.after(REACHABLE_TIME_MS);
+        }
         let probed = match last.map(|last| last.kind) {
-            _ if is_allowed => mac,
             // A proxy may have answered for a host that was only restarting.
             Some(ResultKind::Recovered {
                 replaced: Some(replaced),
-            }) if self
-                .history
-                .get(&(ip, replaced))
-                .is_some_and(|last| last.may_be_back(now)) =>
+            }) if !has_new_answers
+                && !is_forced
+                && self
+                    .history
+                    .get(&(ip, replaced))
+                    .is_some_and(|last| last.may_be_back(now)) =>
             {
                 replaced
             }
+            _ if is_due || is_forced => mac,
             _ => return,
         };
         let failed_since = self
@@ -183,6 +191,8 @@ impl Neighbours {
         }
         let turn = if is_next_hop || answers >= STEADY_ANSWERS {
             Turn::Steady(Reverse(now))
+        } else if answers > 0 {
+            Turn::Answered(Reverse(now))
         } else if last.is_none() {
             Turn::First(Reverse(now))
         } else {
@@ -211,14 +221,13 @@ impl Neighbours {
             state: State::Delay { until },
             path,
             silent_since,
-            probed,
             probe,
             is_next_hop,
             failed_since,
             has_timed_out: false,
-            replies: Replies::new(mac),
+            replies: Replies::new(mac, probed),
             owner: None,
-            healed: None,
+            is_owner_doubted: false,
             corrected: None,
         };
         self.table.insert(ip, entry);
@@ -240,7 +249,7 @@ impl Neighbours {
         else {
             return false;
         };
-        if entry.is_suspect(ip, node, now) {
+        if entry.is_owner_doubted || entry.is_suspect(ip, node, now) {
             entry
                 .replies
                 .rows_before
@@ -278,15 +287,32 @@ impl Neighbours {
             return;
         };
         // Routers that share load answer with each other's MACs, and all of them work.
-        let mac = if are_forwarders(mac, entry.probed) {
-            entry.probed
+        let mac = if are_forwarders(mac, entry.replies.probed) {
+            entry.replies.probed
         } else {
             mac
         };
+        if is_announcement || Some(mac) == entry.owner {
+            entry.is_owner_doubted = false;
+        }
         if is_announcement {
             entry.replies.announcer = Some(mac);
-        } else if mac == entry.probed || entry.has_timed_out {
+        } else if mac == entry.replies.probed || entry.has_timed_out {
             entry.replies.add(mac);
+            if let Some(owner) = entry.owner
+                && owner != mac
+                && !entry.replies.is_confirmed(owner)
+                && !entry.replies.is_confirmed(mac)
+            {
+                entry.is_owner_doubted = true;
+                let probe = Probe {
+                    class: entry.probe.class.min(Class::Interrupted),
+                    turn: Turn::Started(entry.silent_since),
+                    frames: MAX_UNICAST_SOLICIT,
+                    retrans_ms: FRAME_GAP_MS,
+                };
+                prober.start((ip, owner), probe);
+            }
         } else {
             // Another sender's request has caused this reply, so the routers would get it without the agent too.
             entry.replies.rows_before = Some(BTreeMap::new());
@@ -317,8 +343,13 @@ impl Neighbours {
         else {
             return false;
         };
+        if mem::take(&mut entry.is_owner_doubted) {
+            entry.replies.remove(mac);
+            self.correct_rows(ip, node, output, now);
+            return false;
+        }
         entry.has_timed_out = true;
-        if mac == entry.replies.old {
+        if mac == entry.replies.old || (mac == entry.replies.probed && entry.was_two_way(node)) {
             entry.state = State::Incomplete;
             entry
                 .replies
@@ -359,7 +390,7 @@ impl Neighbours {
                     since,
                     compare_at: now.after(COMPARE_MS),
                 };
-                let is_right = self.correct_rows(ip, node, output, now);
+                let is_right = !entry.is_owner_doubted && self.correct_rows(ip, node, output, now);
                 now.since(since)
                     >= if is_right {
                         LATE_REPLY_MS
@@ -368,7 +399,7 @@ impl Neighbours {
                     }
             } else if entry.is_suspect(ip, node, now) {
                 entry.state = State::Probe;
-                prober.start((ip, entry.probed), entry.probe);
+                prober.start((ip, entry.replies.probed), entry.probe);
                 false
             } else {
                 true
@@ -379,153 +410,27 @@ impl Neighbours {
         }
     }
 
-    /// Gives the owner's MAC to the routers that lack it. Returns whether all rows are right.
-    fn correct_rows(
-        &mut self,
-        ip: IpAddr,
-        node: &impl Node,
-        output: &mut Output,
-        now: Millis,
-    ) -> bool {
-        let Some(entry) = self.table.get_mut(&ip) else {
-            return true;
-        };
-        let is_router = |mac| {
-            self.next_hops
-                .get(&mac)
-                .is_some_and(|hops| !hops.contains(&ip))
-        };
-        let Some(owner) = entry.replies.owner(is_router) else {
-            return true;
-        };
-        let former = entry.owner.replace(owner);
-        if former.is_none() {
-            output.outcomes.push(result((ip, entry.probed), owner));
-        }
-        if owner != former.unwrap_or(entry.replies.old) {
-            output.outcomes.push(Outcome::Resolved(ip, owner));
-        }
-        if entry.replies.take_conflict() {
-            output.frames.push(Frame::ReplyToHost(ip, owner));
-        }
-        let corrections = entry
-            .replies
-            .corrections(owner, || node.rows(ip), !node.is_mirrored());
-        if corrections.is_empty() {
-            entry.healed.get_or_insert(now);
-            return true;
-        }
-        if now < self.next_correction {
-            return false;
-        }
-        self.next_correction = now.after(CORRECTION_MS);
-        if node.is_mirrored() {
-            output.outcomes.push(Outcome::Resolved(ip, owner));
-            return false;
-        }
-        let mut corrections: Vec<_> = corrections.into_iter().collect();
-        corrections.sort_by_key(|(port, _)| Some(*port) <= entry.corrected);
-        for (port, mac) in corrections.into_iter().take(CORRECTIONS) {
-            output.frames.push(Frame::ReplyToRouter(ip, mac, port));
-            entry.corrected = Some(port);
-        }
-        false
-    }
-
-    /// Removes an entry, and keeps its result.
-    fn finish(&mut self, ip: IpAddr, node: &impl Node, output: &mut Output, now: Millis) {
-        let Some(entry) = self
-            .table
-            .remove(&ip)
-            .filter(|entry| entry.replies.rows_before.is_some())
-        else {
-            return;
-        };
-        let old = entry.replies.old;
-        let kind_of = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
-        let (destination, _) = entry.path;
-        let failed = |successor| {
-            let was_two_way = node.traffic((destination, entry.probed)).answers > 0;
-            ResultKind::failed(
-                entry.failed_since.unwrap_or(now),
-                entry.is_next_hop,
-                was_two_way,
-                successor,
-                now,
-            )
-        };
-        let recovered = ResultKind::Recovered { replaced: None };
-        let results = match entry.owner {
-            None if entry.has_timed_out => {
-                output.outcomes.push(Outcome::Unreachable(ip, entry.probed));
-                vec![(
-                    entry.probed,
-                    failed(Some(old).filter(|old| *old != entry.probed)),
-                )]
-            }
-            // A reply may have named another MAC, as with load sharing. That MAC must not get a probe at once.
-            None => node
-                .macs_in_use(ip)
-                .into_iter()
-                .map(|mac| (mac, recovered))
-                .collect(),
-            Some(owner) if owner == old => {
-                let was_answered = node.traffic(entry.path).answered
-                    > self.history.get(&(ip, old)).map(|last| last.at);
-                let kind = match kind_of(old) {
-                    Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
-                    _ if entry.failed_since.is_some() => recovered,
-                    _ => ResultKind::Healthy(entry.path),
-                };
-                let forwarders = node
-                    .macs_in_use(ip)
-                    .into_iter()
-                    .filter(|mac| are_forwarders(*mac, old));
-                forwarders.chain([old]).map(|mac| (mac, kind)).collect()
-            }
-            Some(owner) => {
-                let is_reported = entry.failed_since.is_some()
-                    && matches!(kind_of(old), Some(ResultKind::Failed { successor, .. }) if successor == Some(owner));
-                let is_ours = entry.has_timed_out || entry.replies.announcer.is_none();
-                if let Some(healed) = entry.healed
-                    && is_ours
-                    && !is_reported
-                {
-                    output.outcomes.push(Outcome::Repaired(Repair {
-                        address: ip,
-                        is_egress_ip: false,
-                        old_mac: Some(old),
-                        new_mac: owner,
-                        duration_ms: healed.since(entry.silent_since),
-                    }));
-                }
-                let replaced =
-                    Some(old).filter(|_| entry.has_timed_out && entry.replies.announcer.is_none());
-                vec![
-                    (old, failed(entry.healed.and(Some(owner)))),
-                    (owner, ResultKind::Recovered { replaced }),
-                ]
-            }
-        };
-        for (mac, kind) in results {
-            let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
-            let at = entry.healed.unwrap_or(now);
-            self.history
-                .insert((ip, mac), LastResult { at, kind, claimant });
-        }
-    }
-
     /// Serves another user's probe from the requests to all hosts, which also reach a host that ignores unicast. Returns
     /// whether the result is in `output`, or will follow.
     pub(super) fn serves(&self, (ip, mac): Target, output: &mut Output) -> bool {
-        let Some(entry) = self.table.get(&ip).filter(|entry| entry.has_timed_out) else {
+        let Some(entry) = self
+            .table
+            .get(&ip)
+            .filter(|entry| entry.has_timed_out && entry.replies.announcer.is_none())
+        else {
             return false;
         };
-        let is_known = mac == entry.probed || Some(mac) == entry.owner;
+        let is_known = mac == entry.replies.probed
+            && (entry.owner == Some(mac) || entry.replies.healed.is_none());
         if is_known && let Some(owner) = entry.owner {
             output.outcomes.push(result((ip, mac), owner));
         }
         is_known
+    }
+
+    /// Ends all probes. The results stay, so that a replaced MAC is probed again after a pause.
+    pub(super) fn stop(&mut self) {
+        self.table.clear();
     }
 
     /// Whether the neighbour has just replied with this MAC.
@@ -555,7 +460,7 @@ impl Neighbours {
             .table
             .iter()
             .filter(|(_, entry)| entry.replies.rows_before.is_some());
-        started.map(|(ip, entry)| (*ip, entry.probed))
+        started.map(|(ip, entry)| (*ip, entry.replies.probed))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
@@ -575,8 +480,9 @@ impl Entry {
     /// The MAC to which the entry's frames go now.
     const fn destination(&self) -> Option<Mac> {
         match self.state {
-            State::Probe => Some(self.probed),
+            State::Probe => Some(self.replies.probed),
             State::Incomplete => Some(Mac::BROADCAST),
+            State::Reachable { .. } if self.is_owner_doubted => self.owner,
             State::Delay { .. } | State::Reachable { .. } => None,
         }
     }
@@ -589,9 +495,19 @@ impl Entry {
         }
     }
 
+    /// Whether packets have come back from the probed MAC at any time.
+    fn was_two_way(&self, node: &impl Node) -> bool {
+        let (destination, _) = self.path;
+        node.traffic((destination, self.replies.probed)).answers > 0
+    }
+
     fn is_suspect(&self, ip: IpAddr, node: &impl Node, now: Millis) -> bool {
-        node.traffic(self.path)
-            .is_still_silent(self.silent_since, now)
+        let traffic = node.traffic(self.path);
+        let has_not_started =
+            self.probe.class == Class::Routine && self.replies.rows_before.is_none();
+        let has_moved_on = has_not_started && now.since(traffic.sent) > ROUTINE_IDLE_MS;
+        !has_moved_on
+            && traffic.is_still_silent(self.silent_since, now)
             && node.macs_in_use(ip).contains(&self.replies.old)
     }
 }

@@ -1,0 +1,183 @@
+//! What follows from the replies to a neighbour's probes: corrections of rows, the result, and the report of a repair.
+
+use std::net::IpAddr;
+
+use super::{Neighbours, result};
+use crate::{
+    base::time::Millis,
+    healing::{
+        Frame, Node, Outcome, Output, Repair,
+        history::{LastResult, REACHABLE_TIME_MS, ResultKind},
+    },
+    model::gateway::known_macs::are_forwarders,
+};
+
+/// So many routers get a reply in each [`CORRECTION_MS`], which stays below OVN's meter.
+const CORRECTIONS: usize = 5;
+const CORRECTION_MS: u64 = 250;
+
+impl Neighbours {
+    /// Gives the owner's MAC to the routers that lack it. Returns whether all rows are right.
+    pub(super) fn correct_rows(
+        &mut self,
+        ip: IpAddr,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) -> bool {
+        let Some(entry) = self.table.get_mut(&ip) else {
+            return true;
+        };
+        let is_router = |mac| {
+            self.next_hops
+                .get(&mac)
+                .is_some_and(|hops| !hops.contains(&ip))
+        };
+        let Some(owner) = entry.replies.owner(is_router) else {
+            return true;
+        };
+        let former = entry.owner.replace(owner);
+        if former.is_none() {
+            output
+                .outcomes
+                .push(result((ip, entry.replies.probed), owner));
+        }
+        if owner != former.unwrap_or(entry.replies.old) {
+            output.outcomes.push(Outcome::Resolved(ip, owner));
+        }
+        if entry.replies.take_conflict() {
+            output.frames.push(Frame::ReplyToHost(ip, owner));
+        }
+        let corrections = entry
+            .replies
+            .corrections(owner, || node.rows(ip), !node.is_mirrored());
+        if corrections.is_empty() {
+            entry.replies.healed.get_or_insert(now);
+            return true;
+        }
+        if now < self.next_correction {
+            return false;
+        }
+        self.next_correction = now.after(CORRECTION_MS);
+        if node.is_mirrored() {
+            output.outcomes.push(Outcome::Resolved(ip, owner));
+            return false;
+        }
+        let mut corrections: Vec<_> = corrections.into_iter().collect();
+        corrections.sort_by_key(|(port, _)| Some(*port) <= entry.corrected);
+        for (port, mac) in corrections.into_iter().take(CORRECTIONS) {
+            output.frames.push(Frame::ReplyToRouter(ip, mac, port));
+            entry.corrected = Some(port);
+        }
+        false
+    }
+
+    /// Removes an entry, and keeps its result.
+    pub(super) fn finish(
+        &mut self,
+        ip: IpAddr,
+        node: &impl Node,
+        output: &mut Output,
+        now: Millis,
+    ) {
+        let Some(entry) = self
+            .table
+            .remove(&ip)
+            .filter(|entry| entry.replies.rows_before.is_some())
+        else {
+            return;
+        };
+        let old = entry.replies.old;
+        let kind_of = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
+        let is_answered = node.traffic(entry.path).answered >= Some(entry.silent_since);
+        let failed = |successor| {
+            ResultKind::failed(
+                entry.failed_since.unwrap_or(now),
+                entry.is_next_hop,
+                entry.was_two_way(node),
+                successor,
+                now,
+            )
+        };
+        let recovered = ResultKind::Recovered { replaced: None };
+        let results = match entry.owner {
+            None if is_answered && entry.failed_since.is_none() => {
+                vec![(old, ResultKind::Healthy(entry.path))]
+            }
+            Some(owner) if owner == old && old != entry.replies.probed => {
+                vec![(entry.replies.probed, failed(Some(old)))]
+            }
+            None if entry.has_timed_out => {
+                output
+                    .outcomes
+                    .push(Outcome::Unreachable(ip, entry.replies.probed));
+                vec![(
+                    entry.replies.probed,
+                    failed(Some(old).filter(|old| *old != entry.replies.probed)),
+                )]
+            }
+            // A reply may have named another MAC, as with load sharing. That MAC must not get a probe at once.
+            None => node
+                .macs_in_use(ip)
+                .into_iter()
+                .map(|mac| (mac, recovered))
+                .collect(),
+            Some(owner) if owner == old => {
+                let was_answered = node.traffic(entry.path).answered
+                    > self.history.get(&(ip, old)).map(|last| last.at);
+                let kind = match kind_of(old) {
+                    Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
+                    _ if entry.failed_since.is_some() => recovered,
+                    _ => ResultKind::Healthy(entry.path),
+                };
+                let forwarders = node
+                    .macs_in_use(ip)
+                    .into_iter()
+                    .filter(|mac| are_forwarders(*mac, old));
+                forwarders.chain([old]).map(|mac| (mac, kind)).collect()
+            }
+            Some(owner) => {
+                let is_reported = entry.failed_since.is_some()
+                    && matches!(kind_of(old), Some(ResultKind::Failed { successor, .. }) if successor == Some(owner));
+                let is_ours = entry.has_timed_out || entry.replies.announcer.is_none();
+                if let Some(healed) = entry.replies.healed
+                    && is_ours
+                    && !is_reported
+                {
+                    output.outcomes.push(Outcome::Repaired(Repair {
+                        address: ip,
+                        is_egress_ip: false,
+                        old_mac: Some(old),
+                        new_mac: owner,
+                        duration_ms: healed.since(entry.silent_since),
+                    }));
+                }
+                let replaced = Some(old).filter(|_| {
+                    entry.has_timed_out
+                        && owner != entry.replies.probed
+                        && entry.replies.announcer.is_none()
+                });
+                vec![
+                    (old, failed(entry.replies.healed.and(Some(owner)))),
+                    (owner, ResultKind::Recovered { replaced }),
+                ]
+            }
+        };
+        for (mac, kind) in results {
+            let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
+            let at = entry.replies.healed.unwrap_or(now);
+            let is_early = self.history.get(&(ip, mac)).is_some_and(|last| {
+                matches!(last.kind, ResultKind::Healthy(_)) && at.since(last.at) < REACHABLE_TIME_MS
+            });
+            self.history.insert(
+                (ip, mac),
+                LastResult {
+                    at,
+                    kind,
+                    claimant,
+                    is_early,
+                },
+            );
+        }
+    }
+}
