@@ -267,9 +267,6 @@ pub const METRICS: &[Metric] = &[
     REDIRECTS,
     REDIRECTS_STARTED,
     REDIRECTS_SKIPPED,
-    HEALING,
-    HEALING_REPAIRS,
-    HEALING_FRAMES,
     MEMORY,
     CPU,
     RESOLVER_LEASE,
@@ -279,6 +276,9 @@ pub const METRICS: &[Metric] = &[
     RESUBMITS,
     RESUBMITS_LEFT,
     NEEDS_STEERING,
+    HEALING,
+    HEALING_REPAIRS,
+    HEALING_FRAMES,
 ];
 
 /// The label values and the value of one series.
