@@ -32,6 +32,9 @@ pub struct Status {
     /// The shared lookups, by bridge.
     #[serde(default)]
     pub shared_lookup: BTreeMap<Text, SharedLookup>,
+    /// The healing of stale MACs, by bridge.
+    #[serde(default)]
+    pub healing: BTreeMap<Text, Healing>,
     /// The routers, ports and bridges that the agent ignores, such as a router of another chassis or a bridge without
     /// an uplink.
     #[serde(default)]
@@ -66,6 +69,13 @@ pub struct Steering {
     /// Whether the agent waits for ovnkube-node to install its flows.
     #[serde(default)]
     pub waits_for_manager: bool,
+}
+
+/// The healing of one bridge.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Healing {
+    /// `off`, `paused`, `unavailable` or `active`.
+    pub state: Text,
 }
 
 /// The mirror of one bridge.

@@ -64,7 +64,11 @@ fn state(status: &Status) -> &'static str {
     } else if !bridges.is_empty() && bridges.iter().all(|bridge| bridge.standing_down) {
         "steered-by-other"
     } else if !status.steering_gate {
-        "observing"
+        let heals = status
+            .healing
+            .values()
+            .any(|bridge| &*bridge.state == "active");
+        if heals { "healing" } else { "observing" }
     } else if status.groups.is_empty() {
         "idle"
     } else if bridges.iter().any(|bridge| bridge.waits_for_manager) {

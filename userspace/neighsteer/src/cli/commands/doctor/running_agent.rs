@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::{
     agent::{
         api::{agent_status::AgentStatus, problems::problems, socket::ControlError},
-        chain, healing,
+        chain,
         process::lock,
         state::StateFile,
     },
@@ -131,13 +131,8 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
         }
     }
     for (bridge, healing) in &status.healing {
-        let check = format!("healing on {bridge}");
-        if healing.state == healing::State::Unavailable {
-            let advice = "remove that cause, or set --heal=false; `neighsteer why` corrects a stale MAC on demand";
-            report.warn(check, healing.to_string(), advice);
-        } else {
-            report.ok(check, healing.to_string());
-        }
+        // An uplink without evidence, such as one with DPDK or offload, is no fault.
+        report.ok(format!("healing on {bridge}"), healing.to_string());
     }
     if other_mode.is_none() && !other_gate {
         report.ok("agent", "it runs; see `neighsteer status`");

@@ -21,6 +21,7 @@ use crate::{
             problems::problems,
             socket::{Command, IncidentsAnswer, request_as},
         },
+        healing,
         steering::{BridgeSteering, lasting::Lasting},
     },
     cli::{
@@ -92,6 +93,10 @@ pub(super) fn activity(status: &AgentStatus) -> String {
     let waits = bridges.iter().any(|bridge| bridge.waits_for_manager);
     let mut incidents = status.incidents.iter();
     let lost_port = incidents.find(|incident| incident.cause() == Cause::PortMissing);
+    let heals = status
+        .healing
+        .values()
+        .any(|bridge| bridge.state == healing::State::Active);
     let words = match (status.steering_gate, status.paused) {
         (false, true) => "observing, and paused until `neighsteer resume`",
         (true, true) => "paused until `neighsteer resume`",
@@ -99,7 +104,11 @@ pub(super) fn activity(status: &AgentStatus) -> String {
             Some(incident) => return format!("not steering: {}", incident.issue.what),
             None => "idle: there is nothing to steer",
         },
+        (_, false) if is_left_to_others && heals => {
+            "healing and observing: another program steers every bridge"
+        }
         (_, false) if is_left_to_others => "observing: another program steers every bridge",
+        (false, false) if heals => "healing and observing",
         (false, false) => "observing",
         (true, false) if waits => "waiting for the flows of ovnkube-node",
         (true, false) if !status.settled => "steering, but a bridge has not converged yet",

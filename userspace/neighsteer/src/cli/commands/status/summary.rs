@@ -34,10 +34,12 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
         heading(status),
         activity(status)
     )];
+    // Below a fault, "is steered" reads as an all-clear.
+    let hides_steered = !faults.is_empty() && !has_details;
     lines.extend(faults);
     lines.extend(warnings);
     for (bridge, need) in status.need.iter().flatten() {
-        if need.answer != Answer::Yes {
+        if need.answer != Answer::Yes && !(hides_steered && need.answer == Answer::Steered) {
             lines.push(format!("verdict: {bridge} {}", need.summary));
             lines.extend(explanation(status, bridge, need, has_details));
         }
@@ -53,6 +55,11 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
             "bridge {bridge}: {networks}, uplink {}",
             uplink.map_or("unknown", String::as_str)
         ));
+        if let Some(healing) = status.healing.get(&**bridge)
+            && (has_details || healing.state != healing::State::Off)
+        {
+            lines.push(format!("healing {bridge}: {healing}"));
+        }
         if let Some(reason @ UplinkPath::DPDK) = group.not_counted.as_deref() {
             lines.push(format!(
                 "note: frames of {bridge} are not counted: {reason}"
@@ -211,6 +218,16 @@ mod tests {
                 "bridge br-ex: 2 networks, uplink eth1"
             ]
         );
+    }
+
+    #[test]
+    fn no_all_clear_follows_an_incident() {
+        let status = read(json!({
+            "need": { "br-ex": { "answer": "steered", "summary": "is steered" } },
+            "incidents": [{}],
+        }));
+        assert!(!lines(&status, &[], false).concat().contains("is steered"));
+        assert!(lines(&status, &[], true).concat().contains("is steered"));
     }
 
     #[test]
