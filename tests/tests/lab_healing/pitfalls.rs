@@ -107,6 +107,38 @@ fn a_host_that_is_slow_or_ignores_unicast_keeps_its_address_without_steering() {
 }
 
 #[test]
+fn a_moved_host_gets_its_address_although_a_proxy_replies_after_it() {
+    let (rig, _agent) = node(Lab::builder(), "--steer");
+    let addresses = ["172.18.0.7", "fd00:18::7"].map(|text| text.parse::<IpAddr>().unwrap());
+    let mut hosts = Vec::new();
+    for ip in addresses {
+        hosts.extend([Host::new(OWNER, ip, 0), Host::new(OTHER_MAC, ip, 500)]);
+        let old = reply(Mac([2, 0xaa, 0, 0, 0, 6]), ip);
+        rig.lab.send_from_outside(&[old], Duration::ZERO).unwrap();
+        rig.wait_until_known_to_all(ip);
+    }
+    with_hosts(&rig, &hosts, |frames| {
+        sending(&rig, Network(1), &addresses, || {
+            for ip in addresses {
+                let sent_to = |mac: Mac| {
+                    frames
+                        .matching(|frame| is_udp_for(frame, ip) && frame.starts_with(&mac.0))
+                        .len()
+                };
+                eventually("four seconds of packets to the new MAC", || {
+                    match sent_to(OWNER) {
+                        20.. => Ok(()),
+                        few => Err(few),
+                    }
+                });
+                assert!(sent_to(OTHER_MAC) <= 3, "{ip}: {}", sent_to(OTHER_MAC));
+            }
+        });
+    });
+    assert_no_incident(&rig);
+}
+
+#[test]
 fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_node() {
     let (rig, _agent) = node(Lab::builder(), "--heal");
     let lab = &rig.lab;

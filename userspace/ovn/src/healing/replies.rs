@@ -23,6 +23,7 @@ pub(super) struct Replies {
     pub(super) rows_before: Option<BTreeMap<OfPort, Mac>>,
     /// The MACs that have replied, the earliest first.
     repliers: Vec<Mac>,
+    last_replier: Option<Mac>,
     /// How many more times the host gets the owner's reply.
     host_corrections: u8,
     /// The last MAC that has announced the address, which all routers would get without the agent too.
@@ -38,6 +39,7 @@ impl Replies {
             probed,
             rows_before: None,
             repliers: Vec::new(),
+            last_replier: None,
             host_corrections: 0,
             announcer: None,
             healed: None,
@@ -45,6 +47,7 @@ impl Replies {
     }
 
     pub(super) fn add(&mut self, mac: Mac) {
+        self.last_replier = Some(mac);
         if !self.repliers.contains(&mac)
             && (self.repliers.len() < MAX_REPLIERS || mac == self.probed)
         {
@@ -56,10 +59,10 @@ impl Replies {
         }
     }
 
-    /// Forgets a MAC that has stopped answering.
-    pub(super) fn remove(&mut self, mac: Mac) {
-        self.repliers.retain(|replier| *replier != mac);
-        self.announcer.take_if(|announcer| *announcer == mac);
+    /// Forgets all frames but the last reply, because the address has moved again. An earlier MAC may be dead by now.
+    pub(super) fn keep_last_reply(&mut self) {
+        self.repliers = Vec::from_iter(self.last_replier);
+        self.announcer = None;
     }
 
     /// Whether `mac` is the probed MAC, and has the address by its reply. That host may ignore further unicast probes.

@@ -1,6 +1,10 @@
 //! Connects the healers with the mirrors, the static bindings and the monitor.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use neighsteer_ovn::{
     healing::{Frame, Outcome, Repair, Requester},
@@ -83,11 +87,17 @@ impl Driver {
                     mirror.note_own_request(ip, frame != Frame::Request(ip), now);
                 }
             }
+            let mut unreachable = BTreeSet::new();
             for outcome in output.outcomes {
                 match outcome {
                     Outcome::Reachable(ip, mac) => self.probe_ended(&bridge, ip, mac, true),
-                    Outcome::Unreachable(ip, mac) => self.probe_ended(&bridge, ip, mac, false),
-                    Outcome::Resolved(ip, mac) => self.resolved(&bridge, ip, mac),
+                    Outcome::Unreachable(ip, mac) => {
+                        unreachable.insert(ip);
+                        self.probe_ended(&bridge, ip, mac, false);
+                    }
+                    Outcome::Resolved(ip, mac) => {
+                        self.resolved(&bridge, ip, mac, unreachable.contains(&ip));
+                    }
                     Outcome::Repaired(repair) => self.repaired(&bridge, repair),
                 }
             }
@@ -131,11 +141,11 @@ impl Driver {
     }
 
     /// Treats the MAC that healing has found like an announced one.
-    fn resolved(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac) {
+    fn resolved(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac, is_old_mac_dead: bool) {
         let Some((mirror, now)) = self.mirror_of(bridge) else {
             return;
         };
-        mirror.heal(ip, mac, now);
+        mirror.heal(ip, mac, is_old_mac_dead, now);
         // The resolver may have cached a proxy's reply.
         self.resolvers
             .row_event(Some(bridge), RowEvent::Deleted(ip));

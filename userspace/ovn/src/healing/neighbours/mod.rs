@@ -344,7 +344,7 @@ impl Neighbours {
             return false;
         };
         if mem::take(&mut entry.is_owner_doubted) {
-            entry.replies.remove(mac);
+            entry.replies.keep_last_reply();
             self.correct_rows(ip, node, output, now);
             return false;
         }

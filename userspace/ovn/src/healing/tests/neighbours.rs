@@ -173,6 +173,27 @@ fn the_former_owners_late_reply_does_not_undo_an_announcement() {
 }
 
 #[test]
+fn the_last_of_several_quick_moves_wins() {
+    let mut world = World::with(HOST, Host::two_way(OLD));
+    world.pass(5_000);
+    world.hosts.insert(HOST, vec![Host::two_way(NEW)]);
+    while !world.all_rows_have(HOST, NEW) {
+        world.step();
+    }
+    let last = Mac([2, 0, 0, 0, 9, 9]);
+    for (mac, is_announcement) in [(OLD, true), (last, false)] {
+        world.pass(200);
+        world.hosts.insert(HOST, vec![Host::two_way(mac)]);
+        world.learn(HOST, mac);
+        world.healer.reply(HOST, mac, is_announcement, world.now);
+    }
+    for _ in 0..30 {
+        world.pass(100);
+        assert!(world.all_rows_have(HOST, last));
+    }
+}
+
+#[test]
 fn routers_that_share_load_are_no_repair() {
     let [first, second] = [1, 2].map(|number| Mac([0, 7, 0xb4, 0, 1, number]));
     let mut world = World::with(GATEWAY, Host::one_way(first));

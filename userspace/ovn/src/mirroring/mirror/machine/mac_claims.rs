@@ -98,8 +98,14 @@ impl Mirror {
     }
 
     /// Gives all rows of a neighbour the MAC that healing has found.
+    ///
+    /// If `is_old_mac_dead`, the path would not work without the agent, so a further reply need not wait for a probe: it may
+    /// be a second move. Healing undoes a proxy's reply.
     #[doc(hidden)]
-    pub fn heal(&mut self, ip: IpAddr, mac: Mac, now: Now) {
+    pub fn heal(&mut self, ip: IpAddr, mac: Mac, is_old_mac_dead: bool, now: Now) {
+        if is_old_mac_dead {
+            self.macs.forget_request(ip);
+        }
         self.mac_event(ip, MacEvent::Claim(mac), now);
     }
 

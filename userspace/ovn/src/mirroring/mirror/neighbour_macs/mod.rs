@@ -108,6 +108,11 @@ impl NeighbourMacs {
         self.requested.insert(ip, now);
     }
 
+    /// Lets further replies move the rows at once again.
+    pub(super) fn forget_request(&mut self, ip: IpAddr) {
+        self.requested.remove(&ip);
+    }
+
     /// The followers' MAC, unless the source's row decides.
     pub(super) fn follower_mac(&self, ip: IpAddr) -> Option<Mac> {
         self.state(ip).follower_mac()
