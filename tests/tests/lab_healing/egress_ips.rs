@@ -54,10 +54,11 @@ fn an_egress_ip_stays_with_a_host_that_replies_late_and_why_names_that_host() {
 #[test]
 fn an_observer_sends_nothing_and_why_says_that_nothing_comes_back() {
     let rig = Rig::on(Lab::builder().pods([0]).start().unwrap());
-    let _agent = rig.agent(&[]);
     add_egress_ips(&rig);
     let _streams = routed_streams(&rig, Network::DEFAULT);
     misdirect_egress_ips(&rig);
+    // The agent has never seen an answer, as after an EgressIP's move to this node.
+    let _agent = rig.agent(&[]);
     assert_eq!(why_says(&rig, "--heal"), Some(2));
     let status = status(&rig);
     assert_eq!(

@@ -84,10 +84,10 @@ fn check(silent: &SilentEgressIp, state: State, is_used: bool) -> Check {
     };
     if is_used && silent.other_mac.is_some() {
         Part::Answer.wrong(found, advice)
-    } else if is_used || silent.was_answered || silent.other_mac.is_some() {
+    } else if is_used || silent.was_answered || !silent.is_announced {
         Part::Answer.unknown(found, advice)
     } else {
-        // Another pod's one-way traffic looks the same.
+        // The announcement has changed nothing, so this is probably another pod's one-way traffic.
         Part::Answer.note(found)
     }
 }
