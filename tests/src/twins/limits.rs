@@ -1,6 +1,6 @@
 //! The known ways in which a node does worse with the agent, each as narrow as the records allow.
 //!
-//! Each excuses a loss only while its cause lasts, and none excuses a loss on the source.
+//! Each excuses a loss only while its cause lasts, and only [`Limit::MovedBack`] excuses a loss on the source.
 //! docs/contributing/twins.md lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +50,8 @@ pub enum Limit {
     /// An address has moved without a frame that corrects the rows. A follower that would have
     /// sent a request uses the source's old MAC, by the shared lookup or in a copy, until that is healed.
     SilentMove,
+    /// An address has silently returned to a MAC that healing had replaced. Without the agent, the stale row works again.
+    MovedBack,
     /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
     /// old MAC until a running agent heals it.
     StaticBinding,
@@ -133,6 +135,8 @@ pub(super) struct Past {
     unannounced: BTreeSet<Address>,
     /// The stale MAC that has kept a follower from a request, whose reply would have corrected all.
     copied: BTreeMap<Address, Mac>,
+    /// The dead MAC that pods last sent to while the agent ran, and the owners' MACs at that time.
+    healed: BTreeMap<Address, (Mac, Vec<Mac>)>,
     /// The MAC of the last stray frame or proxy since an address has moved.
     false_macs: BTreeMap<Address, Mac>,
     /// Followers that have sent a request only because of a limit, and so got a proxy's reply.
@@ -232,6 +236,7 @@ impl Past {
         }
         if let Some(address) = step.address() {
             self.note_proxy(address, without, with);
+            self.note_healing(address, without);
         }
         if self.agent == Agent::Dead {
             // The replies to these requests did not reach the other followers either.
@@ -252,6 +257,20 @@ impl Past {
         }
         if self.agent == Agent::Running {
             self.unsteered.clear();
+        }
+    }
+
+    fn note_healing(&mut self, address: Address, without: &Seen) {
+        let mut used = without
+            .echoes
+            .keys()
+            .filter_map(|network| without.rows.get(network));
+        if self.agent == Agent::Running
+            && let Some(dead) = used.find(|mac| !self.hosts.accepts(address, **mac))
+        {
+            let owners = self.hosts.responders(address).into_iter();
+            let macs = owners.map(|owner| owner.mac_for(address)).collect();
+            self.healed.insert(address, (*dead, macs));
         }
     }
 
@@ -307,9 +326,10 @@ impl Past {
     /// The limit that excuses most of a network's loss.
     pub(super) fn excuse(&self, moment: &Moment<'_>) -> Option<Excuse> {
         if moment.network == SOURCE {
-            return None;
+            return self.moved_back(moment);
         }
         let excuses = [
+            self.moved_back(moment),
             self.silent_move(moment),
             self.static_binding(moment),
             self.own_request(moment),
@@ -341,6 +361,19 @@ impl Past {
             .until_expiry(moment)
             .min(self.until_healed(moment, mac));
         (is_stale_copy && !can_be_corrected).then(|| Limit::SilentMove.lasting(outage))
+    }
+
+    fn moved_back(&self, moment: &Moment<'_>) -> Option<Excuse> {
+        let (replaced, successors) = self.healed.get(&moment.address)?;
+        let mac = self.mac_in_use(moment.with, moment.network)?;
+        let is_back = moment.row_without() == Some(*replaced)
+            && successors.contains(&mac)
+            && !self.hosts.accepts(moment.address, mac)
+            && self.unannounced.contains(&moment.address);
+        let outage = self
+            .until_expiry(moment)
+            .min(self.until_healed(moment, mac));
+        is_back.then(|| Limit::MovedBack.lasting(outage))
     }
 
     /// The time until the agent has healed a stale MAC. It cannot if that MAC still answers probes.

@@ -306,6 +306,20 @@ fn a_stray_mac_in_the_shared_lookup_is_excused_only_while_a_dead_agents_flows_la
 }
 
 #[test]
+fn a_return_to_a_replaced_mac_explains_a_loss_only_if_it_is_silent() {
+    let verdict = |then| {
+        let history = format!("agent start; move a4 h2; ping a4 1; move a4 h1; {then}; ping a4 1");
+        let mut twins = stale(&history).rows([[1, 1], [2, 2]]);
+        let outage = stale("ping a4 1").rows([[1, 1]; 2]).with.steps.remove(0);
+        twins.without.steps[2] = outage.clone();
+        twins.with.steps[2] = outage;
+        twins.verdict()
+    };
+    assert_eq!(verdict("wait 1"), limited(Limit::MovedBack));
+    assert_eq!(verdict("send a4 h1 announcement"), differs(Kind::Reach));
+}
+
+#[test]
 fn a_second_owner_that_has_left_explains_no_loss() {
     let twins = stale("agent start; move a4 h1; share a4 h2; leave a4 h1; ping a4 1");
     assert_eq!(twins.verdict(), differs(Kind::Reach));
