@@ -213,7 +213,7 @@ fn the_fan_out_fails_an_audit_unless_the_agent_only_observes() {
     let _agent = rig.agent(&[]);
     let state = rig.lab.state_directory().display().to_string();
     let audit = || rig.run(&["audit", "--state-dir", &state]);
-    expect(0, &["fan-out", "\nthe agent only observes"], audit);
+    expect(0, &["fan-out", "\nthe agent does not steer"], audit);
 }
 
 #[test]

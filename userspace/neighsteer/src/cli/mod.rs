@@ -82,9 +82,9 @@ enum Command {
     Agent(Box<commands::agent::AgentArgs>),
     /// Show the state of the running agent
     Status(commands::status::StatusArgs),
-    /// Stop steering and mirroring until `resume`. The eBPF program keeps counting
+    /// Stop steering, mirroring and healing until `resume`. The eBPF program keeps counting
     Pause(commands::pause::PauseArgs),
-    /// Steer and mirror again after `pause`
+    /// Steer, mirror and heal again after `pause`
     Resume(commands::pause::PauseArgs),
     /// Attach the eBPF program to an interface and count its ARP and NDP
     Attach(commands::datapath::AttachArgs),

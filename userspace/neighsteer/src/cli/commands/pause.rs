@@ -159,7 +159,9 @@ impl Report {
             };
         }
         match (self.pause.paused, self.pause.changed) {
-            (true, true) => "paused: the agent steers no bridge and mirrors nothing".to_owned(),
+            (true, true) => {
+                "paused: the agent steers no bridge, and mirrors and heals nothing".to_owned()
+            }
             (true, false) => "the agent was paused already".to_owned(),
             (false, true) => format!("resumed: the agent is {}", self.activity),
             (false, false) => format!("the agent was not paused; it is {}", self.activity),

@@ -281,7 +281,7 @@ impl Inspection<'_> {
                 format!("{name} answers no packets (MAC {mac}{known}): {sent}"),
                 format!("if the host is down or has another MAC, {effect}"),
                 format!(
-                    "`neighsteer why NETWORK {destination}` sends a probe, which shows whether {protocol} is answered, and with which MAC; a host with a new MAC should send {announce}; {other_reason}"
+                    "`neighsteer why NETWORK {destination}` sends a probe, which shows whether {protocol} is answered, and with which MAC; a host with a new MAC should send {announce}, unless the agent runs with --heal; {other_reason}"
                 ),
             )
         };

@@ -39,13 +39,13 @@ const MAX_REPEATS: usize = 3;
 
 const OF_FIRST_RELEASE: &str = "the agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out is no fault of the node, and an upgrade ends it";
 const ONLY_OBSERVED: &str =
-    "the agent only observes, so the fan-out is expected, and the exit code is 0";
+    "the agent does not steer, so the fan-out is expected, and the exit code is 0";
 
 /// The flags of `neighsteer audit`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Needs no agent. Begins with a verdict for each bridge: whether it needs healing or steering, by OVN's meter and the resubmit limit.
-Exit code 1 if there is a finding. While the agent only observes, the fan-out is listed, and counts only if a reply or an announcement exceeds the limit.
+Exit code 1 if there is a finding. While the agent does not steer, the fan-out is listed, and counts only if a reply or an announcement exceeds the limit.
 
 Examples:
   neighsteer audit
@@ -162,7 +162,7 @@ impl Report {
     }
 }
 
-/// Audits the bridges; [`Finding::Found`] if one has a finding. While the agent only observes, a fan-out within the
+/// Audits the bridges; [`Finding::Found`] if one has a finding. While the agent does not steer, a fan-out within the
 /// resubmit limit does not count.
 pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let limit =

@@ -104,11 +104,9 @@ pub(super) fn activity(status: &AgentStatus) -> String {
             Some(incident) => return format!("not steering: {}", incident.issue.what),
             None => "idle: there is nothing to steer",
         },
-        (_, false) if is_left_to_others && heals => {
-            "healing and observing: another program steers every bridge"
-        }
+        (_, false) if is_left_to_others && heals => "healing: another program steers every bridge",
         (_, false) if is_left_to_others => "observing: another program steers every bridge",
-        (false, false) if heals => "healing and observing",
+        (false, false) if heals => "healing, without steering",
         (false, false) => "observing",
         (true, false) if waits => "waiting for the flows of ovnkube-node",
         (true, false) if !status.settled => "steering, but a bridge has not converged yet",
