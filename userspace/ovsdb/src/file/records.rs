@@ -46,6 +46,19 @@ impl<R: Read> Records<R> {
         FileError::Damaged(self.number)
     }
 
+    /// The error for a record that is not whole. It is cut off if at most a short message follows.
+    fn cut_off_or_damaged(&mut self) -> FileError {
+        let mut rest = Vec::new();
+        let mut text = self.text.by_ref().take(MAX_MESSAGE_BYTES as u64);
+        let is_short = text.read_to_end(&mut rest).is_ok() && text.limit() > 0;
+        let is_record = |line: &str| line.starts_with('{') || line.contains(STANDALONE);
+        if is_short && !String::from_utf8_lossy(&rest).lines().any(is_record) {
+            FileError::CutOff
+        } else {
+            self.damaged()
+        }
+    }
+
     /// Parses the next record, and returns the result if the record is whole. `None` at the end of the file.
     pub(super) fn next<T>(
         &mut self,
@@ -62,6 +75,7 @@ impl<R: Read> Records<R> {
         let mut body = Body {
             bytes: self.text.by_ref().take(length),
             hash: Sha1::new(),
+            has_line_break: false,
         };
         let mut json = Deserializer::from_reader(BufReader::new(&mut body));
         let parsed = parse(&mut json);
@@ -79,8 +93,13 @@ impl<R: Read> Records<R> {
             // The tool's error message may follow the cut.
             _ => return Err(FileError::CutOff),
         }
+        // A message after a cut may be longer than the bytes that are lost.
+        let may_be_cut = !has_value || parsed.is_err() && !body.has_line_break;
         let hash = body.hash.finalize();
         let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+        if may_be_cut && hash != checksum {
+            return Err(self.cut_off_or_damaged());
+        }
         let parsed = parsed.ok().filter(|_| hash == checksum);
         parsed.map(Some).ok_or_else(|| self.damaged())
     }
@@ -118,7 +137,7 @@ impl<R: Read> Records<R> {
                     .filter(|_| is_first || skipped == 0);
                 let header =
                     fields.and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
-                return header.map(Some).ok_or_else(|| self.damaged());
+                return header.map(Some).ok_or_else(|| self.cut_off_or_damaged());
             }
             skipped += line.trim_start().len();
             if skipped >= MAX_MESSAGE_BYTES || line.starts_with('{') {
@@ -136,12 +155,15 @@ impl<R: Read> Records<R> {
 pub(super) struct Body<'a, R> {
     bytes: Take<&'a mut BufReader<AsWritten<R>>>,
     hash: Sha1,
+    has_line_break: bool,
 }
 
 impl<R: Read> Read for Body<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.bytes.read(buffer)?;
-        self.hash.update(buffer.get(..length).unwrap_or_default());
+        let read = buffer.get(..length).unwrap_or_default();
+        self.hash.update(read);
+        self.has_line_break |= read.contains(&b'\n');
         Ok(length)
     }
 }

@@ -159,3 +159,19 @@ fn each_kind_of_unreadable_file_has_its_message() {
         assert!(error.starts_with(message), "{error}");
     }
 }
+
+#[test]
+fn a_message_after_any_cut_of_the_last_record_loses_only_that_record() {
+    let whole = schema() + &record(&json!({"_date": 7}));
+    let last = record(&json!({"_date": 8, "_comment": "text"}));
+    for message in [
+        "\r\n",
+        "\nRemoving debug pod ...\n",
+        "error: EOF\nexit code 137\n",
+    ] {
+        for length in 0..last.len() - usize::from(!message.starts_with("error")) {
+            let file = format!("{whole}{}{message}", &last[..length]);
+            assert_eq!(read(file.as_bytes()).expect(&file).at_ms, Some(7), "{file}");
+        }
+    }
+}
