@@ -1,6 +1,6 @@
 //! Partial input gives no all-clear, and files that are not needed change nothing.
 
-use super::{Case, OVER, WORKER_1, WORKER_3, replaced};
+use super::{Case, OVER, WORKER_1, WORKER_3, record, replaced};
 
 const CLEAR: &str = "worker-1 br-ex 5 nothing";
 const UNKNOWN: &str = "worker-1 br-ex 5 unknown";
@@ -101,4 +101,12 @@ fn a_database_and_a_log_in_utf_16_are_read_and_the_verdict_does_not_contradict_t
     case.check("n").expect(0, &[CLEAR]);
     case.write("n/log", utf16(format!("2026{OVER} arp,in_port=1\r\n")));
     case.check("n").expect(1, &[UNKNOWN, "1 line \"over 4096"]);
+}
+
+#[test]
+fn a_database_that_ends_before_its_routers_is_called_cut_off() {
+    let case = Case::new();
+    let schema = record(case.read(WORKER_1, "sb").lines().nth(1).unwrap());
+    case.write("south", schema + &record("{}") + "OVSDB JSON 900 0\n{");
+    case.check("south").expect(2, &["south: it is cut off"]);
 }

@@ -170,7 +170,7 @@ impl Collector {
             is_cut_off: contents.is_cut_off,
         };
         let mut nodes = BTreeMap::<String, Node>::new();
-        if file.name() == Database::Northbound.name() {
+        let is_cut_off = if file.name() == Database::Northbound.name() {
             let contents = file.read(&northbound::request())?;
             for (node, routers) in northbound::by_node(
                 &contents.snapshot,
@@ -179,14 +179,20 @@ impl Collector {
             ) {
                 nodes.entry(node).or_default().routers = Some((source(&contents), routers));
             }
+            contents.is_cut_off
         } else if file.name() == Database::Southbound.name() {
             let contents = file.read(&southbound::request())?;
             for (node, bindings) in southbound::by_node(&contents.snapshot, &mut self.names) {
                 nodes.entry(node).or_default().bindings = Some((source(&contents), bindings));
             }
+            contents.is_cut_off
         } else {
             return Ok(());
-        }
+        };
+        ensure!(
+            !nodes.is_empty() || !is_cut_off,
+            "it is cut off before its first gateway router; copy it again"
+        );
         ensure!(
             !nodes.is_empty(),
             "it has no gateway router of OVN-Kubernetes"
