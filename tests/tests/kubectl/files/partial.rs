@@ -110,3 +110,29 @@ fn a_database_that_ends_before_its_routers_is_called_cut_off() {
     case.write("south", schema + &record("{}") + "OVSDB JSON 900 0\n{");
     case.check("south").expect(2, &["south: it is cut off"]);
 }
+
+#[test]
+fn a_namesake_with_only_a_southbound_file_is_not_an_older_copy() {
+    let case = Case::new();
+    case.copy(WORKER_1, "n", &[]);
+    let twin = replaced(&case.read(WORKER_3, "sb"), "worker-3", "worker-1");
+    case.write(
+        "n/b_sbdb",
+        replaced(&twin, r#""_date":17"#, r#""_date":16"#),
+    );
+    case.check("n")
+        .expect(1, &[UNKNOWN, "two nodes have this name"]);
+    assert!(case.check("n").fits(1, &["copy is newer"]).is_err());
+}
+
+#[test]
+fn databases_with_equally_many_routers_say_how_many_differ() {
+    let case = Case::new();
+    case.copy(WORKER_1, "n", &[]);
+    case.write(
+        "n/a_sbdb",
+        replaced(&case.read(WORKER_1, "sb"), "GR_u1", "GR_u9"),
+    );
+    case.check("n")
+        .expect(1, &["each has 1 that the other lacks"]);
+}

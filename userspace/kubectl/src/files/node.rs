@@ -12,6 +12,8 @@ use crate::text::Text;
 
 /// The most notes of one node.
 const MAX_NOTES: usize = 20;
+/// The end of the note about an older copy of a database.
+const IGNORED: &str = "is ignored: another copy is newer";
 
 /// The file that a node's rows are from.
 #[derive(Clone)]
@@ -76,19 +78,24 @@ impl Node {
         }
         // A lost last record may have added or deleted one router.
         let tolerated = usize::from(north.is_cut_off || south.is_cut_off);
-        if routers
-            .stems()
-            .symmetric_difference(&bindings.routers.stems())
-            .count()
-            <= tolerated
-        {
+        let (northern, southern) = (routers.stems(), bindings.routers.stems());
+        if northern.symmetric_difference(&southern).count() <= tolerated {
             return None;
         }
+        let difference = if northern.len() == southern.len() {
+            format!(
+                "each has {} that the other lacks",
+                northern.difference(&southern).count()
+            )
+        } else {
+            format!(
+                "the northbound one has {}, the southbound one {}",
+                northern.len(),
+                southern.len()
+            )
+        };
         Some(format!(
-            "its databases disagree on the gateway routers: the northbound one has {}, the southbound one {}; copy both \
-             again, and check that ovn-northd runs",
-            routers.stems().len(),
-            bindings.routers.stems().len()
+            "its databases disagree on the gateway routers: {difference}; copy both again, and check that ovn-northd runs"
         ))
     }
 
@@ -98,9 +105,18 @@ impl Node {
             && (kept.chassis != new.chassis
                 || one.at_ms == another.at_ms && kept.stems() != new.stems())
         {
-            let mut paths = [one.path.clone(), another.path.clone()];
-            paths.sort();
-            self.namesakes = Some(paths);
+            self.namesakes = Some(sorted_paths(one, another));
+        }
+        if let (Some((one, kept)), Some((another, new))) = (&self.bindings, &other.bindings)
+            && self.namesakes.is_none()
+            && !kept.mappings.is_empty()
+            && !new.mappings.is_empty()
+            && !kept
+                .mappings
+                .keys()
+                .any(|chassis| new.mappings.contains_key(chassis))
+        {
+            self.namesakes = Some(sorted_paths(one, another));
         }
         let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
         if newest(&other) >= newest(self) {
@@ -113,12 +129,18 @@ impl Node {
             keep_newer(&mut self.bindings, other.bindings),
         ];
         for path in older.into_iter().flatten() {
-            self.add_note(format!(
-                "{} is ignored: another copy is newer",
-                path.display()
-            ));
+            self.add_note(format!("{} {IGNORED}", path.display()));
+        }
+        if self.namesakes.is_some() {
+            self.notes.retain(|note| !note.ends_with(IGNORED));
         }
     }
+}
+
+fn sorted_paths(one: &Source, other: &Source) -> [PathBuf; 2] {
+    let mut paths = [one.path.clone(), other.path.clone()];
+    paths.sort();
+    paths
 }
 
 /// Returns the path of the copy that is dropped, unless both are of the same time.
