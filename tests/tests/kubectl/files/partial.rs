@@ -136,3 +136,52 @@ fn databases_with_equally_many_routers_say_how_many_differ() {
     case.check("n")
         .expect(1, &["each has 1 that the other lacks"]);
 }
+
+/// A tar file with the databases of worker-1, and then 9,000 bytes of a log.
+fn packed(case: &Case) -> Vec<u8> {
+    let mut tar = tar::Builder::new(Vec::new());
+    for (path, content) in [
+        ("a_nbdb", case.read(WORKER_1, "nb")),
+        ("a_sbdb", case.read(WORKER_1, "sb")),
+        ("log", "x".repeat(9_000)),
+    ] {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        (tar.append_data(&mut header, path, content.as_bytes())).unwrap();
+    }
+    tar.into_inner().unwrap()
+}
+
+#[test]
+fn an_unreadable_file_of_a_second_node_is_an_error_under_any_usual_name() {
+    let case = Case::new();
+    let (north, tar) = (case.read(WORKER_3, "nb"), packed(&case));
+    let files: [(&str, &[u8]); 7] = [
+        ("ovnnb_db-worker-3.db", b""),
+        ("north", &north.as_bytes()[..8_192]),
+        ("b.tar (1).gz", b""),
+        ("b.zip.part", b""),
+        ("b.tbz2", b"BZh9"),
+        ("download", &tar[..600]),
+        ("m/network_logs/infra-0.tar.gz", b""),
+    ];
+    for (folder, (name, content)) in files.into_iter().enumerate() {
+        case.copy(WORKER_1, &format!("{folder}/m/network_logs"), &[]);
+        case.write(&format!("{folder}/{name}"), content);
+        case.check(&folder.to_string())
+            .expect(1, &[CLEAR, "<unread>", name]);
+    }
+}
+
+#[test]
+fn attachments_and_databases_out_of_use_change_nothing_unless_they_are_named() {
+    let case = Case::new();
+    case.copy(WORKER_1, "n/sos/var/lib/ovn-ic/etc", &[]);
+    case.write("n/sos/var/lib/ovn/etc/ovnnb_db.db", "OVSDB CLUSTER 2 0\n{}");
+    for name in ["screenshots.7z", "sos/tsdb.tar.gz", "sos.tar.xz.sha256"] {
+        case.write(&format!("n/{name}"), "");
+    }
+    case.check("n").expect(0, &[CLEAR]);
+    case.check("n/sos --from n/screenshots.7z")
+        .expect(1, &["<unread>"]);
+}

@@ -63,6 +63,8 @@ pub(crate) struct Collector {
     listed: BTreeSet<Text>,
     /// The last database that was found obfuscated. The archives around it are broken by that too.
     obfuscated: PathBuf,
+    /// The unread archives that the user has not named.
+    archives: BTreeSet<Text>,
 }
 
 impl Collector {
@@ -103,7 +105,7 @@ impl Collector {
             } else {
                 "it is no archive: a download has failed, or a shell's `>` has changed it; copy it with `kubectl cp` or scp"
             };
-            add_reason(&mut self.found.unread, path, reason);
+            self.add_unread_archive(path, reason, is_named);
         } else {
             let mut hosts = BTreeMap::new();
             if let Err(error) = text::read_log(content, &mut hosts) {
@@ -118,18 +120,27 @@ impl Collector {
 
     /// Notes a file, folder or archive that could not be read to its end.
     pub(crate) fn failed(&mut self, path: &Path, error: &Error, is_named: bool) {
-        let mut sources = self.found.nodes.values().flat_map(Node::sources);
+        let is_archive = matches!(error, Error::CutOff | Error::NoEndMarker | Error::LargeZip);
+        let sources = || self.found.nodes.values().flat_map(Node::sources);
         if self.obfuscated.starts_with(path) {
             add_reason(&mut self.found.unread, path, obfuscation::REASON);
+        } else if is_named_like_archive(path) || is_archive {
+            self.add_unread_archive(path, error, is_named);
         } else if is_named
             || is_named_like_database(path)
-            || is_named_like_archive(path)
-            || sources.any(|source| source.path.starts_with(path))
+            || sources().any(|source| source.path.starts_with(path))
         {
             add_reason(&mut self.found.unread, path, error);
         } else if !matches!(error, Error::Link) {
             // A sosreport has many links to the machine that it is unpacked on.
             add_reason(&mut self.found.unsearched, path, error);
+        }
+    }
+
+    fn add_unread_archive(&mut self, path: &Path, reason: impl Display, is_named: bool) {
+        add_reason(&mut self.found.unread, path, reason);
+        if !is_named && self.archives.len() < MAX_ITEMS {
+            self.archives.insert(Text::new(path.to_string_lossy()));
         }
     }
 
@@ -139,14 +150,14 @@ impl Collector {
     }
 
     fn add_database(&mut self, path: &Path, content: &mut dyn Read, is_named: bool) {
-        let start = match obfuscation::read_start(content) {
-            Ok(start) => start,
-            Err(error) => return self.failed(path, &error.into(), is_named),
-        };
-        let file = DatabaseFile::open(start.as_slice().chain(content));
         let is_needed = is_named
             || is_named_like_database(path)
-            || file.is_ok() && !paths::is_named_like_leftover(path);
+            || !(paths::is_named_like_leftover(path) || paths::is_named_like_other_database(path));
+        let start = match obfuscation::read_start(content) {
+            Ok(start) => start,
+            Err(error) => return self.failed(path, &error.into(), is_needed),
+        };
+        let file = DatabaseFile::open(start.as_slice().chain(content));
         let Err(error) = file
             .map_err(Into::into)
             .and_then(|file| self.read_database(path, file))
@@ -222,7 +233,7 @@ impl Collector {
                 self.finish_bundle(&folder, parts);
             }
         }
-        self.found.ignore_unrelated_archives();
+        self.found.ignore_unrelated(&self.archives);
         if !self.found.nodes.is_empty() {
             for node in self.listed {
                 self.found.nodes.entry(node).or_default();
@@ -255,8 +266,8 @@ impl Collector {
 }
 
 impl Found {
-    /// A must-gather or a sosreport has archives of other programs too, whose damage hides no node.
-    fn ignore_unrelated_archives(&mut self) {
+    /// Archives of other programs and databases that are out of use hide no node.
+    fn ignore_unrelated(&mut self, archives: &BTreeSet<Text>) {
         let sources = || {
             self.nodes
                 .values()
@@ -265,10 +276,14 @@ impl Found {
         };
         let reports: BTreeSet<_> = sources().filter_map(paths::report_of).collect();
         let unrelated = self.unread.extract_if(.., |path, _| {
+            let is_archive = archives.contains(path);
             let path = Path::new(&**path);
-            is_named_like_archive(path)
+            if !is_archive {
+                return sources().any(|source| paths::is_replaced_by(path, source));
+            }
+            let is_in_report = path.ancestors().any(|folder| reports.contains(folder));
+            (is_in_report || paths::is_named_like_attachment(path))
                 && !paths::may_have_databases(path)
-                && path.ancestors().any(|folder| reports.contains(folder))
                 && !sources().any(|source| source.starts_with(path))
         });
         self.unsearched.extend(unrelated);
