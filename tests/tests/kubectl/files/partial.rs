@@ -185,3 +185,11 @@ fn attachments_and_databases_out_of_use_change_nothing_unless_they_are_named() {
     case.check("n/sos --from n/screenshots.7z")
         .expect(1, &["<unread>"]);
 }
+
+#[test]
+fn the_advice_for_an_archive_that_a_terminal_has_changed_names_the_flag() {
+    let case = Case::new();
+    let tar = String::from_utf8(packed(&case)).unwrap();
+    case.write("n.tar", tar.replace('\n', "\r\n"));
+    case.check("n.tar").expect(1, &["or ssh no -t"]);
+}

@@ -125,7 +125,12 @@ impl Collector {
         if self.obfuscated.starts_with(path) {
             add_reason(&mut self.found.unread, path, obfuscation::REASON);
         } else if is_named_like_archive(path) || is_archive {
-            self.add_unread_archive(path, error, is_named);
+            // A terminal changes line breaks, which cannot be told from other damage.
+            let advice = match error {
+                Error::Damaged | Error::CutOff => ", and give `kubectl exec` or ssh no -t",
+                _ => "",
+            };
+            self.add_unread_archive(path, format_args!("{error}{advice}"), is_named);
         } else if is_named
             || is_named_like_database(path)
             || sources().any(|source| source.path.starts_with(path))
