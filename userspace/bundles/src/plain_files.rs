@@ -15,7 +15,7 @@ pub trait PlainFiles {
     /// Takes a file that is no archive, and reads as much of it as it needs.
     fn read(&mut self, path: &Path, content: &mut dyn Read);
 
-    /// Notes that a file, folder or archive could not be read to its end, or is a link that leaves the input.
+    /// Notes that a file, folder or archive could not be read to its end, or is a link that is broken or leaves the input.
     fn failed(&mut self, path: &Path, error: Error);
 }
 
@@ -39,7 +39,7 @@ impl Visitor for Every<'_> {
         }
         match kind {
             Kind::File(_) | Kind::Folder => return Step::Enter,
-            Kind::LinkOut => self.failed(place, Error::Link),
+            Kind::LinkOut | Kind::BrokenLink => self.failed(place, Error::Link),
             Kind::LongPath => self.failed(place, Error::LongPath),
             Kind::Other => {}
         }

@@ -120,7 +120,7 @@ impl<'a> Tally<'a> {
             _ if self.entries > MAX_ENTRIES => Some(Error::ManyEntries),
             Kind::Folder => None,
             Kind::LongPath => Some(Error::LongPath),
-            Kind::LinkOut | Kind::Other => Some(Error::NoFile(name.to_owned())),
+            Kind::LinkOut | Kind::BrokenLink | Kind::Other => Some(Error::NoFile(name.to_owned())),
             Kind::File(size) => {
                 self.bytes = self.bytes.saturating_add(size);
                 if self.names.insert(fingerprint(name)) {

@@ -229,8 +229,8 @@ impl Visitor for Searcher<'_> {
             Kind::File(_) if split(place).1 == MANIFEST => return Step::Read,
             Kind::File(_) | Kind::Folder => return Step::Enter,
             Kind::LongPath => self.add_failure(place, Error::LongPath),
-            Kind::Other if !is_named_like_bundle(place) => {}
-            Kind::LinkOut | Kind::Other => self.add_failure(place, Error::Link),
+            Kind::BrokenLink | Kind::Other if !is_named_like_bundle(place) => {}
+            Kind::LinkOut | Kind::BrokenLink | Kind::Other => self.add_failure(place, Error::Link),
         }
         Step::Skip
     }

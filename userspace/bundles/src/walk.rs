@@ -40,6 +40,8 @@ pub(crate) enum Kind {
     Folder,
     /// A symbolic link on the disk to a file or folder outside the input.
     LinkOut,
+    /// A symbolic link on the disk whose target is missing.
+    BrokenLink,
     /// Any other link, a device or the like.
     Other,
     /// An entry whose path is too long. Its place has only the start of that path.
@@ -148,6 +150,8 @@ impl Walk<'_> {
             Kind::File(metadata.len())
         } else if path.canonicalize().is_ok_and(is_outside) {
             Kind::LinkOut
+        } else if !path.exists() {
+            Kind::BrokenLink
         } else {
             Kind::Other
         };

@@ -193,3 +193,19 @@ fn the_advice_for_an_archive_that_a_terminal_has_changed_names_the_flag() {
     case.write("n.tar", tar.replace('\n', "\r\n"));
     case.check("n.tar").expect(1, &["or ssh no -t"]);
 }
+
+#[test]
+fn a_link_that_may_hide_a_node_is_an_error_except_in_a_sosreport() {
+    let case = Case::new();
+    let link = |target, path| std::os::unix::fs::symlink(target, case.0.path().join(path));
+    case.copy(WORKER_1, "n", &[]);
+    case.copy(WORKER_1, "other", &[("worker-1", "worker-4")]);
+    link("../other", "n/b").unwrap();
+    case.check("n").expect(1, &["n/b: it is a link"]);
+    case.check("n --from other").expect(0, &["of 2 nodes"]);
+    link("gone", "n/c_nbdb").unwrap();
+    case.check("n --from other")
+        .expect(1, &["n/c_nbdb: it is a link"]);
+    case.write("n/sos_commands/date", "");
+    case.check("n").expect(0, &[CLEAR]);
+}

@@ -1,6 +1,11 @@
 //! `check --from`: the verdict from a must-gather, a sosreport, database files or bundles.
 
-use std::{io::Read, path::Path, process::ExitCode, time::Duration};
+use std::{
+    io::Read,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -18,6 +23,8 @@ use crate::{
 struct Reading<'a> {
     collector: &'a mut Collector,
     root: &'a Path,
+    /// All paths that the user has named, without links.
+    roots: &'a [PathBuf],
     progress: &'a ProgressBar,
     has_files: bool,
 }
@@ -33,7 +40,10 @@ impl PlainFiles for Reading<'_> {
 
     fn failed(&mut self, path: &Path, error: Error) {
         self.has_files = true;
-        self.collector.failed(path, &error, path == self.root);
+        let is_read = |target: PathBuf| self.roots.iter().any(|root| target.starts_with(root));
+        if !(matches!(error, Error::Link) && path.canonicalize().is_ok_and(is_read)) {
+            self.collector.failed(path, &error, path == self.root);
+        }
     }
 }
 
@@ -51,10 +61,12 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let progress = &ProgressBar::new_spinner().with_style(style);
     progress.enable_steady_tick(Duration::from_millis(120));
     let mut collector = Collector::default();
+    let roots = &Vec::from_iter(args.from.iter().flat_map(|path| path.canonicalize()));
     for (path, input) in inputs {
         let mut reading = Reading {
             collector: &mut collector,
             root: input.piped_bytes().map_or(path, |_| Path::new("-")),
+            roots,
             progress,
             has_files: false,
         };

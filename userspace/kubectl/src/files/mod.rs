@@ -120,6 +120,11 @@ impl Collector {
 
     /// Notes a file, folder or archive that could not be read to its end.
     pub(crate) fn failed(&mut self, path: &Path, error: &Error, is_named: bool) {
+        // A sosreport has many links to the machine that it is unpacked on.
+        let is_sosreport = |folder: &Path| folder.join(SOS_COMMANDS).is_dir();
+        if matches!(error, Error::Link) && path.ancestors().skip(1).any(is_sosreport) {
+            return;
+        }
         let is_archive = matches!(error, Error::CutOff | Error::NoEndMarker | Error::LargeZip);
         let sources = || self.found.nodes.values().flat_map(Node::sources);
         if self.obfuscated.starts_with(path) {
@@ -133,11 +138,12 @@ impl Collector {
             self.add_unread_archive(path, format_args!("{error}{advice}"), is_named);
         } else if is_named
             || is_named_like_database(path)
+            || matches!(error, Error::Link)
+                && (path.is_dir() || !path.exists() && paths::may_have_databases(path))
             || sources().any(|source| source.path.starts_with(path))
         {
             add_reason(&mut self.found.unread, path, error);
-        } else if !matches!(error, Error::Link) {
-            // A sosreport has many links to the machine that it is unpacked on.
+        } else {
             add_reason(&mut self.found.unsearched, path, error);
         }
     }
