@@ -209,3 +209,14 @@ fn a_link_that_may_hide_a_node_is_an_error_except_in_a_sosreport() {
     case.write("n/sos_commands/date", "");
     case.check("n").expect(0, &[CLEAR]);
 }
+
+#[test]
+fn a_log_in_another_folder_counts_for_the_nodes_that_it_may_be_from() {
+    let case = Case::new();
+    case.copy(WORKER_1, "n", &[]);
+    case.write("n/logs/log", format!("2026{OVER} arp,in_port=1\n"));
+    case.check("n --node worker-1").expect(1, &[UNKNOWN]);
+    case.copy(WORKER_3, "n/3", &[]);
+    case.check("n --node worker-1")
+        .expect(1, &["in other logs"]);
+}

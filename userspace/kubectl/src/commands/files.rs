@@ -100,7 +100,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
             bail!("the files have no readable database of {missing}");
         }
         found.nodes.retain(|node, _| chosen.contains(node));
-        (found.logs).retain(|(node, ..)| node.as_ref().is_some_and(|node| chosen.contains(node)));
+        // A log of no known node may be that of a chosen one.
+        (found.logs).retain(|(node, ..)| node.as_ref().is_none_or(|node| chosen.contains(node)));
         // A file that cannot be read does not name its node.
         if found.nodes.values().all(|node| node.gap().is_none()) {
             found.unread.clear();

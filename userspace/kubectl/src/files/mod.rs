@@ -269,7 +269,8 @@ impl Collector {
             *host = node
                 .or_else(in_sosreport)
                 .or(host.take())
-                .or_else(|| owner(nodes, path));
+                .or_else(|| owner(nodes, path))
+                .or_else(|| nearest(nodes, path));
         }
         logs.sort_by(|one, other| one.1.cmp(&other.1));
         self.found
@@ -325,6 +326,21 @@ fn owner(nodes: &BTreeMap<Text, Node>, path: &Path) -> Option<Text> {
         .iter()
         .filter(|(_, node)| node.sources().any(is_beside));
     only(owners).map(|(name, _)| name.clone())
+}
+
+/// The node of a log outside a sosreport. The nearest folder that has a node's name or any databases decides.
+fn nearest(nodes: &BTreeMap<Text, Node>, log: &Path) -> Option<Text> {
+    if sosreport(log).is_some() {
+        return None;
+    }
+    let owners = log.ancestors().find_map(|folder| {
+        let owners = nodes.iter().filter(move |(name, node)| {
+            folder.ends_with(&***name)
+                || node.sources().any(|source| source.path.starts_with(folder))
+        });
+        owners.clone().next().map(|_| owners)
+    });
+    only(owners?).map(|(name, _)| name.clone())
 }
 
 /// Keeps the first reason for each path.
