@@ -220,3 +220,12 @@ fn a_log_in_another_folder_counts_for_the_nodes_that_it_may_be_from() {
     case.check("n --node worker-1")
         .expect(1, &["in other logs"]);
 }
+
+#[test]
+fn choosing_a_node_does_not_hide_that_its_archive_is_cut_off() {
+    let case = Case::new();
+    let tar = packed(&case);
+    case.write("n.tar", &tar[..tar.len() - 5_000]);
+    case.check("n.tar --node worker-1")
+        .expect(1, &["n.tar: it is damaged or cut off"]);
+}

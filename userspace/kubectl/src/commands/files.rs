@@ -13,7 +13,7 @@ use neighsteer_bundles::{Error, Input, PlainFiles};
 
 use crate::{
     args::Args,
-    files::Collector,
+    files::{Collector, Node},
     merge::files::FilesReport,
     output::print,
     text::{Text, names},
@@ -102,9 +102,12 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         found.nodes.retain(|node, _| chosen.contains(node));
         // A log of no known node may be that of a chosen one.
         (found.logs).retain(|(node, ..)| node.as_ref().is_none_or(|node| chosen.contains(node)));
-        // A file that cannot be read does not name its node.
+        // A file that cannot be read does not name its node, but an archive with its databases may have had its log.
         if found.nodes.values().all(|node| node.gap().is_none()) {
-            found.unread.clear();
+            let sources = || found.nodes.values().flat_map(Node::sources);
+            found
+                .unread
+                .retain(|path, _| sources().any(|source| source.path.starts_with(&**path)));
         }
     }
     print(args.output, FilesReport::new(found))
