@@ -229,3 +229,13 @@ fn choosing_a_node_does_not_hide_that_its_archive_is_cut_off() {
     case.check("n.tar --node worker-1")
         .expect(1, &["n.tar: it is damaged or cut off"]);
 }
+
+#[test]
+fn only_the_wide_output_lists_all_files_that_are_not_searched() {
+    let case = Case::new();
+    case.copy(WORKER_1, "n/network_logs", &[]);
+    (1..=9).for_each(|number| case.write(&format!("n/{number}.tgz"), ""));
+    case.check("n").expect(0, &["not searched: 4 more"]);
+    case.check("n -o wide")
+        .expect(0, &["not searched: n/9.tgz"]);
+}

@@ -1,6 +1,7 @@
 //! `check --from`: the verdict from a must-gather, a sosreport, database files or bundles.
 
 use std::{
+    collections::BTreeMap,
     io::Read,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -12,12 +13,15 @@ use indicatif::{ProgressBar, ProgressStyle};
 use neighsteer_bundles::{Error, Input, PlainFiles};
 
 use crate::{
-    args::Args,
+    args::{Args, Format},
     files::{Collector, Node},
     merge::files::FilesReport,
     output::print,
     text::{Text, names},
 };
+
+/// The most paths that a warning lists without `-o wide`.
+const MAX_PATHS: usize = 5;
 
 /// Hands the files of one path to the collector, and shows on a terminal which is being read.
 struct Reading<'a> {
@@ -77,9 +81,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     progress.finish_and_clear();
     let mut found = collector.finish();
-    for (path, reason) in &found.unsearched {
-        eprintln!("warning: not searched: {path}: {reason}");
-    }
+    warn("warning: not searched", &found.unsearched, args);
     if found.nodes.is_empty() {
         let (report, _) = FilesReport::new(found);
         (report.without_verdicts(true).iter()).for_each(|line| eprintln!("{line}"));
@@ -94,9 +96,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         let missing = chosen.iter().filter(|node| !found.nodes.contains_key(node));
         let missing = names(missing, false);
         if !missing.is_empty() {
-            for (path, reason) in &found.unread {
-                eprintln!("not read: {path}: {reason}");
-            }
+            warn("not read", &found.unread, args);
             bail!("the files have no readable database of {missing}");
         }
         found.nodes.retain(|node, _| chosen.contains(node));
@@ -111,4 +111,18 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         }
     }
     print(args.output, FilesReport::new(found))
+}
+
+fn warn(label: &str, reasons: &BTreeMap<Text, Text>, args: &Args) {
+    let shown = if matches!(args.output, Some(Format::Wide)) {
+        usize::MAX
+    } else {
+        MAX_PATHS
+    };
+    for (path, reason) in reasons.iter().take(shown) {
+        eprintln!("{label}: {path}: {reason}");
+    }
+    if let more @ 1.. = reasons.len().saturating_sub(shown) {
+        eprintln!("{label}: {more} more, which `-o wide` lists");
+    }
 }
