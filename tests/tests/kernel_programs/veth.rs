@@ -226,6 +226,10 @@ pub fn pin_names(mode: Mode) -> Vec<&'static str> {
         "mac_changes",
         "mac_losses",
         "last_macs",
+        "paths",
+        "path_scope",
+        "path_reports",
+        "probed",
         "program",
     ];
     [&others[..], links].concat()
