@@ -77,7 +77,7 @@ pub(super) const SUMMARY: [(&str, &str); 8] = [
 ];
 
 /// The charts and tables of docs/reference/performance.md: those that help a user decide. The HTML report has all.
-pub(super) const MANUAL: [&str; 20] = [
+pub(super) const MANUAL: [&str; 19] = [
     "lookups",
     "vswitchd-cpu",
     "vswitchd-cpu-new",
@@ -93,7 +93,6 @@ pub(super) const MANUAL: [&str; 20] = [
     "rest-agent-memory",
     "busy-revalidations",
     "busy-vswitchd",
-    "program-tc",
     "stale-mac",
     "failover",
     "gateway",
