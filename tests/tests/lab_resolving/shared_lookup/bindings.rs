@@ -16,8 +16,8 @@ use neighsteer_tests::{
 };
 
 use super::{
-    MACS, Sent, absent_hosts, agent, known_hosts, learn, lookup_flows, on_two_releases, row_count,
-    sent, sent_on, start,
+    MACS, Sent, absent_hosts, agent, datagrams, known_hosts, learn, lookup_flows, on_two_releases,
+    row_count, sent, sent_on, start,
 };
 use crate::rig::{Rig, TIMEOUT, eventually};
 
@@ -140,7 +140,7 @@ fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
         .unwrap();
     wait_until_sent(rig, hosts, Sent::DatagramTo(MACS[1]));
     eventually("the follower's rows", || {
-        assert_eq!(sent(rig, hosts), [Sent::DatagramTo(MACS[1]); 2]);
+        assert_eq!(datagrams(rig, hosts), [Sent::DatagramTo(MACS[1]); 2]);
         let rows = row_count(rig, Network(1), &hosts);
         (rows == 2).then_some(()).ok_or(rows)
     });

@@ -113,6 +113,22 @@ enum Sent {
 
 /// Sends one datagram, and returns what arrives on an interface of the external host.
 fn sent_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> Sent {
+    first_frame(rig, interface, network, to, true)
+}
+
+/// [`sent`] for absent hosts that keep getting datagrams, so that healing sends requests too. If the router itself sends
+/// a request, the datagram never arrives.
+fn datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
+    hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, false))
+}
+
+fn first_frame(
+    rig: &Rig,
+    interface: &str,
+    network: Network,
+    to: IpAddr,
+    accepts_request: bool,
+) -> Sent {
     const PAYLOAD: &[u8] = b"shared lookup";
     let capture = rig
         .lab
@@ -125,7 +141,7 @@ fn sent_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> Sent {
                 return Ok(Sent::DatagramTo(Mac(*frame.first_chunk().unwrap())));
             }
             // A unicast request is a probe of an existing row.
-            if frame[0] & 1 == 1 && is_request_of_any_mac(&frame, to) {
+            if accepts_request && frame[0] & 1 == 1 && is_request_of_any_mac(&frame, to) {
                 return Ok(Sent::Request);
             }
         }
