@@ -72,7 +72,7 @@ fn check(silent: &SilentEgressIp, state: State, is_used: bool) -> Check {
     } else {
         match state {
             State::Active => format!(
-                "{wrong_mac}: the agent announces it once the next hop answers, so run this command again"
+                "{wrong_mac}: the agent announces it if the next hop answers and no other host has it, so run this command again in a minute"
             ),
             State::Paused => {
                 format!("{wrong_mac}: after `neighsteer resume`, the agent announces it")
