@@ -231,15 +231,15 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_heals_is_not_told_to_heal() {
-        for (state, is_told) in [("off", true), ("active", false)] {
+    fn an_agent_that_heals_gets_no_advice_to_heal() {
+        for (state, has_advice) in [("off", true), ("active", false)] {
             let status = read(json!({
                 "need": { "br-ex": { "answer": "no", "step": "heal" } },
                 "healing": { "br-ex": { "state": state } },
             }));
             assert_eq!(
                 lines(&status, &[], false).concat().contains("--heal"),
-                is_told
+                has_advice
             );
         }
     }
