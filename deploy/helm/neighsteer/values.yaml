@@ -115,6 +115,9 @@ networkPolicy:
     - namespaceSelector:
         matchLabels: { kubernetes.io/metadata.name: monitoring }
 
+# Do not set this. It is missing if `helm upgrade --reuse-values` has kept the defaults of a chart up to 0.4.0.
+defaultsVersion: 2
+
 neighsteer-node:
   mode: full
 neighsteer-dpu:

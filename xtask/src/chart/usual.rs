@@ -20,6 +20,7 @@ pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result
     let chart = Chart { helm, path: chart };
     chart.values_reach_the_pod()?;
     chart.own_values_of_a_kind_go_first()?;
+    chart.a_kind_can_choose_a_default_quantity()?;
     chart.empty_keys_have_their_defaults()?;
     chart.null_removes_the_limits()?;
     chart.the_default_request_shrinks_to_a_smaller_limit()?;
@@ -150,8 +151,7 @@ impl Chart<'_> {
             "resources": { "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } },
             "nodeSelector": { "pool": "all" },
             "neighsteer-node": {
-                // The request is the default of 0.3.0, as after `--reuse-values`.
-                "resources": { "limits": { "memory": "2Gi" }, "requests": { "memory": "40Mi" } },
+                "resources": { "limits": { "memory": "2Gi" } },
                 "nodeSelector": { "pool": "own" },
             },
         });
@@ -162,6 +162,23 @@ impl Chart<'_> {
             ("containers/0/resources", resources),
         ];
         self.expect(&values, "/spec/template/spec", &fields)
+    }
+
+    fn a_kind_can_choose_a_default_quantity(&self) -> anyhow::Result<()> {
+        let shared =
+            json!({ "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } });
+        for request in ["40Mi", "64Mi"] {
+            let own = json!({ "limits": { "memory": "512Mi" }, "requests": { "cpu": "10m", "memory": request } });
+            let kind = json!({ "resources": own });
+            let chosen = json!({ "resources": shared, "neighsteer-node": kind });
+            self.expect(&chosen, CONTAINER, &[("resources", own)])?;
+
+            // After `--reuse-values` from 0.3.0 or 0.4.0, the same quantities are that chart's defaults.
+            let reused =
+                json!({ "resources": shared, "neighsteer-node": kind, "defaultsVersion": null });
+            self.expect(&reused, CONTAINER, &[("resources", shared.clone())])?;
+        }
+        Ok(())
     }
 
     /// A key whose value or entries are commented out is `null` in YAML.

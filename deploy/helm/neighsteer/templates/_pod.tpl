@@ -101,17 +101,22 @@
 {{- mulf (toString . | trimSuffix $unit) (get $units $unit | default 1) }}
 {{- end }}
 
-{{- /* A kind's quantity overrides that of `resources`, unless it is the default: Helm does not say who has set a value. */}}
+{{- /* A kind's quantity overrides that of `resources`, which overrides the default. */}}
 {{- define "neighsteer.resources" }}
 {{- $defaults := dict "requests" (dict "cpu" "10m" "memory" "64Mi") "limits" (dict "memory" "512Mi") }}
-{{- /* `helm upgrade --reuse-values` keeps the default of 0.3.0. */}}
-{{- $former := dict "requests" (dict "memory" "40Mi") }}
+{{- /* The defaults as charts/agent/values.yaml spells them. */}}
+{{- $marked := list "requests.cpu=10.0m" "requests.memory=64.0Mi" "limits.memory=512.0Mi" }}
+{{- $replaceable := $marked }}
+{{- if not .top.defaultsVersion }}
+{{- /* `helm upgrade --reuse-values` keeps the defaults of a chart up to 0.4.0, which look like a user's values. */}}
+{{- $replaceable = concat $marked (list "requests.cpu=10m" "requests.memory=40Mi" "requests.memory=64Mi" "limits.memory=512Mi") }}
+{{- end }}
 {{- $resources := .kind.resources | default dict | deepCopy }}
 {{- range $section, $quantities := .top.resources }}
 {{- $own := get $resources $section | default dict }}
 {{- /* A section that is null removes its defaults. */}}
 {{- range $name, $quantity := kindIs "invalid" $quantities | ternary (dict "cpu" nil "memory" nil) $quantities }}
-{{- if has (toString (get $own $name)) (list "" (dig $section $name "" $defaults) (dig $section $name "" $former)) }}
+{{- if or (eq (toString (get $own $name)) "") (has (printf "%s.%s=%v" $section $name (get $own $name)) $replaceable) }}
 {{- $_ := set $own $name $quantity }}
 {{- if kindIs "invalid" $quantity }}
 {{- $_ := unset $own $name }}
@@ -120,18 +125,26 @@
 {{- end }}
 {{- $_ := set $resources $section $own }}
 {{- end }}
+{{- range $section, $quantities := $defaults }}
+{{- $own := get $resources $section | default dict }}
+{{- range $name, $quantity := $quantities }}
+{{- if has (printf "%s.%s=%v" $section $name (get $own $name)) $marked }}
+{{- $_ := set $own $name $quantity }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- /* Kubernetes refuses a request above the limit, so the default limit grows with the request of `resources`. */}}
 {{- $given := .top.resources | default dict }}
 {{- $request := ($given.requests | default dict).memory }}
 {{- $limit := ($resources.limits | default dict).memory }}
-{{- if and (eq (toString $limit) $defaults.limits.memory) (not ($given.limits | default dict).memory) }}
+{{- if and (eq (toString $limit) $defaults.limits.memory) (ne (toString ($given.limits | default dict).memory) $defaults.limits.memory) }}
 {{- if gt (include "neighsteer.number" ($request | default 0) | float64) (include "neighsteer.number" $limit | float64) }}
 {{- $_ := set $resources.limits "memory" $request }}
 {{- end }}
 {{- end }}
 {{- /* Kubernetes refuses a request above the limit, so the default request shrinks to a smaller limit. */}}
 {{- $request = ($resources.requests | default dict).memory }}
-{{- if and $limit (eq (toString $request) $defaults.requests.memory) (not ($given.requests | default dict).memory) }}
+{{- if and $limit (eq (toString $request) $defaults.requests.memory) (ne (toString ($given.requests | default dict).memory) $defaults.requests.memory) }}
 {{- if gt (include "neighsteer.number" $request | float64) (include "neighsteer.number" $limit | float64) }}
 {{- $_ := set $resources.requests "memory" $limit }}
 {{- end }}

@@ -10,12 +10,12 @@ maxSurge: 5%
 maxUnavailable: 5%
 # Only nodes with these labels get an agent.
 nodeSelector: {}
-# "neighsteer.resources" in templates/_pod.tpl knows these defaults.
+# Helm does not show who has set a value, so "neighsteer.resources" in templates/_pod.tpl recognises these defaults by their ".0".
 resources:
   # An agent at rest needs less than this at 500 UDNs: see docs/reference/performance.md#cost-at-rest.
   requests:
-    cpu: 10m
-    memory: 64Mi
+    cpu: 10.0m
+    memory: 64.0Mi
   limits:
     # The agent's memory grows with the numbers of networks and nodes.
-    memory: 512Mi
+    memory: 512.0Mi
