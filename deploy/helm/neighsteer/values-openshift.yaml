@@ -1,4 +1,4 @@
-# OpenShift 4.14 and later, where each node has its own OVN databases. Add `--set steer=true` to steer.
+# OpenShift 4.17 and later. Add `--set steer=true` to steer.
 # Install into a namespace of its own, `neighsteer`: see docs/install.md, "OpenShift".
 global:
   neighsteer:
