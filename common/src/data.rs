@@ -60,7 +60,9 @@ pub fn is_bulk<F: Frame>(frame: &F) -> bool {
     }
     let next = bytes[wire::ETHERNET_HEADER + wire::IPV6_NEXT_HEADER];
     is_of(wire::ETHERTYPE_IPV6)
-        && (frame.load::<{ IPV6_FLAGS + 1 }>(0)).is_some_and(|[.., flags]| is_bulk(next, flags))
+        && frame
+            .load::<{ IPV6_FLAGS + 1 }>(0)
+            .is_some_and(|[.., flags]| is_bulk(next, flags))
 }
 
 /// Whether a frame's outermost tag, stripped or not, has this VLAN ID. 0 stands for no tag, or a priority tag.
@@ -180,7 +182,11 @@ impl Transport {
         } else {
             (wire::NEXT_ICMPV6, ipv6_type)
         };
-        (self.protocol == protocol && frame.load(self.offset)? == [kind, 0]).then_some(())
+        if self.protocol == protocol && frame.load(self.offset)? == [kind, 0] {
+            Some(())
+        } else {
+            None
+        }
     }
 
     /// The remote host's service at the TCP `port`, or its ICMP echo for `None`.

@@ -36,7 +36,8 @@ impl Mac {
 
     /// Parses groups of hex digits that make 48 bits together.
     fn from_groups(text: &str, separator: char, digits: RangeInclusive<usize>) -> Option<Self> {
-        let (mut value, mut bits) = (0_u64, 0);
+        let mut value = 0_u64;
+        let mut bits = 0;
         let width = digits.end() * 4;
         for group in text.split(separator) {
             bits += width;
@@ -47,7 +48,7 @@ impl Mac {
             value = value << width | u64::from_str_radix(group, 16).ok()?;
         }
         let [_, _, bytes @ ..] = value.to_be_bytes();
-        (bits == 48).then_some(Self(bytes))
+        if bits == 48 { Some(Self(bytes)) } else { None }
     }
 }
 
@@ -116,7 +117,11 @@ impl OfPort {
     #[must_use]
     pub fn from_column(ofport: Option<i64>) -> Option<Self> {
         let number = u16::try_from(ofport?).ok()?;
-        (1..=Self::MAX).contains(&number).then_some(Self(number))
+        if (1..=Self::MAX).contains(&number) {
+            Some(Self(number))
+        } else {
+            None
+        }
     }
 
     /// The number, host order.

@@ -113,7 +113,11 @@ impl Recognised {
     fn ipv6_source<F: Frame>(&self, frame: &F) -> Option<usize> {
         let header = self.message.checked_sub(wire::IPV6_HEADER)?;
         let [next] = frame.load_computed(header + wire::IPV6_NEXT_HEADER)?;
-        (next == wire::NEXT_ICMPV6).then_some(header + wire::IPV6_SOURCE)
+        if next == wire::NEXT_ICMPV6 {
+            Some(header + wire::IPV6_SOURCE)
+        } else {
+            None
+        }
     }
 
     /// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag and without a tag.

@@ -349,7 +349,8 @@ impl DatabaseServer {
     /// The same server over TCP, or over TLS if it was made so.
     #[must_use]
     pub fn tcp_remote(&self) -> Remote {
-        let (host, port) = (self.host.to_string(), self.port);
+        let host = self.host.to_string();
+        let port = self.port;
         match self.tls {
             None => Remote::Tcp { host, port },
             Some(_) => Remote::Ssl { host, port },

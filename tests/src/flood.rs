@@ -60,7 +60,9 @@ impl FloodedMirror {
             let row = change.new.as_ref();
             row.and_then(|row| row.string("ip").ok()).as_deref() == Some(ip)
         };
-        let (mut seen, mut own, mut others) = (false, 0, 0);
+        let mut seen = false;
+        let mut own = 0;
+        let mut others = 0;
         while own < self.followers {
             match self.agent.turn().await? {
                 Turn::Changes(batch) if batch.changes.iter().any(is_honest) => {
@@ -98,7 +100,8 @@ pub async fn flood(
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND)?;
     let writer = southbound::writer(server.remote()).await?;
     let datapaths = southbound::datapaths(&writer, followers + 1).await?;
-    let (group, remotes) = (group(&datapaths, AGE)?, vec![server.remote()]);
+    let group = group(&datapaths, AGE)?;
+    let remotes = vec![server.remote()];
     let clock = Clock::start();
     let mut agent =
         Mirroring::start(None, remotes, &group, clock, settings, |options| options).await?;

@@ -33,7 +33,11 @@ pub const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 0x99]);
 pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(flags);
     rig.wait_for_status("healing", |status| {
-        (status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true).then_some(())
+        if status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     if flags.contains(&"--steer") && rig.status()["mirror"][BRIDGE].is_object() {
         rig.wait_for_lookup(BRIDGE, "active");

@@ -285,7 +285,8 @@ impl Veth {
         let id: String = std::iter::repeat_with(fastrand::alphanumeric)
             .take(6)
             .collect();
-        let (sender, receiver) = (format!("nst{id}"), format!("nsr{id}"));
+        let sender = format!("nst{id}");
+        let receiver = format!("nsr{id}");
         ip(&format!(
             "link add {sender} mtu 9000 type veth peer name {receiver} mtu 9000"
         ))?;

@@ -64,7 +64,9 @@ impl<'a> NewNeighbours<'a> {
             let [high, low] = self.connections().to_be_bytes();
             let host = Ipv4Addr::new(172, 18, 128 | high, low);
             namespace.ip(&format!("addr add {host}/16 dev {interface}\n"))?;
-            let times = (self.lab).connect_together(&[self.network], 1, host.into(), TIMEOUT)?;
+            let times = self
+                .lab
+                .connect_together(&[self.network], 1, host.into(), TIMEOUT)?;
             let time = times.first().copied().flatten();
             if time.is_none_or(|time| time >= TCP_RETRY) {
                 late.push((host, time));

@@ -97,7 +97,11 @@ impl Ended {
     /// Whether it has this exit code and these texts. Runs of spaces count as one.
     pub fn fits(&self, code: i32, texts: &[&str]) -> Result<(), String> {
         let all = format!("{}{}", self.stdout, self.stderr);
-        let words = Vec::from_iter(all.split(' ').filter(|word| !word.is_empty())).join(" ");
+        let words = all
+            .split(' ')
+            .filter(|word| !word.is_empty())
+            .collect::<Vec<_>>()
+            .join(" ");
         match texts.iter().find(|text| !words.contains(**text)) {
             None if self.code == Some(code) => Ok(()),
             missing => Err(format!(

@@ -45,7 +45,8 @@ impl<'a> Failovers<'a> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
         for network in lab.networks() {
             for (ip, mac) in bindings {
-                let (ip, mac) = (ip.to_string(), mac.to_string());
+                let ip = ip.to_string();
+                let mac = mac.to_string();
                 lab.insert_mac_binding(network, &ip, &mac, now.try_into()?)?;
             }
         }
@@ -117,7 +118,9 @@ impl<'a> Failovers<'a> {
             frame.splice(12..12, tag);
             frame
         });
-        Ok((self.lab).send_from_outside(&Vec::from_iter(frames), Duration::ZERO)?)
+        Ok(self
+            .lab
+            .send_from_outside(&frames.into_iter().collect::<Vec<_>>(), Duration::ZERO)?)
     }
 
     /// Sends one datagram, and returns the frame in which it leaves the node.

@@ -143,8 +143,11 @@ impl Rig {
             let bridge = bridge(status, BRIDGE)?;
             let mirror = &status["mirror"]["br-ex"];
             let converged = is_steered(status, bridge);
-            (converged && mirror["synced"] == true && mirror["followers"] == followers)
-                .then_some(())
+            if converged && mirror["synced"] == true && mirror["followers"] == followers {
+                Some(())
+            } else {
+                None
+            }
         });
         agent
     }
@@ -230,10 +233,8 @@ impl Rig {
         } else {
             "203.0.113.0/24"
         };
-        let (router, port) = (
-            Network::DEFAULT.gateway_router(),
-            Network::DEFAULT.external_port(),
-        );
+        let router = Network::DEFAULT.gateway_router();
+        let port = Network::DEFAULT.external_port();
         self.nbctl(&["--ecmp", "lr-route-add", &router, prefix, ip, &port]);
         self.source_learns(ip);
     }
@@ -277,7 +278,7 @@ impl Rig {
         eventually(format_args!("all routers to know {address}"), || {
             let (listed, _) = self.query_json(&["neighbors", &address.to_string()]);
             let is_known = listed[0]["routers"] == self.lab.networks().count();
-            is_known.then_some(()).ok_or(listed)
+            if is_known { Ok(()) } else { Err(listed) }
         });
     }
 
@@ -347,7 +348,13 @@ impl Rig {
     /// Waits until the resolver's lease is there or gone, also in the datapath. Returns how long the bridge took.
     pub fn wait_for_lease(&self, is_held: bool) -> Duration {
         let start = Instant::now();
-        let is_so = || (self.has_lease() == is_held).then_some(()).ok_or(!is_held);
+        let is_so = || {
+            if self.has_lease() == is_held {
+                Ok(())
+            } else {
+                Err(!is_held)
+            }
+        };
         eventually("the lease to come or go", is_so);
         let waited = start.elapsed();
         self.lab.sync_datapath().unwrap();
@@ -374,7 +381,11 @@ impl Rig {
         println!("{} replacements", churn.stop().unwrap());
         self.wait_for_status("flows that have lasted", |status| {
             let has_lost_none = bridge(status, BRIDGE)?["flows_lost"] == 0;
-            (has_lost_none && status["lasting_flows"][BRIDGE] == "yes").then_some(())
+            if has_lost_none && status["lasting_flows"][BRIDGE] == "yes" {
+                Some(())
+            } else {
+                None
+            }
         });
     }
 

@@ -26,9 +26,9 @@ fn each_path_on_the_page_exists() {
         .flat_map(|line| line.split('`').skip(1).step_by(2));
     // An HTTP route starts with a slash.
     let is_path = |text: &&str| text.ends_with(".rs") || text.find('/').is_some_and(|at| at > 0);
-    let paths = Vec::from_iter(quoted.filter(is_path));
+    let paths: Vec<_> = quoted.filter(is_path).collect();
     assert!(paths.contains(&"ovn/model/constants.rs"), "{paths:?}");
-    let missing = Vec::from_iter(paths.iter().filter(|path| !expand(path).exists()));
+    let missing: Vec<_> = paths.iter().filter(|path| !expand(path).exists()).collect();
     assert!(missing.is_empty(), "the page names {missing:?}");
 }
 

@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn all_arguments_go_to_the_suite_in_their_order() {
         for line in ["nodes --output json", "--report --quick", "--help"] {
-            let words = Vec::from_iter(line.split(' '));
+            let words: Vec<_> = line.split(' ').collect();
             let args = Cli::parse_from(["xtask"].iter().chain(&words)).args;
             assert_eq!(args.arguments, words);
         }

@@ -94,7 +94,7 @@ fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
     let fits = compiler.library.join("core").is_dir()
         && compiler.has("cargo")
         && LINKABLE_LLVM.contains(&compiler.llvm);
-    fits.then_some(compiler)
+    if fits { Some(compiler) } else { None }
 }
 
 /// The LLVM major of `rustc -vV`.

@@ -35,7 +35,8 @@ pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
         .output()
         .with_context(|| format!("cannot run {}", shown(command)))?;
     if !output.status.success() {
-        let (status, said) = (output.status, String::from_utf8_lossy(&output.stderr));
+        let status = output.status;
+        let said = String::from_utf8_lossy(&output.stderr);
         bail!("{} failed ({status}): {}", shown(command), said.trim());
     }
     String::from_utf8(output.stdout)

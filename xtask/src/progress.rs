@@ -21,7 +21,8 @@ pub(crate) fn step(text: impl Into<String>) -> Step {
     let (running, ended) = mpsc::channel();
     if bar.is_hidden() {
         eprintln!("… {text}");
-        let (bar, text) = (bar.clone(), text.clone());
+        let bar = bar.clone();
+        let text = text.clone();
         thread::spawn(move || {
             while ended.recv_timeout(LOG_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 eprintln!("… {text} ({} s) {}", bar.elapsed().as_secs(), bar.message());

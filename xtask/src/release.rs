@@ -85,10 +85,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     for file in made {
         files::copy(&file, &folder.join(files::name(&file)))?;
     }
-    let (helm, source) = (
-        Helm::new(workspace)?,
-        workspace.target.join("package/chart"),
-    );
+    let helm = Helm::new(workspace)?;
+    let source = workspace.target.join("package/chart");
     copy_chart(workspace, &source, args.image_repository.as_deref())?;
     helm.package(&source, &folder)?;
     let packed = folder.join(format!("neighsteer-{VERSION}.tgz"));
@@ -137,7 +135,7 @@ fn ensure_names_commit(workspace: &Workspace, program: &Path) -> anyhow::Result<
 
 /// Writes `SHA256SUMS` for `sha256sum --check`, and prints all files of the folder.
 fn write_checksums(folder: &Path) -> anyhow::Result<()> {
-    let mut all = Vec::from_iter(files::list(folder));
+    let mut all: Vec<_> = files::list(folder).collect();
     all.sort();
     let mut sums = String::new();
     for file in &all {
@@ -161,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_published_chart_defaults_to_the_published_image() {
-        let (workspace, folder) = (Workspace::discover().unwrap(), tempfile::tempdir().unwrap());
+        let workspace = Workspace::discover().unwrap();
+        let folder = tempfile::tempdir().unwrap();
         copy_chart(&workspace, folder.path(), Some("example.org/agent")).unwrap();
         let template = files::read(&folder.path().join("templates/_pod.tpl")).unwrap();
         assert!(template.contains(r#""repository" "example.org/agent""#));

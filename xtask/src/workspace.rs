@@ -47,7 +47,7 @@ impl Package {
     /// The licence as an SPDX expression. Old crates write `/` for `OR`.
     pub(crate) fn spdx_licence(&self) -> Option<String> {
         let choices = self.license.as_ref()?.split('/').map(str::trim);
-        Some(Vec::from_iter(choices).join(" OR "))
+        Some(choices.into_iter().collect::<Vec<_>>().join(" OR "))
     }
 }
 

@@ -149,7 +149,8 @@ impl<R: BufRead> Lines<R> {
     /// If the input cannot be read, or is not text ([`io::ErrorKind::InvalidData`]).
     pub fn next_line(&mut self) -> io::Result<Option<Line>> {
         let width = 1 + usize::from(self.encoding != Encoding::Bytes);
-        let (mut line, mut units) = (Vec::new(), 0_usize);
+        let mut line = Vec::new();
+        let mut units = 0_usize;
         loop {
             if self.input.fill_buf()?.is_empty() {
                 if units == 0 {

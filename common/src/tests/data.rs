@@ -118,7 +118,10 @@ fn the_first_hosts_of_different_ipv6_networks_rarely_share_a_slot() {
             address[segment] = network;
             crate::abi::attempts_slot(std::net::Ipv6Addr::from(address).octets())
         });
-        let slots = std::collections::BTreeSet::from_iter(slots).len();
+        let slots = slots
+            .into_iter()
+            .collect::<std::collections::BTreeSet<_>>()
+            .len();
         assert!(slots >= 56, "{slots} slots for segment {segment}");
     }
 }

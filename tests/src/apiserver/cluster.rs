@@ -87,7 +87,7 @@ impl Cluster {
         request: &Request,
         stream: &mut S,
     ) -> io::Result<bool> {
-        let parts = Vec::from_iter(request.path.split('/').skip(1));
+        let parts: Vec<_> = request.path.split('/').skip(1).collect();
         let is_core = parts.first() == Some(&"api");
         let (namespace, parts) = match parts.get(if is_core { 2 } else { 3 }..).unwrap_or_default()
         {
@@ -119,21 +119,26 @@ impl Cluster {
             );
             return refuse(stream, 403, &message).await;
         }
-        let query = Vec::from_iter(form_urlencoded::parse(request.query.as_bytes()).into_owned());
+        let query: Vec<_> = form_urlencoded::parse(request.query.as_bytes())
+            .into_owned()
+            .collect();
         let values = |name: &str| {
             let pairs = query.iter().filter(|pair| pair.0 == name);
-            Vec::from_iter(pairs.map(|pair| pair.1.clone()))
+            pairs.map(|pair| pair.1.clone()).collect::<Vec<_>>()
         };
         match parts {
             [_, pod, "portforward"] => {
-                let (ports, pod) = (Arc::clone(&self.ports), (*pod).to_owned());
+                let ports = Arc::clone(&self.ports);
+                let pod = (*pod).to_owned();
                 let port = values("ports").concat().parse().map_err(io::Error::other)?;
                 forward::play(stream, port, move |request| ports(&pod, port, request)).await
             }
             [_, pod, _] => {
-                let (commands, pod) = (Arc::clone(&self.commands), (*pod).to_owned());
+                let commands = Arc::clone(&self.commands);
+                let pod = (*pod).to_owned();
                 let words = values("command");
-                let run = move || commands(&pod, &Vec::from_iter(words.iter().map(|word| &**word)));
+                let run =
+                    move || commands(&pod, &words.iter().map(|word| &**word).collect::<Vec<_>>());
                 spawn_blocking(run).await?.play(stream).await
             }
             [_, name] => {
@@ -154,7 +159,8 @@ impl Cluster {
             }
             _ => {
                 let number = |name| values(name).first().and_then(|value| value.parse().ok());
-                let (start, limit) = (number("continue").unwrap_or(0), number("limit"));
+                let start = number("continue").unwrap_or(0);
+                let limit = number("limit");
                 let selector = values("labelSelector").concat();
                 let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
                 say(stream, 200, &page).await
@@ -180,7 +186,7 @@ impl Cluster {
             terms.all(|(key, value)| object["metadata"]["labels"][key] == value)
         });
         let mut objects = objects.skip(start);
-        let items = Vec::from_iter(objects.by_ref().take(limit));
+        let items: Vec<_> = objects.by_ref().take(limit).collect();
         let metadata = match objects.next() {
             Some(_) => json!({"continue": (start + items.len()).to_string()}),
             None => json!({}),

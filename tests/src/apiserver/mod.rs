@@ -231,7 +231,8 @@ impl ApiServer {
 
     fn write_kubeconfig(&self) -> io::Result<()> {
         let file = |name: &str| -> String { self.path(name).display().to_string() };
-        let (authority, token) = (file("ca.pem"), file("token"));
+        let authority = file("ca.pem");
+        let token = file("token");
         fs::write(
             self.kubeconfig(),
             format!(
@@ -246,7 +247,8 @@ impl ApiServer {
     }
 
     fn listen(&mut self, listener: TcpListener) {
-        let (acceptor, shared) = (self.acceptor.clone(), Arc::clone(&self.shared));
+        let acceptor = self.acceptor.clone();
+        let shared = Arc::clone(&self.shared);
         self.listening = Some(tokio::spawn(async move {
             let mut connections = JoinSet::new();
             loop {

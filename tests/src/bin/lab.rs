@@ -161,7 +161,9 @@ fn keep_busy(soak: &Soak) -> ExitCode {
         );
         let report = report.inspect_err(|error| eprintln!("neighsteer-lab: {name}: {error:#}"));
         report.is_ok_and(|report| {
-            let (rounds, pings, alarms) = (report.rounds, report.pings, report.alarms.len());
+            let rounds = report.rounds;
+            let pings = report.pings;
+            let alarms = report.alarms.len();
             println!("{name}: {rounds} rounds of commands, {pings} pings, {alarms} alarms");
             alarms == 0
         })

@@ -128,10 +128,8 @@ impl Report {
         if !self.broken_promises().is_empty() {
             return "This run does not show all the gains that the agent should bring.".to_owned();
         }
-        let (before, after) = (
-            self.legacy.arp_reply,
-            thousands(self.steered.arp_reply.lookups),
-        );
+        let before = self.legacy.arp_reply;
+        let after = thousands(self.steered.arp_reply.lookups);
         let routers = usize::from(self.udns) + 1;
         match routers.saturating_sub(before.routers_that_learn) {
             missed @ 1.. if before.over_limit => format!(
@@ -231,7 +229,9 @@ impl Display for Report {
                 .max()
                 .unwrap_or_default()
         };
-        let (first, second, third) = (width(0), width(1), width(2));
+        let first = width(0);
+        let second = width(1);
+        let third = width(2);
         for (number, [what, legacy, steered]) in lines.iter().enumerate() {
             writeln!(
                 formatter,

@@ -38,7 +38,7 @@ pub fn networks(udns: u16) -> impl Iterator<Item = Network> {
 /// # Errors
 /// When the lab fails.
 pub fn prepare(lab: &Lab) -> Result<()> {
-    let networks = Vec::from_iter(networks(lab.state().udns));
+    let networks: Vec<_> = networks(lab.state().udns).collect();
     lab.connect_together(&networks, 1, GATEWAY_IPV4.into(), TIMEOUT)
         .map(drop)
 }
@@ -48,7 +48,7 @@ pub fn prepare(lab: &Lab) -> Result<()> {
 /// # Errors
 /// When the lab fails.
 pub fn connect(lab: &Lab, host: Ipv4Addr) -> Result<Vec<Option<Duration>>> {
-    let networks = Vec::from_iter(networks(lab.state().udns));
+    let networks: Vec<_> = networks(lab.state().udns).collect();
     lab.add_external_host(host.into())?;
     wait_until_idle(lab)?;
     control_plane::wait_for_refill();

@@ -44,7 +44,8 @@ impl<'a> Pod<'a> {
         write(&root.join("pod/settings/config.toml"), pod.settings())?;
 
         let address = api.address();
-        let (ip, port) = (address.ip(), address.port());
+        let ip = address.ip();
+        let port = address.port();
         let mut run = format!(
             "{RUN} --env=KUBERNETES_SERVICE_HOST={ip} --env=KUBERNETES_SERVICE_PORT={port}"
         );
@@ -84,7 +85,8 @@ impl<'a> Pod<'a> {
 
 /// An API server on the node's loopback interface. Its thread ends with this process.
 fn serve(lab: &Lab) -> Result<ApiServer> {
-    let (node, (started, server)) = (lab.node_netns().clone(), mpsc::channel());
+    let node = lab.node_netns().clone();
+    let (started, server) = mpsc::channel();
     thread::spawn(move || {
         node.enter(|| -> io::Result<()> {
             let runtime = Builder::new_current_thread().enable_all().build()?;

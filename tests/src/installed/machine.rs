@@ -26,7 +26,11 @@ impl Machine {
         let groups = mounts.lines().find_map(|line| {
             let mut words = line.split(' ').skip(1);
             let place = words.next()?;
-            (words.next()? == "cgroup2").then_some(place)
+            if words.next()? == "cgroup2" {
+                Some(place)
+            } else {
+                None
+            }
         });
         let groups = groups.ok_or_else(|| LabError::Choice("no cgroup2 is mounted".to_owned()))?;
         let group = Path::new(groups).join(format!("neighsteer-{}", lab.state().id));

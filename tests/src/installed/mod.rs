@@ -213,7 +213,9 @@ impl Service<'_> {
     }
 
     fn keeps_the_operators_watchdog(&self) -> Result<()> {
-        let shown = (self.0).run("systemctl show --value --property WatchdogUSec neighsteer")?;
+        let shown = self
+            .0
+            .run("systemctl show --value --property WatchdogUSec neighsteer")?;
         expect(
             "the unit's WatchdogSec",
             &shown.trim(),

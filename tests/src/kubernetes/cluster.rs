@@ -65,7 +65,8 @@ impl Cluster {
 
     /// Creates the namespaces and the tenant's pod, which a cluster has before neighsteer is installed.
     fn create_objects(&self) -> Result<()> {
-        let ((namespace, pod), user) = (POD, &self.user);
+        let (namespace, pod) = POD;
+        let user = &self.user;
         user.run("kubectl create namespace ovn-kubernetes")?;
         user.run(&format!("kubectl create namespace {namespace}"))?;
         user.until(&format!(

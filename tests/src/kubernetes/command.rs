@@ -81,7 +81,8 @@ fn up(folder: &Path, shape: &Shape) -> Result<()> {
 
 fn leave_up(cluster: Cluster) -> Result<()> {
     for node in &cluster.nodes {
-        let (address, lab) = (node.addresses.ipv4, &node.lab.state().id);
+        let address = node.addresses.ipv4;
+        let lab = &node.lab.state().id;
         println!("{}  {address}  lab {lab}", node.name);
     }
     cluster.detach()?;

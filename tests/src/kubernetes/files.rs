@@ -24,7 +24,8 @@ pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
         fs::create_dir(&below).with_context(|| format!("cannot create {}", below.display()))?;
     }
     let write = |name: &str, mode: u32, text: &str| {
-        let (file, mut options) = (folder.join(name), OpenOptions::new());
+        let file = folder.join(name);
+        let mut options = OpenOptions::new();
         options.create(true).write(true).truncate(true).mode(mode);
         let written = options
             .open(&file)

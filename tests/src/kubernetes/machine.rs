@@ -20,7 +20,8 @@ pub(super) fn start_control(lab: &Lab, network: &Namespace, record: &mut Record)
 
 /// Starts containerd and the kubelet, and returns a process that has the node's mounts.
 pub(super) fn start_node(node: &Node, record: &mut Record) -> Result<u32> {
-    let (address, version) = (node.addresses.ipv4, env!("CARGO_PKG_VERSION"));
+    let address = node.addresses.ipv4;
+    let version = env!("CARGO_PKG_VERSION");
     let script = format!("address={address} version={version}\n{NODE}");
     start(
         &node.name,

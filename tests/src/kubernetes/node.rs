@@ -42,7 +42,8 @@ impl Node {
 
     /// Waits for the node's kubelet, and writes the annotations that ovnkube-node would.
     pub(super) fn join(&self, user: &User) -> Result<()> {
-        let (name, Addresses { mac, ipv4, ipv6 }) = (&self.name, self.addresses);
+        let name = &self.name;
+        let Addresses { mac, ipv4, ipv6 } = self.addresses;
         user.until(&format!("kubectl wait --for condition=Ready node/{name}"))?;
         let manifest = node_manifest(name, &self.lab.chassis(), mac, ipv4, ipv6);
         let patch = json!({"metadata": manifest["metadata"]});
@@ -58,7 +59,7 @@ impl Node {
     /// All that an agent could leave on the node, a line for each thing.
     pub(super) fn inventory(&self) -> Result<BTreeSet<String>> {
         let lab = &self.lab;
-        let mut lines = BTreeSet::from_iter(lab.flows(BRIDGE)?);
+        let mut lines: BTreeSet<_> = lab.flows(BRIDGE)?.into_iter().collect();
         lines.extend(
             lab.no_flood_ports()?
                 .iter()

@@ -52,7 +52,8 @@ impl Record {
     }
 
     fn write(&self) -> Result<()> {
-        let (new, file) = (self.folder.join("cluster.new"), self.folder.join(FILE));
+        let new = self.folder.join("cluster.new");
+        let file = self.folder.join(FILE);
         let written = fs::write(&new, serde_json::to_vec_pretty(self)?);
         written
             .and_then(|()| fs::rename(&new, &file))

@@ -65,12 +65,14 @@ impl User {
             .output();
         let output = output.with_context(|| format!("cannot run `{line}`"))?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+        let stdout = text(&output.stdout);
+        let stderr = text(&output.stderr);
         let file = self.folder.join(TRANSCRIPT);
         let log = File::options().create(true).append(true).open(&file);
         log.and_then(|mut log| writeln!(log, "$ {line}\n{stdout}{stderr}({})\n", output.status))
             .with_context(|| format!("cannot write {}", file.display()))?;
-        let (line, code) = (line.to_owned(), output.status.code());
+        let line = line.to_owned();
+        let code = output.status.code();
         Ok(Ran {
             line,
             code,

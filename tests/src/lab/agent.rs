@@ -256,7 +256,8 @@ impl AgentProcess {
     /// # Errors
     /// When it ends first, or the deadline is over: with the end of the log.
     pub fn wait_for_log(&mut self, text: &str, deadline: Duration) -> Result<()> {
-        let (process, log) = (&mut self.process, &self.log);
+        let process = &mut self.process;
+        let log = &self.log;
         let read = || fs::read_to_string(log).unwrap_or_default();
         wait_until(
             deadline,

@@ -35,7 +35,9 @@ impl Lab {
     /// # Errors
     /// When it was done before, or the kernel has no bonds or VLANs.
     pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
-        let (bond, switch, [first, second]) = (self.uplink(), self.switch(), MEMBERS);
+        let bond = self.uplink();
+        let switch = self.switch();
+        let [first, second] = MEMBERS;
         switch.create()?;
         switch.sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
         self.vsctl(["del-port", &bond])?;

@@ -39,7 +39,7 @@ impl Lab {
             .repeat(each)
             .into_iter()
             .map(|network| (network, host));
-        self.connect_pairs(&Vec::from_iter(pairs), timeout)
+        self.connect_pairs(&pairs.into_iter().collect::<Vec<_>>(), timeout)
     }
 
     /// The same with one connection for each pair of a network and a host. The shortest time is first.
@@ -63,7 +63,8 @@ impl Lab {
                 .enter(|| socket(family, SockType::Stream, flags, None))?;
             waiting.push(opened.map_err(LabError::errno("open", "a TCP socket"))?);
         }
-        let (start, count) = (Instant::now(), waiting.len());
+        let start = Instant::now();
+        let count = waiting.len();
         for (socket, &(_, host)) in waiting.iter().zip(pairs) {
             let address = SockaddrStorage::from(SocketAddr::new(host, CLOSED_PORT));
             match connect(socket.as_raw_fd(), &address) {
@@ -78,15 +79,17 @@ impl Lab {
             let polled = waiting
                 .iter()
                 .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLOUT));
-            let mut polled = Vec::from_iter(polled);
+            let mut polled: Vec<_> = polled.into_iter().collect();
             match poll(&mut polled, PollTimeout::from(POLL)) {
                 Ok(_) | Err(Errno::EINTR) => {}
                 Err(error) => return Err(LabError::errno("wait for", "TCP connections")(error)),
             }
             let time = start.elapsed();
-            let mut ended =
-                Vec::from_iter(polled.iter().map(|poll_fd| poll_fd.any() == Some(true)))
-                    .into_iter();
+            let mut ended = polled
+                .iter()
+                .map(|poll_fd| poll_fd.any() == Some(true))
+                .collect::<Vec<_>>()
+                .into_iter();
             for socket in waiting.extract_if(.., |_| ended.next() == Some(true)) {
                 let error = getsockopt(&socket, SocketError).map(Errno::from_raw);
                 let is_answered = matches!(error, Ok(Errno::ECONNREFUSED | Errno::UnknownErrno));

@@ -118,7 +118,11 @@ impl Directory {
             .filter_map(|entry| {
                 let path = entry.ok()?.path();
                 let id = path.file_name()?.to_str()?.strip_prefix(PREFIX)?.to_owned();
-                path.is_dir().then_some(Self { path, id })
+                if path.is_dir() {
+                    Some(Self { path, id })
+                } else {
+                    None
+                }
             })
             .collect()
     }

@@ -79,12 +79,13 @@ impl Lab {
         family: Family,
         count: usize,
     ) -> Result<FirstConnections> {
-        let hosts = Vec::from_iter((0..count).map(|_| family.new_neighbour()));
+        let hosts: Vec<_> = (0..count).map(|_| family.new_neighbour()).collect();
         for host in &hosts {
             self.add_external_host(*host)?;
         }
         thread::scope(|scope| {
-            let (mut result, mut waiting) = (FirstConnections::default(), VecDeque::new());
+            let mut result = FirstConnections::default();
+            let mut waiting = VecDeque::new();
             for (&pod, host) in pods.iter().cycle().zip(hosts) {
                 check_interrupted()?;
                 if waiting.len() == MAX_WAITING

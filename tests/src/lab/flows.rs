@@ -77,7 +77,8 @@ pub(crate) fn render(set: FlowSet, ports: &BridgePorts) -> String {
 }
 
 fn steering(flows: &mut String, ports: &BridgePorts) {
-    let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
+    let mac = BRIDGE_MAC;
+    let uplink = ports.uplink;
     let default = outputs(ports, |network| network.is_default());
     let [tagged, ..] = ports.vlan_parts();
     for kind in [
@@ -94,7 +95,8 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
 }
 
 fn base(flows: &mut String, ports: &BridgePorts) {
-    let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
+    let mac = BRIDGE_MAC;
+    let uplink = ports.uplink;
     let [tagged, strip, tag] = ports.vlan_parts();
     let mut add = |table: u8, priority: u16, rest: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
@@ -193,7 +195,8 @@ fn on_link(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
 
 /// The flows that hand inbound ARP and NDP to every gateway router.
 fn fan_out(flows: &mut String, ports: &BridgePorts) {
-    let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
+    let mac = BRIDGE_MAC;
+    let uplink = ports.uplink;
     let default: String = outputs(ports, |network| network.is_default());
     let udns: String = outputs(ports, |network| !network.is_default());
     let mut add = |table: u8, priority: u16, matched: String, actions: &[&str]| {
@@ -276,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_shuffled_fan_out_has_every_port_once_in_the_order_of_its_seed() {
-        let patches = Vec::from_iter((0..20).map(|id| (Network(id), u32::from(id) + 2)));
+        let patches: Vec<_> = (0..20).map(|id| (Network(id), u32::from(id) + 2)).collect();
         let [mut first, again, other] = [1, 1, 2].map(|seed| {
             let ports = BridgePorts {
                 patches: patches.clone(),

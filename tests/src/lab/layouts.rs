@@ -48,7 +48,8 @@ impl Lab {
     /// # Errors
     /// When it was done before, or Open vSwitch refuses.
     pub fn bond_uplink(&self, place: BondOn, flows: FlowSet) -> Result<()> {
-        let (former, datapath) = (self.uplink(), self.state.datapath.kind());
+        let former = self.uplink();
+        let datapath = self.state.datapath.kind();
         let bridge =
             |name| format!("-- add-br {name} -- set bridge {name} datapath_type={datapath}");
         let tag = match place {
@@ -126,7 +127,8 @@ impl Lab {
         self.node.ip(&format!("link set {EGRESS_BRIDGE} up\n"))?;
         let localnet = |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
         let commands = self.networks().map(|network| {
-            let (router, localnet) = (network.gateway_router(), localnet(network));
+            let router = network.gateway_router();
+            let localnet = localnet(network);
             let switch = format!("exgw-{}", network.external_switch());
             format!(
                 "-- lrp-add {router} exgw-rtoe-{router} {EGRESS_MAC} {EGRESS_IPV4}/16 {EGRESS_IPV6}/64 \

@@ -91,7 +91,11 @@ impl Lab {
     /// Has the lab's manager set no-flood on these ports again whenever it replaces the flows.
     pub(super) fn manage_no_flood(&self, ports: impl IntoIterator<Item = u32>) -> Result<()> {
         let _lock = lock(self.directory())?;
-        let mut line = Vec::from_iter(ports.into_iter().map(|port| port.to_string())).join(" ");
+        let mut line = ports
+            .into_iter()
+            .map(|port| port.to_string())
+            .collect::<Vec<_>>()
+            .join(" ");
         if !line.is_empty() {
             line.push('\n');
         }
@@ -144,7 +148,8 @@ impl Lab {
         let interval = Duration::from_secs(1).checked_div(per_second);
         let interval =
             interval.ok_or_else(|| LabError::Choice("churn needs a rate above 0".to_owned()))?;
-        let (directory, replace) = (self.directory().to_owned(), self.replacer());
+        let directory = self.directory().to_owned();
+        let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;
         let sync = move |more: &str| -> Result<bool> {
             let _lock = lock(&directory)?;
@@ -250,7 +255,8 @@ impl Drop for Manager {
 }
 
 fn others(flows: &mut String, ports: &BridgePorts) {
-    let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
+    let mac = BRIDGE_MAC;
+    let uplink = ports.uplink;
     let mut add = |table: u8, priority: u16, rest: &str| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
@@ -390,12 +396,11 @@ fn node_port(flows: &mut String, ports: &BridgePorts, service: usize) {
     let Some((_, default)) = ports.patches.first() else {
         return;
     };
-    let (mac, uplink) = (BRIDGE_MAC, ports.uplink);
+    let mac = BRIDGE_MAC;
+    let uplink = ports.uplink;
     // 30000 to 32767 is the range of node ports; what is beyond counts as another protocol's.
-    let (number, protocol) = (
-        30_000 + service % 2_768,
-        ["tcp", "udp", "sctp"].get(service / 2_768),
-    );
+    let number = 30_000 + service % 2_768;
+    let protocol = ["tcp", "udp", "sctp"].get(service / 2_768);
     let (Some(protocol), cookie) = (protocol, 0x5e00_0000_0000 + service) else {
         return;
     };

@@ -17,10 +17,14 @@ pub(crate) fn pids_of_members(directory: &Path) -> Vec<u32> {
             let pid = entry.file_name().to_str()?.parse().ok()?;
             // Zombies have no environment any more.
             let environment = fs::read(entry.path().join("environ")).ok()?;
-            environment
+            if environment
                 .split(|byte| *byte == 0)
                 .any(|variable| variable == wanted.as_bytes())
-                .then_some(pid)
+            {
+                Some(pid)
+            } else {
+                None
+            }
         })
         .collect()
 }

@@ -55,7 +55,7 @@ impl Lab {
                 json!([["external_ids", "includes", owner()]]),
                 &["_uuid"],
             )?;
-            let routes = Vec::from_iter(routes.iter().map(|route| &route["_uuid"]));
+            let routes: Vec<_> = routes.iter().map(|route| &route["_uuid"]).collect();
             let operation = json!({"op": "mutate", "table": "Logical_Router", "where": [],
                 "mutations": [["static_routes", "delete", ["set", routes]]]});
             northbound.transact(vec![operation]).map(drop)

@@ -130,7 +130,8 @@ pub(crate) fn add_secondary_localnet(
         insert("Logical_Switch_Port", "pod", pod),
     ];
     for number in 1..ports {
-        let (name, [high, low]) = (format!("pod{number}"), number.to_be_bytes());
+        let name = format!("pod{number}");
+        let [high, low] = number.to_be_bytes();
         let row = json!({"name": format!("{}{number}", names.pod_port()), "parent_name": names.pod_port(),
             "tag_request": number, "addresses": format!("0a:58:c0:a8:{high:02x}:{low:02x}")});
         operations.push(insert("Logical_Switch_Port", &name, row));
@@ -208,7 +209,8 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
     }
     let masquerade = subnets(options.ipv6).filter(|_| options.masquerade);
     for (family, subnet) in masquerade.enumerate() {
-        let (name, port) = (format!("masquerade{id}_{family}"), network.external_port());
+        let name = format!("masquerade{id}_{family}");
+        let port = network.external_port();
         routes.push(named(&name));
         let row = json!({"ip_prefix": subnet.prefix, "nexthop": subnet.next_hop.0, "output_port": port,
             "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
@@ -310,8 +312,10 @@ fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
 
 fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {
     let id = network.0;
-    let (localnet, to_external) = (format!("localnet{id}"), format!("etor{id}"));
-    let (to_join, pod) = (format!("jtor{id}"), format!("pod{id}"));
+    let localnet = format!("localnet{id}");
+    let to_external = format!("etor{id}");
+    let to_join = format!("jtor{id}");
+    let pod = format!("pod{id}");
     let mut external_options = vec![("router-port", network.external_port())];
     if network.is_default() {
         external_options.push(("nat-addresses", "router".to_owned()));

@@ -148,7 +148,8 @@ impl Capture {
         let stop = Arc::new(AtomicBool::new(false));
         let (ready, opened) = mpsc::channel();
         let thread = thread::spawn({
-            let (frames, stop) = (Arc::clone(&frames), Arc::clone(&stop));
+            let frames = Arc::clone(&frames);
+            let stop = Arc::clone(&stop);
             move || {
                 let socket = namespace
                     .move_this_thread()

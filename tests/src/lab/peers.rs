@@ -40,7 +40,8 @@ impl Lab {
             mac: Mac([0x02, 0x42, 0xac, 0x12, 0x01, number]),
             namespace: self.directory.namespace(&format!("peer{number}")),
         };
-        let (made, mac) = (format!("peer{number}"), peer.mac);
+        let made = format!("peer{number}");
+        let mac = peer.mac;
         peer.namespace.create()?;
         // An interface of the external host must not answer for the peer's addresses.
         self.external.ip(&format!(
@@ -66,7 +67,8 @@ impl Lab {
     /// When the bridge has no interface.
     pub fn host_resolves(&self, bridge: &str, addresses: [IpAddr; 2], mac: Mac) -> Result<()> {
         let entry = |ip| format!("neigh replace {ip} lladdr {mac} dev {bridge} nud permanent\n");
-        (self.node_netns()).sysctl(&format!("net/ipv6/conf/{bridge}/disable_ipv6"), "0")?;
+        self.node_netns()
+            .sysctl(&format!("net/ipv6/conf/{bridge}/disable_ipv6"), "0")?;
         let entries = addresses.map(entry).concat();
         self.node_netns()
             .ip(&format!("link set {bridge} up\n{entries}"))

@@ -89,7 +89,11 @@ impl OvnVersion {
             year: year.parse().ok()?,
             month: month.parse().ok()?,
         };
-        (version.to_string() == name).then_some(version)
+        if version.to_string() == name {
+            Some(version)
+        } else {
+            None
+        }
     }
 }
 

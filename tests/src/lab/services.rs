@@ -33,11 +33,15 @@ impl Lab {
     ) -> Result<String> {
         let ports = self.bridge_ports()?;
         let others = ports.patches.iter().filter(|(other, _)| *other != network);
-        let mut others = Vec::from_iter(others.map(|(_, port)| *port));
+        let mut others: Vec<_> = others.map(|(_, port)| *port).collect();
         for localnet in &self.secondaries {
             others.push(self.ofport(&localnet.patch_port())?);
         }
-        let outputs = Vec::from_iter(others.iter().map(|port| format!("output:{port},"))).concat();
+        let outputs = others
+            .iter()
+            .map(|port| format!("output:{port},"))
+            .collect::<Vec<_>>()
+            .concat();
         let request = match address {
             IpAddr::V4(address) => format!("arp,arp_op=1,arp_tpa={address}"),
             IpAddr::V6(address) => format!("icmp6,icmp_type=135,icmp_code=0,nd_target={address}"),

@@ -40,7 +40,8 @@ pub(crate) struct Addresses {
 impl Addresses {
     /// Those that end in this number.
     pub(crate) fn ending_in(last: u8) -> Self {
-        let ([a, b, c, d, e, _], [w, x, y, _]) = (BRIDGE_MAC.0, NODE_IPV4.octets());
+        let [a, b, c, d, e, _] = BRIDGE_MAC.0;
+        let [w, x, y, _] = NODE_IPV4.octets();
         Self {
             mac: Mac([a, b, c, d, e, last]),
             ipv4: Ipv4Addr::new(w, x, y, last),
@@ -111,7 +112,8 @@ impl Lab {
             symlink(socket, &link).map_err(LabError::io("make", link.display()))?;
         }
         // ovn-controller has no such mount. It prefers the key that ends in its chassis' name.
-        let (chassis, remote) = (self.chassis(), self.southbound_remote());
+        let chassis = self.chassis();
+        let remote = self.southbound_remote();
         let own = format!("external_ids:ovn-remote-{chassis}={remote}");
         let usual = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
         self.vsctl(["set", "open", ".", &own, usual]).map(drop)

@@ -111,7 +111,9 @@ fn bridge_heading(text: &str) -> Option<&str> {
 fn lookup(text: &str) -> Option<Lookup> {
     let (table, rest) = text.split_once(". ")?;
     let table = table.parse().ok()?;
-    let (mut priority, mut cookie, mut matched) = (None, 0, "");
+    let mut priority = None;
+    let mut cookie = 0;
+    let mut matched = "";
     for part in rest.split(", ") {
         if let Some(value) = part.strip_prefix("priority ") {
             priority = value.parse().ok();

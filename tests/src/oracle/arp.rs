@@ -32,7 +32,8 @@ pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
         notes |= Notes::ODD_SENDER;
     }
 
-    let (from, to) = (arp.sender_protocol_addr(), arp.target_protocol_addr());
+    let from = arp.sender_protocol_addr();
+    let to = arp.target_protocol_addr();
     let kind = match arp.operation().0 {
         1 if from == [0; 4] => Kind::ArpProbe,
         1 | 2 if from == to && from != [0; 4] => Kind::ArpAnnouncement,

@@ -55,7 +55,8 @@ fn font(size: u32) -> TextStyle<'static> {
 
 /// One picture with two charts in a row. It has its own background, so that it is legible on any page.
 pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
-    let (rows, columns) = (tables.len().div_ceil(2), tables.len().min(2));
+    let rows = tables.len().div_ceil(2);
+    let columns = tables.len().min(2);
     let size = (
         WIDTH * u32::try_from(columns)?,
         HEIGHT * u32::try_from(rows)?,
@@ -122,7 +123,7 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
         &[1.0, 2.0, 5.0]
     };
     let all = (-6..12).flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
-    let all = Vec::from_iter(all);
+    let all: Vec<_> = all.into_iter().collect();
     let first = all.iter().rposition(|tick| *tick <= min).unwrap_or(0);
     let count = all[first..].iter().take_while(|tick| **tick < max).count();
     all.into_iter().skip(first).take(count.max(1) + 1).collect()
@@ -131,7 +132,7 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
 /// Medians as lines and ranges as vertical strokes, on logarithmic axes. A cross at the top means never.
 fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
-    let sizes = Vec::from_iter(table.columns.iter().map(|x| size(x)));
+    let sizes: Vec<_> = table.columns.iter().map(|x| size(x)).collect();
     let ticks = log_ticks(
         table
             .figures
@@ -139,7 +140,8 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
             .filter_map(|figure| figure.spread)
             .flatten(),
     );
-    let (bottom, top) = (ticks[0], ticks[ticks.len() - 1]);
+    let bottom = ticks[0];
+    let top = ticks[ticks.len() - 1];
     let x = (sizes[0] / 1.2..sizes[sizes.len() - 1] * 1.2).log_scale();
     let y = (bottom..top).log_scale().with_key_points(ticks);
     let mut chart = builder(area).build_cartesian_2d(x.with_key_points(sizes), y)?;
@@ -186,7 +188,7 @@ fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let medians = table.figures.iter().filter_map(|figure| figure.median);
     let max = medians.fold(0.0, f64::max);
     let groups = i32::try_from(table.columns.len())?;
-    let centres = Vec::from_iter((0..groups).map(|group| group * GROUP + GROUP / 2));
+    let centres: Vec<_> = (0..groups).map(|group| group * GROUP + GROUP / 2).collect();
     let x = (0..groups * GROUP).with_key_points(centres);
     let y = 0.0..if max > 0.0 { max * 1.05 } else { 1.0 };
     let mut chart = builder(area).build_cartesian_2d(x, y)?;

@@ -77,7 +77,9 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     })?;
     documents.insert("docs/reference/performance.md".to_owned(), text);
     let all = SCENARIOS.iter().flat_map(|scenario| tables(run, scenario));
-    let readme = Vec::from_iter(all.filter(|table| README.contains(&table.chart.name)));
+    let readme: Vec<_> = all
+        .filter(|table| README.contains(&table.chart.name))
+        .collect();
     if !readme.is_empty() {
         documents.insert(format!("{FOLDER}/readme.svg"), chart::svg(&readme)?);
     }
@@ -154,7 +156,8 @@ fn write_failures(text: &mut String, run: &Run, scenario: &Scenario) -> std::fmt
         .iter()
         .filter(|failure| failure.section == name)
     {
-        let (what, error) = (escape(&failure.what), escape(&failure.error));
+        let what = escape(&failure.what);
+        let error = escape(&failure.error);
         writeln!(text, "\n**Not measured** (`{name}`, {what}): {error}")?;
     }
     Ok(())
@@ -174,7 +177,8 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
             .push(scenario.as_str());
     }
     for (code, scenarios) in earlier {
-        let (code, scenarios) = (escape(&code), escape(&scenarios.join(", ")));
+        let code = escape(&code);
+        let scenarios = escape(&scenarios.join(", "));
         write!(text, " Scenarios kept from {code}: {scenarios}.")?;
     }
     writeln!(text, "\n")
@@ -182,7 +186,10 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
 
 /// The default settings beside the alternatives, at the largest size of each chart.
 fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
-    let all = Vec::from_iter(SCENARIOS.iter().flat_map(|scenario| tables(run, scenario)));
+    let all: Vec<_> = SCENARIOS
+        .iter()
+        .flat_map(|scenario| tables(run, scenario))
+        .collect();
     let rows = SUMMARY.iter().filter_map(|(chart, title)| {
         let table = all.iter().find(|table| table.chart.name == *chart)?;
         let size = table.columns.last()?;
@@ -202,7 +209,7 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
             size.size()?
         ))
     });
-    let rows = String::from_iter(rows);
+    let rows: String = rows.into_iter().collect();
     if rows.is_empty() {
         return Ok(());
     }
@@ -220,7 +227,7 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
 fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {
     writeln!(text, "\n**{}**\n", escape(&table.title()))?;
     for (index, row) in table.rows().iter().enumerate() {
-        let cells = Vec::from_iter(row.iter().map(|cell| escape(cell)));
+        let cells: Vec<_> = row.iter().map(|cell| escape(cell)).collect();
         writeln!(text, "| {} |", cells.join(" | "))?;
         if index == 0 {
             writeln!(text, "|{}", " --- |".repeat(row.len()))?;
@@ -232,7 +239,7 @@ fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {
 
 /// Text on one line, without any meaning in Markdown or HTML.
 fn escape(text: &str) -> String {
-    let line = Vec::from_iter(text.split_whitespace()).join(" ");
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let escaped = line.chars().flat_map(|letter| {
         let backslash = "\\`*_[]<>|&#".contains(letter).then_some('\\');
         backslash.into_iter().chain([letter])

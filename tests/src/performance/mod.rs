@@ -57,7 +57,7 @@ impl Run {
             let ratio = figure.median? / baseline.median?;
             (figure.variant != name && ratio.is_finite()).then(|| rounded(ratio))
         };
-        let ratios = Vec::from_iter(self.figures.iter().map(ratio));
+        let ratios: Vec<_> = self.figures.iter().map(ratio).collect();
         for (figure, ratio) in self.figures.iter_mut().zip(ratios) {
             figure.ratio = ratio;
         }
@@ -137,8 +137,11 @@ impl Run {
     }
 
     fn warning(&self) -> Option<&'static str> {
-        (self.machine.busy > MAX_BUSY)
-            .then_some("The machine was busy with other work, so these figures are not reliable.")
+        if self.machine.busy > MAX_BUSY {
+            Some("The machine was busy with other work, so these figures are not reliable.")
+        } else {
+            None
+        }
     }
 
     /// The machine and the kind of run, as names and values.

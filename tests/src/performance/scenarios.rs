@@ -340,7 +340,7 @@ pub const SCENARIOS: &[Scenario] = &[
 #[derive(Debug, thiserror::Error)]
 #[error(
     "no scenario's name contains {0:?}; the scenarios are {names}",
-    names = Vec::from_iter(SCENARIOS.iter().map(|scenario| scenario.name)).join(", ")
+    names = SCENARIOS.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ")
 )]
 pub struct UnknownScenario(String);
 

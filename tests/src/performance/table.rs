@@ -20,11 +20,11 @@ pub(super) struct Table<'a> {
 /// The tables of a scenario that have figures.
 pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table<'a>> {
     let tables = scenario.charts.iter().map(|chart| {
-        let figures = Vec::from_iter(
-            run.figures
-                .iter()
-                .filter(|figure| figure.scenario == chart.name),
-        );
+        let figures: Vec<_> = run
+            .figures
+            .iter()
+            .filter(|figure| figure.scenario == chart.name)
+            .collect();
         let mut variants = distinct(figures.iter().map(|figure| figure.variant.as_str()));
         variants.sort_by_key(|name| variant::rank(chart.name, name));
         let mut columns = distinct(figures.iter().map(|figure| &figure.x));
@@ -66,9 +66,12 @@ impl Table<'_> {
     /// The header, and one row for each variant.
     pub(super) fn rows(&self) -> Vec<Vec<String>> {
         let header = self.columns.iter().map(ToString::to_string);
-        let mut rows = vec![Vec::from_iter(
-            [self.chart.x.to_owned()].into_iter().chain(header),
-        )];
+        let mut rows = vec![
+            [self.chart.x.to_owned()]
+                .into_iter()
+                .chain(header)
+                .collect::<Vec<_>>(),
+        ];
         for variant in &self.variants {
             let cells = self.columns.iter().map(|x| cell(self.get(variant, x)));
             rows.push([(*variant).to_owned()].into_iter().chain(cells).collect());

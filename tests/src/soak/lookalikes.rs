@@ -152,10 +152,8 @@ fn request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
         return None;
     };
     let ip = |bytes| <[u8; 4]>::try_from(bytes).ok().map(Ipv4Addr::from);
-    let (sender, target) = (
-        ip(body.sender_protocol_addr())?,
-        ip(body.target_protocol_addr())?,
-    );
+    let sender = ip(body.sender_protocol_addr())?;
+    let target = ip(body.target_protocol_addr())?;
     let is_request = body.operation().0 == arp::REQUEST && Mac(link.source()) == BRIDGE_MAC;
     is_request.then(|| (Mac(link.destination()), sender, target))
 }

@@ -158,16 +158,19 @@ fn keep_busy(
     lookalikes: &Lookalikes,
     is_running: impl Fn() -> bool,
 ) -> Result<usize> {
-    let (mut rng, mut pings) = (Rng::with_seed(0), 0);
+    let mut rng = Rng::with_seed(0);
+    let mut pings = 0;
     for event in (0_u32..).take_while(|_| is_running()) {
         let host = rng.u8(1..=HOSTS);
         let targets = match rng.u8(..4) {
             0 => [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()],
             _ => addresses(host),
         };
-        let (network, target) = (Network(rng.u16(..=udns)), targets[usize::from(rng.bool())]);
+        let network = Network(rng.u16(..=udns));
+        let target = targets[usize::from(rng.bool())];
         pings += usize::from(lab.ping(network, target, Duration::from_secs(2))?.is_some());
-        let (mac, ip) = (Mac([2, 0, 0, 0, 8, host]), Ipv4Addr::new(172, 18, 8, host));
+        let mac = Mac([2, 0, 0, 0, 8, host]);
+        let ip = Ipv4Addr::new(172, 18, 8, host);
         let mut frames = vec![who_has(mac, ip, GATEWAY_IPV4)];
         if event % 200 == 0 {
             let mac = Mac([2, 0, 0, 0, 5, u8::from(event % 400 == 0)]);

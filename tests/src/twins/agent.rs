@@ -133,10 +133,8 @@ impl Node {
             command.arg(format!("--mirror={}", self.mode));
         }
         let numbering = self.wire.state().numbering;
-        let (ipv4, ipv6) = (
-            numbering.ipv4(Address::Peer4),
-            numbering.ipv6(Address::Peer6),
-        );
+        let ipv4 = numbering.ipv4(Address::Peer4);
+        let ipv6 = numbering.ipv6(Address::Peer6);
         if let Some(host) = Address::Peer4.first_owner().filter(|_| has_peer) {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
             self.manifests.write(PEER, &manifest)?;
@@ -151,7 +149,8 @@ impl Node {
         let owner = Address::Peer4.first_owner().filter(|_| gets_rows);
         let confirmed = owner.map(Host::mac);
         if let Some(mac) = confirmed {
-            (self.lab).host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
+            self.lab
+                .host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
         }
         self.agent = Some(self.lab.start_agent(command)?);
         self.wait_for_agent(steers, |lab, status| {
@@ -172,7 +171,9 @@ impl Node {
         if confirmed.is_some() {
             // A permanent entry would not follow the node's moves.
             let delete = |ip: IpAddr| format!("neigh del {ip} dev {BRIDGE}\n");
-            (self.lab.node_netns()).ip(&[ipv4.into(), ipv6.into()].map(delete).concat())?;
+            self.lab
+                .node_netns()
+                .ip(&[ipv4.into(), ipv6.into()].map(delete).concat())?;
         }
         Ok(())
     }

@@ -74,10 +74,13 @@ impl Campaign {
     /// # Errors
     /// When a lab fails, or an agent does not start or ends by itself.
     pub fn run(&self, cases: &[Case], report: impl Fn(&Outcome) + Sync) -> Result<Summary> {
-        let (next, failed) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let next = AtomicUsize::new(0);
+        let failed = AtomicBool::new(false);
         let outcomes = Mutex::new(Vec::new());
         let cases = by_size(cases);
-        let modes = Vec::from_iter(iter::once(Mode::NoAgent).chain(self.modes.iter().copied()));
+        let modes: Vec<_> = iter::once(Mode::NoAgent)
+            .chain(self.modes.iter().copied())
+            .collect();
         let work = || {
             let mut nodes = Vec::new();
             while !failed.load(Ordering::Relaxed)
@@ -112,7 +115,8 @@ impl Campaign {
         cases: &[Case],
         report: impl Fn(&Case, &Diagnoses) + Sync,
     ) -> Result<Diagnoses> {
-        let (next, cases) = (AtomicUsize::new(0), by_size(cases));
+        let next = AtomicUsize::new(0);
+        let cases = by_size(cases);
         let sums = at_once(0..self.jobs.min(cases.len()), |_| {
             let mut nodes = Vec::new();
             let mut sum = Diagnoses::default();
@@ -208,7 +212,8 @@ impl Play {
         let seen = without.steps.iter().zip(&with.steps);
         for (number, (step, (without, with))) in (1..).zip(history.steps.iter().zip(seen)) {
             let _ = writeln!(table, "  {number:2}  {step}");
-            let (without, with) = (without.to_string(), with.to_string());
+            let without = without.to_string();
+            let with = with.to_string();
             if without != with {
                 let _ = writeln!(table, "        without: {without}\n        with:    {with}");
             } else if !with.is_empty() {
@@ -268,8 +273,9 @@ impl Twins<'_> {
     /// Which packets OVN's meters drop is chance without the agent too. So a rerun with the agent must be worse than every
     /// play without it.
     fn confirm(&mut self, first: &Play) -> Result<Reruns> {
-        let mut suspects = Vec::from_iter(&first.verdict.differences);
-        let (mut plain, mut reruns) = (vec![first.without.clone()], Vec::<Play>::new());
+        let mut suspects: Vec<_> = first.verdict.differences.iter().collect();
+        let mut plain = vec![first.without.clone()];
+        let mut reruns = Vec::<Play>::new();
         for left in (0..RERUNS).rev() {
             let Some(last) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
@@ -303,7 +309,8 @@ impl Twins<'_> {
     fn shorten(&mut self, difference: Difference, play: Play, time: Duration) -> Result<Finding> {
         let start = Instant::now();
         let history = play.history.keeping(|index, _| index <= difference.step);
-        let (kind, address) = (difference.kind, difference.address);
+        let kind = difference.kind;
+        let address = difference.address;
         let mut shortest = Ok((difference, play));
         shrink(history, |candidate| {
             if start.elapsed() >= time {
@@ -330,7 +337,7 @@ impl Twins<'_> {
 
 /// Cases of one size follow each other, so that they share labs.
 fn by_size(cases: &[Case]) -> Vec<&Case> {
-    let mut cases = Vec::from_iter(cases);
+    let mut cases: Vec<_> = cases.iter().collect();
     cases.sort_by_key(|case| case.history.size());
     cases
 }

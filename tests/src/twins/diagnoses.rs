@@ -58,7 +58,8 @@ impl AddAssign for Diagnoses {
 
 impl fmt::Display for Diagnoses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ([right, wrong, unknown], named) = (self.answers, self.named_losses);
+        let [right, wrong, unknown] = self.answers;
+        let named = self.named_losses;
         let count = self.false_ones.len();
         write!(
             f,
@@ -101,7 +102,8 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
         if harm.networks.is_empty() {
             result.losses_without_why += 1;
         } else {
-            let (lost, address) = (harm.networks, harm.address);
+            let lost = harm.networks;
+            let address = harm.address;
             let text = format!("networks {lost:?} reached {address} before why, and no longer do");
             result.false_ones.push((harm.index, text));
         }
@@ -217,7 +219,9 @@ impl Play<'_> {
                 thread::sleep(harm.time);
                 (Value::Null, 2)
             }
-            None => (self.node).json(&["why", &Network(network.into()).name(), &destination])?,
+            None => self
+                .node
+                .json(&["why", &Network(network.into()).name(), &destination])?,
         };
         let time = start.elapsed();
         let lost_after = self.ping_until_named(address, networks)?;

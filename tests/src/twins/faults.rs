@@ -127,7 +127,8 @@ impl History {
     /// over to a new host that announces it. Firewalls, shared load, pairs of switches, services and drained nodes stay.
     #[must_use]
     pub fn without_faults(&self) -> Self {
-        let (mut steps, mut hosts) = (Vec::new(), Hosts::default());
+        let mut steps = Vec::new();
+        let mut hosts = Hosts::default();
         let mut owners = BTreeMap::<Address, Vec<u8>>::new();
         for step in &self.steps {
             let kept = match *step {
@@ -151,7 +152,7 @@ impl History {
                     let first = address.first_owner().map(|host| host.0);
                     let former = owners
                         .entry(address)
-                        .or_insert_with(|| Vec::from_iter(first));
+                        .or_insert_with(|| first.into_iter().collect::<Vec<_>>());
                     if former.contains(&owner.host.0) || former.len() > usize::from(ORDINARY_MOVES)
                     {
                         continue;

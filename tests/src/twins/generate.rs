@@ -41,7 +41,9 @@ pub fn generate(seed: u64) -> History {
     let mut rng = Rng::with_seed(seed);
     // Each of these takes several times as long as another history, so none has two of them.
     let kind = rng.u8(..16);
-    let (timers, is_large, has_block) = (kind < 2, (2..4).contains(&kind), kind == 4);
+    let timers = kind < 2;
+    let is_large = (2..4).contains(&kind);
+    let has_block = kind == 4;
     let crowd = kind == 5;
     let fabric = rng.u8(..12) == 0;
     let udns = if is_large { MAX_UDNS } else { USUAL_UDNS };
@@ -228,12 +230,11 @@ impl Writer {
     fn look_like_a_fault(&mut self, used: &[Address]) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6, Peer4, Peer6, Service4, Service6};
         let unused = |addresses: &[Address]| {
-            Vec::from_iter(
-                addresses
-                    .iter()
-                    .copied()
-                    .filter(|address| !used.contains(address)),
-            )
+            addresses
+                .iter()
+                .copied()
+                .filter(|address| !used.contains(address))
+                .collect::<Vec<_>>()
         };
         let address = self.one_of(&unused(&[A4, B4, A6, B6, Gateway4, Gateway6]));
         let first = address.first_owner().unwrap_or(Host(3));
@@ -323,10 +324,11 @@ impl Writer {
         } else {
             self.end_agent_by(step);
         }
-        let all = Networks::from_iter(0..=self.udns);
+        let all: Networks = (0..=self.udns).collect();
         for family in [[A6, B6, Gateway6], [A4, B4, Gateway4]] {
             let address = self.one_of(&family);
-            let (first, udn) = (self.other_host(address), self.rng.u8(1..=self.udns));
+            let first = self.other_host(address);
+            let udn = self.rng.u8(1..=self.udns);
             self.push(Step::Move(address, Owner::plain(first)));
             self.push(Step::Age(address, all.clone()));
             self.ping_from(address, [udn].into());
@@ -386,7 +388,8 @@ impl Writer {
             55..73 => self.age(address),
             73..79 => self.share(address, owner),
             79..84 => {
-                let (host, seconds) = (self.other_host(address), self.rng.u8(1..=3));
+                let host = self.other_host(address);
+                let seconds = self.rng.u8(1..=3);
                 self.push(Step::Dispute(address, host, seconds));
                 self.ping(address);
             }
@@ -410,7 +413,8 @@ impl Writer {
 
     /// One network uses a neighbour, and then a pod opens a pool of connections to it.
     fn pool(&mut self, address: Address) {
-        let (first, second) = (self.rng.u8(..=self.udns), self.rng.u8(1..=self.udns));
+        let first = self.rng.u8(..=self.udns);
+        let second = self.rng.u8(1..=self.udns);
         self.push(Step::Ping(address, [first].into(), 1));
         self.push(Step::Ping(address, [second].into(), MAX_CONNECTIONS));
     }
@@ -427,7 +431,8 @@ impl Writer {
 
     /// A firewall begins to reply for an address that one network uses, and another network sends its first packet.
     fn proxy(&mut self, address: Address, owner: Owner) {
-        let (first, second) = (self.rng.u8(..=self.udns), self.rng.u8(1..=self.udns));
+        let first = self.rng.u8(..=self.udns);
+        let second = self.rng.u8(1..=self.udns);
         let firewall = self.other_host(address);
         self.ping_from(address, [first].into());
         self.push(Step::Proxy(address, firewall));

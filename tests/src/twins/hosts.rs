@@ -93,7 +93,12 @@ impl Hosts {
             owners.retain(|owner| owner.accepts(address, destination));
         } else if let Some(turn) = self.turns.get_mut(&address) {
             *turn += 1;
-            return Vec::from_iter(owners.into_iter().cycle().nth(*turn));
+            return owners
+                .into_iter()
+                .cycle()
+                .nth(*turn)
+                .into_iter()
+                .collect::<Vec<_>>();
         }
         owners
     }

@@ -542,13 +542,19 @@ impl Past {
             .keys()
             .any(|network| *network != SOURCE && !with.rows.contains_key(network));
         let senders = match *step {
-            Step::Send(_, host, form) if is_request(form) => {
-                Vec::from_iter(self.hosts.owner(address, host))
-            }
+            Step::Send(_, host, form) if is_request(form) => self
+                .hosts
+                .owner(address, host)
+                .into_iter()
+                .collect::<Vec<_>>(),
             Step::Stray(_, host, form) if is_request(form) => vec![Owner::plain(host)],
             _ if with.on_demand && resolves => {
                 let proxy = self.hosts.proxy(address).map(Owner::plain);
-                Vec::from_iter(self.hosts.responders(address).into_iter().chain(proxy))
+                self.hosts
+                    .responders(address)
+                    .into_iter()
+                    .chain(proxy)
+                    .collect::<Vec<_>>()
             }
             _ => return 0,
         };
@@ -582,7 +588,11 @@ impl Past {
                 }
                 Agent::Absent | Agent::Paused | Agent::Expired => true,
             };
-            (moment.with.shared_lookup && has_left).then_some(Limit::AgentLeft)
+            if moment.with.shared_lookup && has_left {
+                Some(Limit::AgentLeft)
+            } else {
+                None
+            }
         }
     }
 }

@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn a_bucket_is_full_a_second_after_any_number_of_packets() {
-        let (mut bucket, now) = (Bucket::default(), Instant::now());
+        let mut bucket = Bucket::default();
+        let now = Instant::now();
         bucket.take(4, now);
         bucket.take(1, now);
         assert_eq!(bucket.refill(now), Duration::from_millis(200));

@@ -204,7 +204,9 @@ impl Node {
         if !self.has_observed {
             return Ok(0);
         }
-        let text = (self.lab).ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
+        let text = self
+            .lab
+            .ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
         // Each meter's part begins with its ID.
         let is_ovns = |meter: &&str| {
             let id = meter.split(' ').next().and_then(|id| id.parse().ok());
@@ -298,7 +300,7 @@ impl Node {
             let members = address.members();
             members.map(move |nth| numbering.member(address, nth).to_string())
         });
-        let ips = Vec::from_iter(ips);
+        let ips: Vec<_> = ips.into_iter().collect();
         let ip = ips.last().cloned().unwrap_or_default();
         let rows = self.rows()?;
         for network in 0..=self.udns {
@@ -323,11 +325,14 @@ impl Node {
                 self.wire.state().hosts.apply(step);
             }
             Step::Connect(address, ref networks, seconds) => {
-                let networks =
-                    Vec::from_iter(networks.iter().map(|number| Network((*number).into())));
+                let networks: Vec<_> = networks
+                    .iter()
+                    .map(|number| Network((*number).into()))
+                    .collect();
                 // Ends between two of TCP's retries, so that both labs send as many.
                 let time = Duration::from_millis(u64::from(seconds) * 1_000 + 500);
-                (self.lab).connect_together(&networks, 1, numbering.destination(address), time)?;
+                self.lab
+                    .connect_together(&networks, 1, numbering.destination(address), time)?;
             }
             Step::Send(address, host, form) => self.send(address, host, form)?,
             Step::Stray(address, host, form) => {
@@ -460,10 +465,8 @@ impl Node {
 
     fn dispute(&self, address: Address, other: Host, seconds: u8) -> Result<()> {
         let state = self.wire.state();
-        let (numbering, owner) = (
-            state.numbering,
-            state.hosts.owners(address).first().copied(),
-        );
+        let numbering = state.numbering;
+        let owner = state.hosts.owners(address).first().copied();
         drop(state);
         let Some(owner) = owner else {
             return Ok(());
@@ -503,7 +506,8 @@ impl Node {
     fn settle(&self) -> Result<()> {
         let threads = self.threads();
         let mut rows = self.rows()?;
-        let (start, mut changed) = (Instant::now(), Instant::now());
+        let start = Instant::now();
+        let mut changed = Instant::now();
         while start.elapsed() < TIMEOUT {
             thread::sleep(QUIET);
             // On a busy machine some thread always waits, if only after a timer of its own.

@@ -38,7 +38,8 @@ impl Numbering {
     }
 
     pub(super) fn ipv6(self, address: Address) -> Ipv6Addr {
-        let (play, last) = (10 + u16::from(self.0), 10 + address as u16);
+        let play = 10 + u16::from(self.0);
+        let last = 10 + address as u16;
         Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, play, last)
     }
 
@@ -77,7 +78,10 @@ impl Numbering {
     /// All that a pod pings.
     pub(super) fn destinations(self, address: Address) -> Vec<IpAddr> {
         if address.is_block() {
-            Vec::from_iter(address.used_members().map(|nth| self.member(address, nth)))
+            address
+                .used_members()
+                .map(|nth| self.member(address, nth))
+                .collect::<Vec<_>>()
         } else {
             vec![self.destination(address)]
         }
@@ -349,7 +353,8 @@ mod tests {
     #[test]
     fn a_fabric_replies_for_any_address_and_carries_only_what_is_sent_to_its_mac() {
         let mut hosts = Hosts::before(&"fabric".parse::<History>().unwrap());
-        let (vacant, fabric) = (NUMBERING.ipv4(Address::A4), Host(9).mac());
+        let vacant = NUMBERING.ipv4(Address::A4);
+        let fabric = Host(9).mac();
         let reply = arp_reply(fabric, vacant, BRIDGE_MAC, NODE_IPV4);
         assert_eq!(
             NUMBERING.react(&mut hosts, &who_has(BRIDGE_MAC, NODE_IPV4, vacant)),

@@ -113,7 +113,8 @@ impl Pods {
         pace: Pace,
     ) -> Result<BTreeMap<u8, Vec<Vec<Echo>>>> {
         let ipv6 = destinations.iter().any(IpAddr::is_ipv6);
-        let (mut sockets, mut connections) = (Vec::new(), Vec::new());
+        let mut sockets = Vec::new();
+        let mut connections = Vec::new();
         for nth in 0..usize::from(each) {
             for &network in networks {
                 let socket = self
@@ -132,7 +133,8 @@ impl Pods {
         }
         let first = self.sequence;
         let end = pace.interval * pace.count.saturating_sub(1) + TIMEOUT;
-        let (start, mut round) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut round = 0;
         while start.elapsed() < end
             && !connections
                 .iter()
@@ -163,7 +165,7 @@ impl Pods {
                 .iter()
                 .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN));
             wait_for_input(
-                &mut Vec::from_iter(polled),
+                &mut polled.into_iter().collect::<Vec<_>>(),
                 next.saturating_sub(start.elapsed()),
             )?;
             for (socket, own) in sockets

@@ -59,7 +59,7 @@ impl Seen {
     /// The time of the first reply on each of a network's connections that got one, the earliest first.
     pub(super) fn first_replies(&self, network: u8) -> Vec<Duration> {
         let first = |echoes: &Vec<Echo>| echoes.iter().filter_map(|echo| echo.answered).min();
-        let mut times = Vec::from_iter(self.connections(network).iter().filter_map(first));
+        let mut times: Vec<_> = self.connections(network).iter().filter_map(first).collect();
         times.sort();
         times
     }

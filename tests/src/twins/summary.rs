@@ -62,7 +62,8 @@ pub struct Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (version, mode) = (self.version, self.mode);
+        let version = self.version;
+        let mode = self.mode;
         write!(f, "{}, OVN {version}, {mode}: ", self.name)?;
         let command = command(self.ovnkube);
         match (&self.finding, &self.first) {

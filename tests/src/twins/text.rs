@@ -20,14 +20,14 @@ pub(super) fn word(value: &impl ValueEnum) -> String {
 
 /// Such as `0,2,5-9`.
 fn list(networks: &Networks) -> String {
-    let numbers = Vec::from_iter(networks);
+    let numbers: Vec<_> = networks.iter().collect();
     let runs = numbers
         .chunk_by(|a, b| **a + 1 == **b)
         .flat_map(|run| match run {
             [first, _, .., last] => vec![format!("{first}-{last}")],
             _ => run.iter().map(ToString::to_string).collect(),
         });
-    Vec::from_iter(runs).join(",")
+    runs.into_iter().collect::<Vec<_>>().join(",")
 }
 
 impl fmt::Display for Address {
@@ -208,7 +208,8 @@ impl Words<'_> {
         let mut networks = Networks::new();
         for part in self.next()?.split(',') {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
-            let (first, last): (u8, u8) = (first.parse()?, last.parse()?);
+            let first: u8 = first.parse()?;
+            let last: u8 = last.parse()?;
             ensure!(
                 first <= last && last <= udns,
                 "the networks are 0 to {udns}"

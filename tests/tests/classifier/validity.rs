@@ -207,7 +207,7 @@ fn a_short_solicitation_with_ip_version_4_is_dropped_and_no_receiver_misses_it()
                fd000000000000000000000000000099fd000000000000000000000000000099\
                8700d0b400000000fd";
     let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    let mut frame = Vec::from_iter((0..hex.len()).step_by(2).map(byte));
+    let mut frame: Vec<_> = (0..hex.len()).step_by(2).map(byte).collect();
     assert!(verdict(&frame).notes.contains(Notes::TOO_SHORT));
     assert_eq!(read(&frame), Read::NotNdp);
     assert!(is_refused_earlier(&frame));

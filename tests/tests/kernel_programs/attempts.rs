@@ -59,9 +59,11 @@ fn counts(pair: &VethPair, host: &str) -> Option<(u32, u32)> {
 fn wait_for(pair: &VethPair, host: &str, expected: (u32, u32)) {
     wait_until(DEADLINE, format!("{expected:?}"), || {
         let counts = counts(pair, host);
-        (counts == Some(expected))
-            .then_some(())
-            .ok_or(format!("{counts:?}"))
+        if counts == Some(expected) {
+            Ok(())
+        } else {
+            Err(format!("{counts:?}"))
+        }
     })
     .unwrap();
 }
@@ -87,9 +89,11 @@ fn only_a_port_that_has_answered_this_address_is_expected_to_until_it_is_filtere
             wait_for(&pair, host, (0, 0));
             connect(node, host, 80);
             let counts = counts(&pair, host);
-            (counts == Some((1, 0)))
-                .then_some(())
-                .ok_or(format!("{counts:?}"))
+            if counts == Some((1, 0)) {
+                Ok(())
+            } else {
+                Err(format!("{counts:?}"))
+            }
         })
         .unwrap();
     }

@@ -191,9 +191,11 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
             let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
             // A filter has no link by which its counters would be found under the new name.
             let expected = 1 + u64::from(attached.mode != Mode::Clsact);
-            (packets == expected)
-                .then_some(())
-                .ok_or(packets.to_string())
+            if packets == expected {
+                Ok(())
+            } else {
+                Err(packets.to_string())
+            }
         };
         wait_until(DEADLINE, "each frame to count once", counted).unwrap();
         assert!(datapath::detach(RENAMED, &pair.bpffs()).unwrap());
@@ -239,7 +241,7 @@ fn what_a_killed_process_leaves_is_taken_over() {
             let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
             let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");
             let runs = has_xdp || tcx.is_ok_and(|(_, programs)| !programs.is_empty());
-            (!runs).then_some(()).ok_or("it runs")
+            if !runs { Ok(()) } else { Err("it runs") }
         })
         .unwrap();
         fs::rename(pins.join("program"), pins.join("program-next")).unwrap();

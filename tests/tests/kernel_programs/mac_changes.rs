@@ -49,7 +49,13 @@ fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8
         for frame in chunk {
             socket.send(frame).unwrap();
         }
-        let probe = || (counted() == expected).then_some(()).ok_or_else(counted);
+        let probe = || {
+            if counted() == expected {
+                Ok(())
+            } else {
+                Err(counted())
+            }
+        };
         wait_until(DEADLINE, "counted frames", probe).unwrap();
     }
 }
@@ -64,7 +70,11 @@ fn take(pair: &VethPair, count: usize) -> Vec<MacChange> {
     let mut changes = Vec::new();
     let probe = || {
         changes.extend(iter::from_fn(|| reader.next()));
-        (changes.len() >= count).then_some(()).ok_or(changes.len())
+        if changes.len() >= count {
+            Ok(())
+        } else {
+            Err(changes.len())
+        }
     };
     wait_until(DEADLINE, format!("{count} reports"), probe).unwrap();
     changes
@@ -75,7 +85,7 @@ fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
     let frames = take(pair, expected.len())
         .into_iter()
         .map(|event| event.frame);
-    assert_eq!(Vec::from_iter(frames), expected);
+    assert_eq!(frames.into_iter().collect::<Vec<_>>(), expected);
 }
 
 #[test]
@@ -119,7 +129,8 @@ fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
         frame[offset] = byte;
         frame
     };
-    let (hop_limit, icmpv6_type) = (21, 54);
+    let hop_limit = 21;
+    let icmpv6_type = 54;
     let ignored = [
         frames::arp_reply(A, IPV4, B, OTHER_IPV4),
         frames::who_has(A, Ipv4Addr::UNSPECIFIED, IPV4),
@@ -142,7 +153,7 @@ fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_f
     pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
     let moves = (0..ADDRESSES).map(|number| frames::who_has(A, address(number), OTHER_IPV4));
-    let moves = Vec::from_iter(moves);
+    let moves: Vec<_> = moves.into_iter().collect();
     receive(&pair, &moves);
     let changes = take(&pair, 6_000);
     let lost = &moves[changes.len()..];

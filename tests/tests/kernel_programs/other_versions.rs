@@ -125,7 +125,7 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
         ip(&["link", "set", UPLINK, "name", RENAMED]);
         ip(&["link", "set", RENAMED, "up"]);
         let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(Vec::from_iter(all), [RENAMED]);
+        assert_eq!(all.into_iter().collect::<Vec<_>>(), [RENAMED]);
         assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_some());
         let attached = datapath::attach(&AttachOptions {
             interface: RENAMED.to_owned(),

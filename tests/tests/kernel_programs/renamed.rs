@@ -91,9 +91,11 @@ fn expect(bpffs: &Path, interface: &str, expected: usize) {
     let probe = || {
         let counters = datapath::counters(interface, bpffs).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
-        (packets == expected as u64)
-            .then_some(())
-            .ok_or(packets.to_string())
+        if packets == expected as u64 {
+            Ok(())
+        } else {
+            Err(packets.to_string())
+        }
     };
     wait_until(DEADLINE, format!("{expected} frames by {interface}"), probe)
         .unwrap_or_else(|error| panic!("{error}"));
@@ -207,7 +209,7 @@ fn a_new_interface_of_a_former_name_takes_no_pins_away() {
         assert_eq!(attachments[0].state, State::Stale);
         assert_eq!(attachments[0].renamed.as_deref(), Some("pz"));
         let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(Vec::from_iter(all), ["pz"]);
+        assert_eq!(all.into_iter().collect::<Vec<_>>(), ["pz"]);
         let attached = attach(&bpffs, "p0", *hook);
         assert!(!attached.replaced && !attached.counters_kept);
         expect(&bpffs, "p0", 0);
@@ -246,13 +248,13 @@ fn pins_that_a_killed_process_left_aside_are_found_again() {
         // Cleanup detaches all that are listed.
         put_aside("p0");
         let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(Vec::from_iter(all), ["p0", "p1"]);
+        assert_eq!(all.into_iter().collect::<Vec<_>>(), ["p0", "p1"]);
         assert!(datapath::detach("p0", &bpffs).unwrap());
         nothing_is_attached(&["p0"]);
         put_aside("p1");
         delete(&NAMES[..2]);
         let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(Vec::from_iter(all), ["p1"]);
+        assert_eq!(all.into_iter().collect::<Vec<_>>(), ["p1"]);
         assert!(datapath::detach("p1", &bpffs).unwrap());
         assert!(pair.is_clean());
     }

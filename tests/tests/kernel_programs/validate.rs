@@ -84,7 +84,8 @@ struct Receiver {
 
 impl Receiver {
     fn open(interface: &str) -> Self {
-        let (family, kind) = (AddressFamily::Packet, SockType::Raw);
+        let family = AddressFamily::Packet;
+        let kind = SockType::Raw;
         let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, SockProtocol::EthIpv6).unwrap();
         let timeout = TimeVal::new(vm::scaled(DEADLINE).as_secs().cast_signed(), 0);
         setsockopt(&socket, sockopt::ReceiveTimeout, &timeout).unwrap();

@@ -58,7 +58,8 @@ fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_lin
                 .cloned()
                 .collect(),
         ));
-        let (verb, resource) = (&missing.verb, &missing.resource);
+        let verb = &missing.verb;
+        let resource = &missing.resource;
         let text =
             format!("you lack the right to {verb} {resource} in the namespace ovn-kubernetes");
         for command in [

@@ -147,7 +147,7 @@ fn a_wildcard_stands_for_one_label() {
 fn a_self_signed_certificate_that_was_issued_again_with_its_key_and_more_names_is_trusted() {
     let key = KeyPair::generate().unwrap();
     let issue = |serial: u64, names: &[&str]| {
-        let names = Vec::from_iter(names.iter().map(ToString::to_string));
+        let names: Vec<_> = names.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.serial_number = Some(serial.into());
         CA(&mut params);

@@ -52,11 +52,15 @@ pub struct Chain {
 
 impl Chain {
     pub fn new(changes: &[&[Change<'_>]]) -> Self {
-        let (mut certificates, mut issuer, mut last_key) = (Vec::new(), None, Vec::new());
+        let mut certificates = Vec::new();
+        let mut issuer = None;
+        let mut last_key = Vec::new();
         for (position, changes) in changes.iter().enumerate() {
             let names = ["api.invalid", "127.0.0.1", "0.0.0.0"].map(str::to_owned);
             let mut params = CertificateParams::new(names).unwrap();
-            (params.distinguished_name).push(DnType::CommonName, format!("level {position}"));
+            params
+                .distinguished_name
+                .push(DnType::CommonName, format!("level {position}"));
             changes.iter().for_each(|change| change(&mut params));
             let key = KeyPair::generate().unwrap();
             certificates.push(match &issuer {
@@ -95,7 +99,8 @@ impl Chain {
     /// rustls is not asked whether it likes the certificate.
     pub fn tls(&self) -> ServerConfig {
         use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-        let (builder, (chain, key)) = (ServerConfig::builder(), self.parts());
+        let builder = ServerConfig::builder();
+        let (chain, key) = self.parts();
         let key = builder
             .crypto_provider()
             .key_provider
@@ -188,7 +193,8 @@ fn every_issuer_must_be_a_valid_authority() {
 #[test]
 fn the_settings_of_the_cluster_choose_the_name_and_the_authorities() {
     let chain = Chain::new(&[&[CA], &[OTHER_NAME]]);
-    let (trusted, name) = (chain.pem(0), "tls-server-name: api.invalid");
+    let trusted = chain.pem(0);
+    let name = "tls-server-name: api.invalid";
     compare(&chain, &trusted, name, true);
     compare(&chain, &trusted, "tls-server-name: other.invalid", false);
     compare(&chain, "no certificate", name, false);
@@ -201,7 +207,8 @@ fn the_settings_of_the_cluster_choose_the_name_and_the_authorities() {
 
 #[test]
 fn without_an_authority_those_of_the_system_count_unless_nothing_is_verified() {
-    let (mut network, chain) = (Network::new(), Chain::new(&[&[CA]]));
+    let mut network = Network::new();
+    let chain = Chain::new(&[&[CA]]);
     let server = format!(
         "server: 'https://127.0.0.1:{}'",
         network.server(Some(chain.tls()))
@@ -240,7 +247,8 @@ fn a_server_without_the_key_of_its_certificate_is_refused() {
 
 #[test]
 fn an_empty_file_name_beside_the_data_is_ignored() {
-    let (mut network, chain) = (Network::new(), Chain::new(&[&[CA]]));
+    let mut network = Network::new();
+    let chain = Chain::new(&[&[CA]]);
     let port = network.server(Some(chain.tls()));
     let key = KeyPair::try_from(&*chain.key).unwrap().serialize_pem();
     let [certificate, key] = [("ca.crt", chain.pem(0)), ("user.key", key)].map(|(name, pem)| {
@@ -263,7 +271,8 @@ fn an_empty_file_name_beside_the_data_is_ignored() {
 fn an_authority_of_version_1_is_trusted() {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "old");
-    let (issuer_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let issuer_key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate().unwrap();
     let server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let server = server.signed_by(&key, &Issuer::from_params(&params, &issuer_key));
     let network = serve(&Chain::of_one(server.unwrap(), &key), "", "");
@@ -340,7 +349,8 @@ impl ClientCertVerifier for AnyClient {
 
 #[test]
 fn a_users_certificate_as_openssl_makes_it_is_presented() {
-    let (mut network, chain) = (Network::new(), Chain::new(&[&[CA], &[PLAIN]]));
+    let mut network = Network::new();
+    let chain = Chain::new(&[&[CA], &[PLAIN]]);
     let (certificates, key) = chain.parts();
     let tls = ServerConfig::builder().with_client_cert_verifier(Arc::new(AnyClient));
     let port = network.server(Some(

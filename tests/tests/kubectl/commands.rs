@@ -69,7 +69,10 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
             _ => return prints(&json!([]), 0),
         };
         let is_wanted = entry["address"] == words[1] || entry["source"] == words[1];
-        prints(&json!(Vec::from_iter(is_wanted.then_some(entry))), 0)
+        prints(
+            &json!(is_wanted.then_some(entry).into_iter().collect::<Vec<_>>()),
+            0,
+        )
     });
     let gateway = json!({"default": {"mac-address": ONE, "ip-addresses": ["fd00::3/64"]}});
     let annotations = json!({"k8s.ovn.org/l3-gateway-config": gateway.to_string()});
@@ -196,7 +199,9 @@ fn audit_prints_the_verdict_of_a_bridge_that_is_not_steered() {
         }
         _ => older(words),
     }));
-    (plugin.run("audit")).expect(0, &["node-000: br-ex needs steering"]);
+    plugin
+        .run("audit")
+        .expect(0, &["node-000: br-ex needs steering"]);
 }
 
 #[test]

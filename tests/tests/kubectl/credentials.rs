@@ -97,7 +97,9 @@ fn the_global_flags_of_kubectl_are_accepted() {
     let flags = options
         .split_whitespace()
         .filter(|word| word.starts_with("--"));
-    let flags = Vec::from_iter(flags.filter_map(|word| word.strip_suffix(':')?.split_once('=')));
+    let flags: Vec<_> = flags
+        .filter_map(|word| word.strip_suffix(':')?.split_once('='))
+        .collect();
     assert!(flags.len() > 20, "{options}");
     for (flag, default) in flags {
         let flag = format!("{flag}={}", if default == "false" { default } else { "1" });

@@ -188,7 +188,8 @@ fn measure(nodes: usize) -> u64 {
     let start = Instant::now();
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     // The report is longer than the pipe, so the process waits at its very end.
-    let (mut stdout, mut report) = (child.stdout.take().unwrap(), vec![0]);
+    let mut stdout = child.stdout.take().unwrap();
+    let mut report = vec![0];
     stdout.read_exact(&mut report).unwrap();
     let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
     let peak = status
@@ -220,7 +221,8 @@ fn memory_stays_below_100_mb_and_grows_no_faster_than_the_nodes() {
 
 #[test]
 fn as_many_nodes_as_allowed_are_queried_at_a_time() {
-    let (started, running) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let started = AtomicUsize::new(0);
+    let running = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(40, move |_, _| {
         let is_too_many = running.fetch_add(1, Ordering::SeqCst) >= 8;
         // The first ones answer only once eight have started.

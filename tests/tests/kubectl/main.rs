@@ -71,7 +71,7 @@ fn incident(cause: &str, subject: &str, what: &str) -> Value {
 }
 
 fn incidents(open: impl IntoIterator<Item = Value>) -> Exec {
-    let open = Vec::from_iter(open);
+    let open: Vec<_> = open.into_iter().collect();
     prints(
         &json!({"left_out": 0, "open": open}),
         (!open.is_empty()).into(),

@@ -71,13 +71,15 @@ impl Network {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         self.ports.push(port);
-        let (serve, notes) = (Arc::new(serve), Arc::clone(&self.notes));
+        let serve = Arc::new(serve);
+        let notes = Arc::clone(&self.notes);
         let has_ended = Arc::clone(&self.has_ended);
         let connections = Arc::clone(&self.connections);
         thread::spawn(move || {
             let clients = listener.incoming().flatten();
             for client in clients.take_while(|_| !has_ended.load(Ordering::SeqCst)) {
-                let (serve, notes) = (Arc::clone(&serve), Arc::clone(&notes));
+                let serve = Arc::clone(&serve);
+                let notes = Arc::clone(&notes);
                 let connections = Arc::clone(&connections);
                 connections.fetch_add(1, Ordering::SeqCst);
                 thread::spawn(move || {
@@ -127,7 +129,7 @@ impl Network {
     pub fn http_proxy(&mut self, to: u16) -> u16 {
         self.listen(move |mut client, notes| {
             let request = head(&mut client)?;
-            let words = Vec::from_iter(request.split_whitespace());
+            let words: Vec<_> = request.split_whitespace().collect();
             let host = words[1].trim_start_matches("http://").split(':').next();
             let mut login = words.iter();
             login.find(|word| word.eq_ignore_ascii_case("proxy-authorization:"));
@@ -181,7 +183,11 @@ impl Network {
             "the end of all connections",
             || {
                 let open = self.connections.load(Ordering::SeqCst);
-                (open == 0).then_some(()).ok_or(format!("{open} are open"))
+                if open == 0 {
+                    Ok(())
+                } else {
+                    Err(format!("{open} are open"))
+                }
             },
         )
         .unwrap();

@@ -70,7 +70,8 @@ fn a_damaged_bundle_is_a_node_that_did_not_answer() {
 
 #[test]
 fn the_nodes_program_lists_several_bundles_and_reads_the_one_whose_path_is_given() {
-    let (case, program) = (case(), neighsteer_tests::lab::binary().unwrap());
+    let case = case();
+    let program = neighsteer_tests::lab::binary().unwrap();
     let listed = run(program.as_ref(), &case, "topology --from .");
     let listed = listed.expect(2, &["node worker-7 at 20", "it has 2 bundles"]);
     assert_eq!(listed.stdout, "");
@@ -84,7 +85,8 @@ fn the_nodes_program_lists_several_bundles_and_reads_the_one_whose_path_is_given
 
 #[test]
 fn both_programs_warn_of_another_nodes_bundle_that_is_empty() {
-    let (case, program) = (case(), neighsteer_tests::lab::binary().unwrap());
+    let case = case();
+    let program = neighsteer_tests::lab::binary().unwrap();
     fs::write(case.path().join("other.tar"), "").unwrap();
     for program in [program.as_ref(), &*binary()] {
         let expected = [
@@ -124,7 +126,8 @@ fn nodes_that_are_named_before_and_after_the_command_all_count() {
 
 #[test]
 fn both_programs_read_a_pipe() {
-    let (case, program) = (case(), neighsteer_tests::lab::binary().unwrap());
+    let case = case();
+    let program = neighsteer_tests::lab::binary().unwrap();
     for program in [program.as_ref(), &*binary()] {
         for script in [
             "cat other.tar | \"$0\" audit --from -",

@@ -130,7 +130,11 @@ fn incidents_that_are_over_are_merged_too_and_are_no_finding() {
     let plugin = Plugin::new(cluster(2, |number, words| {
         let mut over = incident("no-answer", "172.18.0.1", "no reply");
         over["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
-        let over = Vec::from_iter(words.contains(&"--all").then_some(over));
+        let over: Vec<_> = words
+            .contains(&"--all")
+            .then_some(over)
+            .into_iter()
+            .collect();
         let not_seen = json!({"br-ex": "frames are offloaded"});
         prints(
             &json!({"open": [], "over": over, "left_out": 0, "not_seen": not_seen}),
@@ -301,6 +305,10 @@ fn tab_completes_commands_flags_and_what_the_cluster_has() {
         let output = plugin.command(&program).args(line.split(' ')).output();
         let text = String::from_utf8(output.unwrap().stdout).unwrap();
         let candidates = text.lines().map(|line| line.split('\t').next().unwrap());
-        assert_eq!(Vec::from_iter(candidates).join(" "), expected, "{line}");
+        assert_eq!(
+            candidates.into_iter().collect::<Vec<_>>().join(" "),
+            expected,
+            "{line}"
+        );
     }
 }

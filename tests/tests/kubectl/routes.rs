@@ -7,7 +7,8 @@ use crate::{
 
 /// A network with a server whose authority is in `ca.crt`, and that server's port.
 pub fn network() -> (Network, u16) {
-    let (mut network, chain) = (Network::new(), Chain::new(&[&[CA], &[PLAIN]]));
+    let mut network = Network::new();
+    let chain = Chain::new(&[&[CA], &[PLAIN]]);
     network.write("ca.crt", &chain.pem(0));
     let port = network.server(Some(chain.tls()));
     (network, port)
@@ -59,7 +60,8 @@ fn the_variables_choose_a_proxy_for_a_server_that_is_not_loopback() {
     let proxy = format!("127.0.0.1:{}", network.http_proxy(port));
     // It leads to 127.0.0.1, and Go does not count it as loopback.
     network.write_config(&cluster("0.0.0.0", port), "");
-    let (direct, proxied) = (&[SERVED][..], &["CONNECT 0.0.0.0 -", SERVED][..]);
+    let direct = &[SERVED][..];
+    let proxied = &["CONNECT 0.0.0.0 -", SERVED][..];
     for (exceptions, expected) in [
         ("127.0.0.1,,a/b/c,0.0.0.0:1", proxied),
         ("a.invalid, 0.0.0.0 ,", direct),
@@ -80,7 +82,8 @@ fn the_variables_choose_a_proxy_for_a_server_that_is_not_loopback() {
 #[test]
 fn the_proxy_of_the_kubeconfig_goes_before_the_variables_and_gets_its_login() {
     let (mut network, port) = network();
-    let (http, socks) = (network.http_proxy(port), network.socks_proxy(port));
+    let http = network.http_proxy(port);
+    let socks = network.socks_proxy(port);
     for (url, note) in [
         (
             format!("http://a:b%40c@127.0.0.1:{http}"),

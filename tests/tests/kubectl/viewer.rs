@@ -12,7 +12,7 @@ fn viewer_rights() -> Vec<Right> {
     let template = include_str!("../../../deploy/helm/neighsteer/templates/viewer.yaml");
     let template = template.replace("{{ $namespace }}", "ovn-kubernetes");
     let lines = template.lines().filter(|line| !line.starts_with("{{"));
-    rights_in(&Vec::from_iter(lines).join("\n")).concat()
+    rights_in(&lines.into_iter().collect::<Vec<_>>().join("\n")).concat()
 }
 
 /// node-000 has an agent of today, node-001 one of a98ed01, and on node-002 nothing listens.

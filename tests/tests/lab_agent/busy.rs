@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::rig::{COOKIE, Rig, TIMEOUT};
 
 fn transact(rig: &Rig, operations: Vec<Value>) {
-    (rig.lab)
+    rig.lab
         .with_database(Daemon::Northbound, |database| database.transact(operations))
         .unwrap();
 }
@@ -37,7 +37,10 @@ fn without_northd() -> Rig {
 fn add_transit_switches(rig: &Rig) {
     for network in 0..200 {
         let names = (0..500).map(|node| format!("tstor_{network}_{node}"));
-        let ports = Vec::from_iter(names.clone().map(|name| json!(["named-uuid", name])));
+        let ports: Vec<_> = names
+            .clone()
+            .map(|name| json!(["named-uuid", name]))
+            .collect();
         let row = json!({"name": format!("transit_{network}"), "ports": ["set", ports]});
         let switch = json!({"op": "insert", "table": "Logical_Switch", "row": row});
         transact(
@@ -69,9 +72,11 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
         set_northd_version(&rig, &version);
         wait_until(TIMEOUT * 4, "the last update", || {
             let status = rig.status();
-            (status["ovn_version"] == version)
-                .then_some(())
-                .ok_or(status)
+            if status["ovn_version"] == version {
+                Ok(())
+            } else {
+                Err(status)
+            }
         })
         .unwrap();
         agent.cpu().unwrap()

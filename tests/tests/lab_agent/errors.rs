@@ -78,7 +78,11 @@ fn a_bridge_without_an_uplink_is_named() {
         .wait_for_log("bridge br-ex: it has no uplink", TIMEOUT)
         .unwrap();
     rig.wait_for_status("its start", |status| {
-        (status["settled"] == true).then_some(())
+        if status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(
         rig.status_command().output().unwrap().status.code(),

@@ -6,7 +6,11 @@ use crate::rig::{Holder, Rig, STEER};
 
 fn wait_for_lock(rig: &Rig, state: &str) {
     rig.wait_for_status(state, |status| {
-        (status["mirror_lock"] == state).then_some(())
+        if status["mirror_lock"] == state {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -40,7 +44,11 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     assert_eq!(keys(printed), keys(rig.status()));
     // A row of the first snapshot has no lag.
     rig.wait_for_status("the first snapshot", |status| {
-        (status["mirror"]["br-ex"]["synced"] == true).then_some(())
+        if status["mirror"]["br-ex"]["synced"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     let [one, two] = ["172.18.7.7", "172.18.7.8"].map(|ip| ip.parse().unwrap());
     rig.source_learns_next_hop("172.18.7.7");

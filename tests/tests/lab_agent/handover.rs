@@ -37,7 +37,13 @@ fn has_lock(rig: &Rig, agent: &AgentProcess) -> bool {
 }
 
 fn wait_for_lock(rig: &Rig, agent: &AgentProcess) {
-    let holds = || has_lock(rig, agent).then_some(()).ok_or("another holder");
+    let holds = || {
+        if has_lock(rig, agent) {
+            Ok(())
+        } else {
+            Err("another holder")
+        }
+    };
     eventually("the node's lock", holds);
 }
 
@@ -77,9 +83,11 @@ fn an_agent_in_standby_stays_there_after_a_reload() {
     old.signal(Signal::SIGHUP).unwrap();
     eventually("the standby after the reload", || {
         let log = old.log();
-        (log.matches("standing by").count() == 2)
-            .then_some(())
-            .ok_or(log)
+        if log.matches("standing by").count() == 2 {
+            Ok(())
+        } else {
+            Err(log)
+        }
     });
     wait_for_lock(&rig, &new);
 }
@@ -94,9 +102,11 @@ fn an_agent_in_standby_takes_the_node_back_at_its_successors_end_and_not_at_a_re
         eventually("the new agent's start", || {
             assert!(!old.log().contains("taking the node back"));
             let log = new.log();
-            (log.matches("has a new group").count() == starts)
-                .then_some(())
-                .ok_or(log)
+            if log.matches("has a new group").count() == starts {
+                Ok(())
+            } else {
+                Err(log)
+            }
         });
         new.signal(Signal::SIGHUP).unwrap();
     }
@@ -111,9 +121,11 @@ fn an_agent_hands_over_after_a_reload() {
     old.signal(Signal::SIGHUP).unwrap();
     eventually("the second start", || {
         let log = old.log();
-        (log.matches("has a new group").count() == 2)
-            .then_some(())
-            .ok_or(log)
+        if log.matches("has a new group").count() == 2 {
+            Ok(())
+        } else {
+            Err(log)
+        }
     });
     let new = waiting_agent(&rig, &FLAGS);
     old.wait_for_log("standing by", TIMEOUT).unwrap();
@@ -129,9 +141,11 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
     let some_more_connections = || {
         let wanted = neighbours.connections() + 3;
         let have_ended = || {
-            (neighbours.connections() >= wanted)
-                .then_some(())
-                .ok_or("too few")
+            if neighbours.connections() >= wanted {
+                Ok(())
+            } else {
+                Err("too few")
+            }
         };
         eventually("connections", have_ended);
     };

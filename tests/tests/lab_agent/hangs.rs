@@ -22,7 +22,11 @@ use crate::rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors};
 
 fn wait_until_steered(rig: &Rig) {
     rig.wait_for_status("a steered bridge", |status| {
-        (status["steering"][0]["converged"] == true).then_some(())
+        if status["steering"][0]["converged"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -68,7 +72,11 @@ fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
     stderr.set_nonblocking(false).unwrap();
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
     rig.wait_for_status("the loss, which it logs", |status| {
-        (status["databases"]["OVN_Northbound"]["connected"] == false).then_some(())
+        if status["databases"]["OVN_Northbound"]["connected"] == false {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.lab.start_daemon(Daemon::Northbound).unwrap();
     steers_and_mirrors(&rig, "172.18.7.7");
@@ -131,7 +139,11 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
     eventually("a steered bridge", || {
         assert_eq!(next(), "WATCHDOG=1");
         let converged = rig.status()["steering"][0]["converged"].clone();
-        (converged == true).then_some(()).ok_or(converged)
+        if converged == true {
+            Ok(())
+        } else {
+            Err(converged)
+        }
     });
     let others = [Daemon::Vswitchd, Daemon::Southbound, Daemon::Northbound];
     for daemon in others {

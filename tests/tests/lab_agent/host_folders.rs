@@ -51,7 +51,8 @@ fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
 
 /// `neighsteer` in such a pod.
 fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
-    let (switch, state) = (run_directory(rig), rig.lab.state_directory());
+    let switch = run_directory(rig);
+    let state = rig.lab.state_directory();
     let mut command = rig.lab.node_netns().command("unshare");
     command.args(["--mount", "sh", "-euc", POD, "sh"]);
     for (folder, place) in pod.host_folders() {
@@ -104,7 +105,11 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
     let mut agent = agent_without(&rig, "none", &["--check-interval", "1"]);
     steers_and_mirrors(&rig, "172.18.7.2");
     rig.wait_for_status("the datapath", |status| {
-        status["datapath"][0]["mode"].is_string().then_some(())
+        if status["datapath"][0]["mode"].is_string() {
+            Some(())
+        } else {
+            None
+        }
     });
     // A pod keeps what the host has removed. What takes its place is seen by another container only.
     fs::remove_dir_all(run_directory(&rig)).unwrap();
@@ -144,7 +149,11 @@ fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
     );
     let _agent = start(pod.arguments());
     rig.wait_for_status("an agent that is ready", |status| {
-        (status["settled"] == true).then_some(())
+        if status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert!(!has_entry());
@@ -163,7 +172,8 @@ fn a_labs_shell_can_attach_the_program_on_a_machine_without_a_mounted_bpffs() {
     let attach = || {
         // The mounts of this thread alone.
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
-        let (none, private) = (None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE);
+        let none = None::<&str>;
+        let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
         mount(none, "/", none, private, none).unwrap();
         while is_bpffs(DEFAULT_BPFFS.as_ref()) {
             umount2(DEFAULT_BPFFS, MntFlags::MNT_DETACH).unwrap();

@@ -24,9 +24,11 @@ fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
             _ => rig.run(command),
         };
         let has_text = String::from_utf8_lossy(&output.stdout).contains(text);
-        (has_text && output.status.code() == Some(code))
-            .then_some(())
-            .ok_or(format!("{output:?}"))
+        if has_text && output.status.code() == Some(code) {
+            Ok(())
+        } else {
+            Err(format!("{output:?}"))
+        }
     });
 }
 
@@ -47,11 +49,15 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
         let attached = attached
             .filter(|program| program["mode"].is_string())
             .count();
-        (steering["converged"] == true
+        if steering["converged"] == true
             && steering["flows"] != 0
             && status["mirror"][bridge]["synced"] == true
-            && attached == programs)
-            .then_some(())
+            && attached == programs
+        {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -159,7 +165,11 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
     }
     eventually("the node's own probe to come back", || {
         let probes = counted(&rig, "arp-probe", "flood");
-        (probes != [0, 0]).then_some(()).ok_or("none")
+        if probes != [0, 0] {
+            Ok(())
+        } else {
+            Err("none")
+        }
     });
     let claims = |listed: &Value| listed["claims"].as_array().cloned().unwrap_or_default();
     let listed = eventually("a host that announces itself", || {
@@ -233,11 +243,11 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     );
     prints(&rig, &["audit"], 0, EGRESS_BRIDGE);
 
-    let mut ports = Vec::from_iter(
-        rig.lab
-            .networks()
-            .map(|network| format!("exgw-{}", network.external_port())),
-    );
+    let mut ports: Vec<_> = rig
+        .lab
+        .networks()
+        .map(|network| format!("exgw-{}", network.external_port()))
+        .collect();
     ports.sort();
     for gateway in [
         EGRESS_GATEWAY_IPV4.into(),
@@ -249,7 +259,11 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
             reaches(&rig, 2, gateway);
             let rows = rig.lab.mac_bindings(gateway).unwrap();
             let found = rows.iter().map(|row| &row.logical_port);
-            found.eq(&ports).then_some(()).ok_or(format!("{rows:?}"))
+            if found.eq(&ports) {
+                Ok(())
+            } else {
+                Err(format!("{rows:?}"))
+            }
         });
         let why = ["why", "tenant-1", &gateway.to_string()];
         prints(&rig, &why, 0, "leave br-ex1 by egress0");
@@ -269,7 +283,9 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
 
     agent.kill().unwrap();
     let theirs = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
-    (rig.lab.ofctl_on(EGRESS_BRIDGE, &["add-flow"], &theirs)).unwrap();
+    rig.lab
+        .ofctl_on(EGRESS_BRIDGE, &["add-flow"], &theirs)
+        .unwrap();
     let has_static_entry = || {
         let show = ["fdb/show", EGRESS_BRIDGE];
         let entries = rig.lab.appctl(Daemon::Vswitchd, &show);

@@ -90,7 +90,11 @@ fn the_static_entry_that_ovnkube_writes_too_outlasts_a_pause_the_gate_and_cleanu
         } else if end == "gate" {
             let _observer = rig.agent(&[]);
             rig.wait_for_status("a pass", |status| {
-                (status["steering"][0]["converged"] == true).then_some(())
+                if status["steering"][0]["converged"] == true {
+                    Some(())
+                } else {
+                    None
+                }
             });
         }
         assert_eq!(rig.our_flows(), Vec::<String>::new(), "{end}");
@@ -227,11 +231,19 @@ fn a_lost_connection_is_counted_by_what_ended_it() {
     let _agent = rig.agent(&[]);
     let southbound = |status: &Value| status["databases"]["OVN_Southbound"].clone();
     rig.wait_for_status("a connection", |status| {
-        (southbound(status)["connected"] == true).then_some(())
+        if southbound(status)["connected"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
     rig.wait_for_status("no connection", |status| {
-        (southbound(status)["connected"] == false).then_some(())
+        if southbound(status)["connected"] == false {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
     let causes = rig.wait_for_status("a connection again", |status| {

@@ -36,7 +36,11 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
     rig.wait_for_status("no lag, and the times of both", |status| {
         let mirror = &status["mirror"]["br-ex"];
         let timed = mirror["counters"]["latency"]["count"].as_u64()?;
-        (mirror["lag_ms"].is_null() && timed >= 2).then_some(())
+        if mirror["lag_ms"].is_null() && timed >= 2 {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -226,9 +230,17 @@ fn a_mirror_without_its_lock_forgets_unanswered_requests() {
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
     rig.wait_for_status("the request", |status| {
         socket.send_to(b"absent", (HOST6, 9)).unwrap();
-        (status["mirror"]["br-ex"]["unanswered"] == 1).then_some(())
+        if status["mirror"]["br-ex"]["unanswered"] == 1 {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.wait_for_status("no request", |status| {
-        (status["mirror"]["br-ex"]["unanswered"] == 0).then_some(())
+        if status["mirror"]["br-ex"]["unanswered"] == 0 {
+            Some(())
+        } else {
+            None
+        }
     });
 }

@@ -48,10 +48,8 @@ fn send_and_wait(rig: &Rig, times: usize) {
 #[test]
 fn an_observing_agent_counts_and_changes_nothing() {
     let rig = Rig::unmanaged(2, &[]);
-    let (flows, flags) = (
-        rig.lab.flows("br-ex").unwrap().len(),
-        rig.lab.no_flood_ports().unwrap(),
-    );
+    let flows = rig.lab.flows("br-ex").unwrap().len();
+    let flags = rig.lab.no_flood_ports().unwrap();
     let rows = rig.lab.all_mac_bindings().unwrap().len();
     let _agent = rig.agent(&[]);
     rig.wait_for_status("an attached datapath", |status| {

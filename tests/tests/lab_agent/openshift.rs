@@ -30,7 +30,8 @@ impl Host {
     fn start() -> Self {
         let builder = Lab::builder().manager(false).switch_user(SWITCH_USER);
         let rig = Rig::build(builder, 1, &[]);
-        let (lab, folder) = (&rig.lab, rig.lab.directory());
+        let lab = &rig.lab;
+        let folder = rig.lab.directory();
         for socket in ["db.sock", "br-ex.mgmt"] {
             assert_eq!(
                 fs::metadata(folder.join(socket)).unwrap().uid(),
@@ -90,7 +91,11 @@ impl Host {
         let agent = self.rig.lab.start_agent(agent).unwrap();
         steers_and_mirrors(&self.rig, "172.18.7.1");
         self.rig.wait_for_status("the datapath", |status| {
-            status["datapath"][0]["mode"].is_string().then_some(())
+            if status["datapath"][0]["mode"].is_string() {
+                Some(())
+            } else {
+                None
+            }
         });
         // Each database is at only one of the places where the agent looks for it.
         assert!(!agent.log().contains("waiting up to"), "{}", agent.log());
@@ -99,7 +104,11 @@ impl Host {
             eventually(format_args!("{arguments:?} to pass"), || {
                 let mut command = self.neighsteer(mounts, capabilities);
                 let output = command.args(arguments).output().unwrap();
-                (output.status.success().then_some(())).ok_or(format!("{output:?}"))
+                if output.status.success() {
+                    Ok(())
+                } else {
+                    Err(format!("{output:?}"))
+                }
             });
         }
     }
@@ -107,7 +116,8 @@ impl Host {
 
 #[test]
 fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add() {
-    let (host, pod) = (Host::start(), Pod::on_openshift());
+    let host = Host::start();
+    let pod = Pod::on_openshift();
     let mounts = pod.host_folders();
     let mut agent = host.neighsteer(&mounts, &Pod::of_the_chart().capabilities());
     agent.arg("agent");
@@ -119,7 +129,8 @@ fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add
 
 #[test]
 fn on_the_host_itself_the_sockets_in_ovn_ic_are_found_without_a_flag() {
-    let (host, pod) = (Host::start(), Pod::on_openshift());
+    let host = Host::start();
+    let pod = Pod::on_openshift();
     let folders = pod.host_folders().into_iter();
     let mounts: Vec<_> = folders.map(|(folder, _)| (folder, folder)).collect();
     host.works(&mounts, &pod.capabilities());

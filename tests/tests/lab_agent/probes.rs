@@ -18,9 +18,11 @@ fn wait_for_answer(rig: &Rig, path: &str, code: &str) {
 pub fn wait_for_answer_at(rig: &Rig, address: &str, path: &str, code: &str) {
     eventually(format_args!("{code} of {path}"), || {
         let answer = http_get(rig.lab.node_netns(), address, path).unwrap_or_default();
-        (answer.split(' ').nth(1) == Some(code))
-            .then_some(())
-            .ok_or(answer)
+        if answer.split(' ').nth(1) == Some(code) {
+            Ok(())
+        } else {
+            Err(answer)
+        }
     });
 }
 
@@ -35,7 +37,8 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
     wait_for_answer(&rig, "/healthz", "200");
     wait_for_answer(&rig, "/readyz", "503");
 
-    let (chassis, uplink) = (rig.lab.chassis(), rig.lab.uplink());
+    let chassis = rig.lab.chassis();
+    let uplink = rig.lab.uplink();
     vsctl(&format!("set open . external_ids:system-id={chassis}"));
     agent
         .wait_for_log("until a bridge has an uplink", TIMEOUT)
@@ -92,8 +95,10 @@ fn a_probe_does_not_wait_for_idle_connections() {
         assert!(answer.contains("200 OK"), "{answer}");
         let ended = idle.iter().take_while(|stream| !is_open(stream)).count();
         let open = idle.iter().filter(|stream| is_open(stream)).count();
-        ((ended, open) == (23, 127))
-            .then_some(())
-            .ok_or(format!("{ended} ended, {open} open"))
+        if (ended, open) == (23, 127) {
+            Ok(())
+        } else {
+            Err(format!("{ended} ended, {open} open"))
+        }
     });
 }

@@ -6,7 +6,11 @@ pub use neighsteer_tests::rig::*;
 /// Waits until bridges are steered, and a next hop's binding is mirrored.
 pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
     rig.wait_for_status("steering", |status| {
-        is_steered(status, bridge(status, BRIDGE)?).then_some(())
+        if is_steered(status, bridge(status, BRIDGE)?) {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.source_learns_next_hop(neighbour);
     rig.wait_for_bindings(neighbour.parse().unwrap(), &[0, 1]);

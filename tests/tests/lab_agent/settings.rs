@@ -25,7 +25,11 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     agent.signal(Signal::SIGHUP).unwrap();
     rig.wait_for_status("an agent that steers", steers(true));
     rig.wait_for_status("its flows", |status| {
-        (status["steering"][0]["flows"] == FLOWS).then_some(())
+        if status["steering"][0]["flows"] == FLOWS {
+            Some(())
+        } else {
+            None
+        }
     });
 
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();
@@ -104,7 +108,7 @@ fn signals_during_a_reload_are_neither_lost_nor_deadly() {
             .log()
             .matches("restarting with the current settings")
             .count();
-        (reloads >= 3).then_some(()).ok_or(reloads)
+        if reloads >= 3 { Ok(()) } else { Err(reloads) }
     });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
@@ -131,8 +135,9 @@ fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>
         .lines()
         .skip(1)
         .filter(|row| !row.ends_with("default"));
-    let settings = rows.map(|row| Vec::from_iter(row.split_whitespace().take(2)).join("="));
-    let settings = (output.status.code() != Some(2)).then(|| Vec::from_iter(settings).join(" "));
+    let settings = rows.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("="));
+    let settings = (output.status.code() != Some(2))
+        .then(|| settings.into_iter().collect::<Vec<_>>().join(" "));
     (settings, String::from_utf8(output.stderr).unwrap())
 }
 

@@ -143,7 +143,11 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     let mut agent = rig.lab.agent_with_capabilities(&all, &flags).unwrap();
     steers_and_mirrors(&rig, "172.18.7.8");
     rig.wait_for_status("the datapath", |status| {
-        status["datapath"][0]["mode"].is_string().then_some(())
+        if status["datapath"][0]["mode"].is_string() {
+            Some(())
+        } else {
+            None
+        }
     });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
@@ -178,7 +182,11 @@ fn an_uplink_with_the_xdp_program_of_others_is_taken_once_that_is_gone() {
     goes_on_without(&rig, "172.18.7.1", "another XDP program");
     run(&["detach", &uplink]);
     rig.wait_for_status("the datapath", |status| {
-        status["datapath"][0]["mode"].is_string().then_some(())
+        if status["datapath"][0]["mode"].is_string() {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -219,9 +227,11 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
         let mut errors = bridges
             .iter()
             .filter_map(|bridge| bridge["last_error"].as_str());
-        errors
-            .any(|error| error.contains("No space left"))
-            .then_some(())
+        if errors.any(|error| error.contains("No space left")) {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
@@ -356,7 +366,11 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
         assert!(said.contains("waits for a database"), "{said}");
         rig.lab.start_daemon(daemon).unwrap();
         rig.wait_for_status("a start", |status| {
-            (status["mirror"]["br-ex"]["synced"] == true).then_some(())
+            if status["mirror"]["br-ex"]["synced"] == true {
+                Some(())
+            } else {
+                None
+            }
         });
         assert_eq!(agent.log().matches("for a database").count(), 1);
         assert!(agent.terminate(TIMEOUT).unwrap().success());

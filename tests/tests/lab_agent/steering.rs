@@ -67,7 +67,11 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
     let mut rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
-        (status["steering"][0]["flows_added"] == FLOWS).then_some(())
+        if status["steering"][0]["flows_added"] == FLOWS {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     eventually("the flows of ovnkube-node", || {
@@ -96,7 +100,11 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     let rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
-        (status["steering"][0]["flows_added"] == FLOWS).then_some(())
+        if status["steering"][0]["flows_added"] == FLOWS {
+            Some(())
+        } else {
+            None
+        }
     });
     let written = || {
         let status = rig.status();
@@ -112,9 +120,14 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     let checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
     // What the routers announce at their start is new, and is mirrored; after that nothing is.
     eventually("two checks that write nothing", || {
-        let (before, first) = (written(), checks());
+        let before = written();
+        let first = checks();
         rig.wait_for_status("two more checks", |status| {
-            (status["steering"][0]["checks"].as_u64()? >= first + 2).then_some(())
+            if status["steering"][0]["checks"].as_u64()? >= first + 2 {
+                Some(())
+            } else {
+                None
+            }
         });
         let after = written();
         if after == before {
@@ -169,7 +182,11 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
 
     let _agent = rig.agent(&[]);
     rig.wait_for_status("a pass", |status| {
-        (status["steering"][0]["converged"] == true).then_some(())
+        if status["steering"][0]["converged"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(no_flood(&rig.lab), Vec::<String>::new());

@@ -30,7 +30,8 @@ struct Watching {
 impl Watching {
     fn start(rig: &Rig) -> Self {
         let path = |name: &str| rig.lab.directory().join(name);
-        let (stdout, stderr) = (path("watch.out"), path("watch.err"));
+        let stdout = path("watch.out");
+        let stderr = path("watch.err");
         let file = |path: &Path| File::create(path).unwrap();
         let mut command = rig.command(&WATCH);
         command.stdout(file(&stdout)).stderr(file(&stderr));
@@ -70,7 +71,11 @@ impl Watching {
     fn wait_for_line(&self, what: &str) {
         eventually(what, || {
             let said = self.said();
-            said.contains(what).then_some(()).ok_or(said)
+            if said.contains(what) {
+                Ok(())
+            } else {
+                Err(said)
+            }
         });
     }
 
@@ -188,7 +193,11 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
     rig.lab.move_to_uplink(&[2, 3]).unwrap();
     rig.wait_for_status("the mirror of the other bridge", |status| {
         let mirror = &status["mirror"][UPLINK_BRIDGE];
-        (mirror["synced"] == true && mirror["followers"] == 1).then_some(())
+        if mirror["synced"] == true && mirror["followers"] == 1 {
+            Some(())
+        } else {
+            None
+        }
     });
     let report = wait_until(Duration::from_secs(60), "the report", || {
         let output = rig.run(&["bindings", "--output", "json"]);

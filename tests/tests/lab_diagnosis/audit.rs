@@ -121,7 +121,7 @@ fn a_router_that_gets_a_frame_by_output_and_by_the_flood_counts_once() {
         .lab
         .networks()
         .map(|network| format!("output:{},", rig.lab.ofport(&network.patch_port()).unwrap()));
-    let outputs = String::from_iter(ports);
+    let outputs: String = ports.into_iter().collect();
     let flow = format!("priority=13,arp,dl_dst=ff:ff:ff:ff:ff:ff,actions={outputs}NORMAL");
     ofctl(&rig, "add-flow", &flow);
     let broadcast = &rig.json(&["audit"])[0]["lookups"][1];
@@ -139,10 +139,8 @@ fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names
             routers(&trace).len(),
         )
     };
-    let (host, gateway) = (
-        format!("169.254.0.2/{BRIDGE_MAC}"),
-        format!("{GATEWAY_IPV4}/{GATEWAY_MAC}"),
-    );
+    let host = format!("169.254.0.2/{BRIDGE_MAC}");
+    let gateway = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
     let of_host = || resubmits(&["--from", &host, "--in-port", "LOCAL"]);
     steer(&rig);
     let (outside, _) = resubmits(&["--from", &gateway]);
@@ -222,7 +220,8 @@ fn on_a_released_bridge_floods_are_fan_outs_and_a_no_flood_flag_is_named_with_it
 
         let _observer = rig.agent(&[]);
         let state = rig.lab.state_directory().display().to_string();
-        let (audit, gateway) = (["audit", "--state-dir", &state], GATEWAY_IPV6.to_string());
+        let audit = ["audit", "--state-dir", &state];
+        let gateway = GATEWAY_IPV6.to_string();
         for no_flood in [true, false] {
             rig.lab.set_no_flood(Network(2), no_flood).unwrap();
             for command in [&audit[..], &["doctor"], &["why", "tenant-2", &gateway]] {
@@ -234,7 +233,11 @@ fn on_a_released_bridge_floods_are_fan_outs_and_a_no_flood_flag_is_named_with_it
                             .contains("mod-port br-ex PORT flood");
                         let fits =
                             has_cure == no_flood && output.status.code() == Some(no_flood.into());
-                        fits.then_some(()).ok_or(format!("{output:?}"))
+                        if fits {
+                            Ok(())
+                        } else {
+                            Err(format!("{output:?}"))
+                        }
                     },
                 );
             }

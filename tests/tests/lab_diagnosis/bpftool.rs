@@ -32,10 +32,8 @@ fn shell(script: &str) -> String {
 
 /// The gateway's ARP reply and NA.
 fn receive(interface: &str) {
-    let (gateway, node) = (
-        Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]),
-        Mac([2, 0x42, 0xac, 0x12, 0, 3]),
-    );
+    let gateway = Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]);
+    let node = Mac([2, 0x42, 0xac, 0x12, 0, 3]);
     let [from, to] = [1, 3].map(|host| Ipv4Addr::new(172, 18, 0, host));
     let socket = PacketSocket::open(&format!("to-{interface}")).unwrap();
     socket.send(&arp_reply(gateway, from, node, to)).unwrap();
@@ -48,7 +46,7 @@ fn receive(interface: &str) {
 
 /// A hash map has no order.
 fn sorted(text: &str) -> Vec<&str> {
-    let mut lines = Vec::from_iter(text.lines());
+    let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
     lines
 }
@@ -61,23 +59,26 @@ fn the_manuals_examples_print_what_it_shows_and_it_names_every_pin() {
     let (examples, _) = page.split_once("## The program's log").unwrap();
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
     shell(NODE);
-    let (mut script, mut compared) = ("", 0);
+    let mut script = "";
+    let mut compared = 0;
     for block in examples.split("```").skip(1).step_by(2) {
         let (language, text) = block.split_once('\n').unwrap();
         if language == "console" {
             script = text;
             shell(script);
             if let ["neighsteer", "attach", interface, ..] =
-                Vec::from_iter(script.split_whitespace())[..]
+                script.split_whitespace().collect::<Vec<_>>()[..]
             {
                 receive(interface);
             }
         } else {
             eventually(script, || {
                 let printed = shell(script);
-                (sorted(&printed) == sorted(text))
-                    .then_some(())
-                    .ok_or(printed)
+                if sorted(&printed) == sorted(text) {
+                    Ok(())
+                } else {
+                    Err(printed)
+                }
             });
             compared += 1;
         }

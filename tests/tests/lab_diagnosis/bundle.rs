@@ -119,11 +119,14 @@ impl Laptop {
             let answers = lines.iter().map(|(line, code)| {
                 let live = answer(command(rig, &format!("{line} {for_all}")));
                 let recorded = self.read(line);
-                let (text, other) = (&live.1, &recorded.1);
+                let text = &live.1;
+                let other = &recorded.1;
                 let differs = format!("{line}: {:?} {text}, {:?} {other}", live.0, recorded.0);
-                (live == recorded && live.0 == Some(*code))
-                    .then_some(live)
-                    .ok_or(differs)
+                if live == recorded && live.0 == Some(*code) {
+                    Ok(live)
+                } else {
+                    Err(differs)
+                }
             });
             answers.collect::<Result<_, String>>()
         })
@@ -142,7 +145,8 @@ impl Laptop {
 
 /// Has two hosts claim one address until that is an incident, and a pod reach the gateway.
 fn cause_traffic(rig: &Rig) {
-    let (address, other) = (Ipv4Addr::new(172, 18, 0, 9), Ipv4Addr::new(172, 18, 0, 77));
+    let address = Ipv4Addr::new(172, 18, 0, 9);
+    let other = Ipv4Addr::new(172, 18, 0, 77);
     let claims =
         [0xa, 0xb].map(|last| frames::who_has(Mac([0x52, 0, 0, 0, 0, last]), address, other));
     wait_until(TIMEOUT, "a reply of the gateway", || {
@@ -153,14 +157,19 @@ fn cause_traffic(rig: &Rig) {
     wait_until(TIMEOUT, "an incident", || {
         rig.lab.send_from_outside(&claims, Duration::ZERO).unwrap();
         let (code, incidents) = answer(command(rig, "incidents"));
-        (code == Some(1)).then_some(()).ok_or(incidents)
+        if code == Some(1) {
+            Ok(())
+        } else {
+            Err(incidents)
+        }
     })
     .unwrap();
 }
 
 #[test]
 fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_has_ended() {
-    let (rig, laptop) = (Rig::start(2, &[1]), Laptop::new());
+    let rig = Rig::start(2, &[1]);
+    let laptop = Laptop::new();
     let secret = format!("external_ids:k8s-api-token={SECRET}");
     rig.lab.vsctl(["set", "open", ".", &secret]).unwrap();
     let agent = rig.steering_agent_with(&[&STEER[..], &["--node-name", NODE]].concat());
@@ -215,10 +224,13 @@ fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_h
 
 #[test]
 fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_be_read() {
-    let (mut rig, laptop) = (Rig::unmanaged(2, &[]), Laptop::new());
+    let mut rig = Rig::unmanaged(2, &[]);
+    let laptop = Laptop::new();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     for (network, mac) in [(0, "02:aa:00:00:00:01"), (1, "02:aa:00:00:00:02")] {
-        let inserted = (rig.lab).insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms());
+        let inserted = rig
+            .lab
+            .insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms());
         inserted.unwrap();
     }
     let ports = rig.lab.openflow_ports().unwrap();
@@ -246,7 +258,7 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
         let warnings = laptop.record(&rig, "")?;
         assert!(warnings.contains("rows/southbound.jsonl"), "{warnings}");
         let is_rest_there = !warnings.contains("switch/") && !warnings.contains("northbound.jsonl");
-        is_rest_there.then_some(()).ok_or(warnings)
+        if is_rest_there { Ok(()) } else { Err(warnings) }
     })
     .unwrap();
     let flows = String::from_utf8(laptop.unpacked("*/br-ex.flows")).unwrap();
@@ -269,10 +281,8 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
 
 #[test]
 fn a_bundle_of_a_dpu_knows_its_representor() {
-    let (rig, laptop) = (
-        Rig::build(Lab::builder().manager(false), 1, &[]),
-        Laptop::new(),
-    );
+    let rig = Rig::build(Lab::builder().manager(false), 1, &[]);
+    let laptop = Laptop::new();
     rig.lab.become_dpu("pf0hpf").unwrap();
     let flags = format!("--mode dpu --sysfs {}", rig.lab.sysfs().display());
     for flags in [flags.clone(), flags + " --host-representor br-ex=pf0hpf"] {
@@ -291,9 +301,13 @@ fn names_the_node(text: &str, field: &str) -> Result<(), String> {
             Value::Array(objects) => objects,
             object => vec![object],
         });
-    let objects = Vec::from_iter(objects);
+    let objects: Vec<_> = objects.into_iter().collect();
     let is_named = !objects.is_empty() && objects.iter().all(|object| object[field] == NODE);
-    is_named.then_some(()).ok_or_else(|| text.to_owned())
+    if is_named {
+        Ok(())
+    } else {
+        Err(text.to_owned())
+    }
 }
 
 /// The commands that `--help` lists.
@@ -311,7 +325,8 @@ fn all_commands(binary: &Path) -> BTreeSet<String> {
 #[test]
 fn every_command_and_route_with_json_names_the_node() {
     let rig = Rig::start(1, &[1]);
-    let (lab, flags) = (&rig.lab, ["--node-name", NODE, "--http", HTTP]);
+    let lab = &rig.lab;
+    let flags = ["--node-name", NODE, "--http", HTTP];
     let mut agent = rig.steering_agent_with(&[&STEER[..], &flags].concat());
     cause_traffic(&rig);
     // `classify` reads captures of any node, and the others print no JSON.

@@ -18,7 +18,8 @@ fn compare(lab: &Lab, file: &Path) -> usize {
     let text = fs::read_to_string(file).unwrap();
     let schema_text = text.lines().nth(1).unwrap();
     let schema: Value = serde_json::from_str(schema_text).unwrap();
-    let (mut request, mut query) = (MonitorRequest::new(), vec![schema["name"].clone()]);
+    let mut request = MonitorRequest::new();
+    let mut query = vec![schema["name"].clone()];
     for (name, table) in schema["tables"].as_object().unwrap() {
         let columns = table["columns"].as_object().unwrap().keys();
         request = request.table(TableRequest::new(&**name, columns.map(String::as_str)));
@@ -42,18 +43,20 @@ fn compare(lab: &Lab, file: &Path) -> usize {
                     let written: Datum = serde_json::from_value(row[&**column].clone()).unwrap();
                     kind.conform(written).unwrap()
                 });
-            (uuid, Vec::from_iter(values))
+            (uuid, values.into_iter().collect::<Vec<_>>())
         });
         let rows = snapshot.rows(&layout.table);
         let rows = rows.map(|(uuid, row)| {
             (
                 uuid,
-                Vec::from_iter(row.iter().map(|(_, value)| value.clone())),
+                row.iter()
+                    .map(|(_, value)| value.clone())
+                    .collect::<Vec<_>>(),
             )
         });
         assert_eq!(
-            BTreeMap::from_iter(rows),
-            BTreeMap::from_iter(expected),
+            rows.into_iter().collect::<BTreeMap<_, _>>(),
+            expected.into_iter().collect::<BTreeMap<_, _>>(),
             "{}",
             layout.table
         );
@@ -80,7 +83,7 @@ fn files_with_deleted_networks_and_a_compaction_have_the_rows_that_ovsdb_tool_re
     let mut lab = Lab::builder().udns(3).start().unwrap();
     for (network, mac) in [(0, 1), (1, 1), (3, 2)] {
         let mac = format!("02:00:00:00:00:0{mac}");
-        (lab.insert_mac_binding(Network(network), "172.18.9.9", &mac, now().unsigned_abs()))
+        lab.insert_mac_binding(Network(network), "172.18.9.9", &mac, now().unsigned_abs())
             .unwrap();
     }
     lab.remove_udn(2).unwrap();

@@ -31,7 +31,10 @@ fn plugin(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
         let words = words[1..]
             .iter()
             .map(|&word| if word == "shop/web" { "default" } else { word });
-        let mut command = rig.lab.neighsteer(&Vec::from_iter(words)).unwrap();
+        let mut command = rig
+            .lab
+            .neighsteer(&words.into_iter().collect::<Vec<_>>())
+            .unwrap();
         command.envs(rig.lab.shell_environment());
         command.env("NEIGHSTEER_BPFFS", rig.bpffs());
         command.output().unwrap().into()
@@ -39,7 +42,8 @@ fn plugin(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
     cluster.ports = Arc::new(move |_, port, request| {
         let request = request.replace("shop%2Fweb", "default");
         let answer = of_ports.lab.node_netns().enter(|| {
-            let (mut agent, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+            let mut agent = TcpStream::connect(("127.0.0.1", port))?;
+            let mut answer = String::new();
             agent.write_all(request.as_bytes())?;
             agent.read_to_string(&mut answer).map(|_| answer)
         });
@@ -133,7 +137,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
             (0..30).map(|number| arp_announcement(Mac([0x52, 0, 0, 0, 0, number % 2]), SHARED));
         let pace = Duration::from_millis(100);
         rig.lab
-            .send_from_outside(&Vec::from_iter(claims), pace)
+            .send_from_outside(&claims.into_iter().collect::<Vec<_>>(), pace)
             .unwrap();
     };
     expect(

@@ -66,7 +66,11 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
             .unwrap();
         let marked = [".hosts .marked", "tbody .marked", ".networks .marked"];
         let marked = json!(marked.map(|selector| texts(&mut browser, selector)));
-        (marked == expected).then_some(()).ok_or(marked)
+        if marked == expected {
+            Ok(())
+        } else {
+            Err(marked)
+        }
     })
     .unwrap();
 
@@ -87,7 +91,11 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
         let count: f64 = count.unwrap().parse().unwrap();
         let state = texts(&mut browser, "#state").to_string();
         let agrees = state.contains(&format!("Neighbours seen: {count}."));
-        agrees.then_some(()).ok_or(format!("{count}: {state}"))
+        if agrees {
+            Ok(())
+        } else {
+            Err(format!("{count}: {state}"))
+        }
     });
     let rows = texts(&mut browser, "tbody tr").to_string();
     assert!(!rows.contains("this node"), "{rows}");

@@ -196,7 +196,7 @@ fn written(rig: &Rig, learners: &[u16], look: impl FnOnce()) -> Vec<String> {
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
         let flows = rig.lab.flows("br-int").unwrap();
         let bindings = flows.iter().filter(is_binding).count();
-        (bindings == 4).then_some(()).ok_or(bindings)
+        if bindings == 4 { Ok(()) } else { Err(bindings) }
     });
     let before = state(rig);
     look();
@@ -204,7 +204,8 @@ fn written(rig: &Rig, learners: &[u16], look: impl FnOnce()) -> Vec<String> {
     let (speaker, ip) = SPEAKER;
     speak(rig, speaker, ip, learners);
     let after = state(rig);
-    let (speaker, routers) = (speaker.to_string(), BRIDGE_MAC.to_string());
+    let speaker = speaker.to_string();
+    let routers = BRIDGE_MAC.to_string();
     let is_expected = |line: &str| {
         // Routers announce themselves to each other for a while.
         let is_binding =
@@ -238,7 +239,11 @@ fn nothing_is_written_beside_an_agent(version: OvnVersion) {
     let rig = rig(version);
     let _agent = rig.steering_agent();
     rig.wait_for_status("the shared lookup", |status| {
-        (status["shared_lookup"]["br-ex"]["state"] == "active").then_some(())
+        if status["shared_lookup"]["br-ex"]["state"] == "active" {
+            Some(())
+        } else {
+            None
+        }
     });
     let written = written(&rig, &[0], || {
         look_at_everything(&rig);

@@ -12,7 +12,7 @@ use crate::rig::{PING, Rig, eventually};
 fn plain(rig: &Rig, line: &str) -> String {
     let mut command = rig
         .lab
-        .neighsteer(&Vec::from_iter(line.split(' ')))
+        .neighsteer(&line.split(' ').collect::<Vec<_>>())
         .unwrap();
     command.env("NEIGHSTEER_STATE_DIR", rig.lab.state_directory());
     eventually(line, || {
@@ -96,7 +96,7 @@ fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
     let used = rig.lab.southbound_remote();
     let others = (0..8).map(|number| format!("{used}.never{number},"));
     let mut agent = rig.lab.neighsteer(&["agent", "--datapath=none"]).unwrap();
-    let remotes = String::from_iter(others) + &used;
+    let remotes = others.into_iter().collect::<String>() + &used;
     let flags = rig.lab.agent_flags();
     agent.args(
         flags
@@ -142,6 +142,6 @@ fn audit_and_doctor_say_that_they_trace_only_eight_followers() {
     assert!(text.contains("at least the networks default, "), "{text}");
     rig.wait_for_status("an incident for all networks", |status| {
         let networks = status["incidents"][0]["figures"]["networks"].as_array()?;
-        (networks.len() == 13).then_some(())
+        if networks.len() == 13 { Some(()) } else { None }
     });
 }

@@ -44,7 +44,11 @@ fn resubmit_limit(rig: &Rig) -> (String, u16) {
 fn begins_with(rig: &Rig, words: &str) {
     eventually(words, || {
         let text = String::from_utf8(rig.run(&["audit"]).stdout).unwrap();
-        text.starts_with(words).then_some(()).ok_or(text)
+        if text.starts_with(words) {
+            Ok(())
+        } else {
+            Err(text)
+        }
     });
 }
 
@@ -157,7 +161,7 @@ fn all_follow(lab: &Lab, addresses: u8, need: &Value) -> bool {
             .filter(|row| row.mac == NEW_MAC.to_string())
             .count() as u64;
         let is_settled = last.replace(new) == Some(new);
-        is_settled.then_some(new).ok_or(new)
+        if is_settled { Ok(new) } else { Err(new) }
     });
     let rows = routers * u64::from(addresses);
     let result = format!("{routers} routers, {addresses} addresses: {followed} of {rows} rows");
@@ -184,7 +188,11 @@ fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss
     let agent = rig.agent(&[]);
     let wait_for = |answer| {
         rig.wait_for_status(answer, |status| {
-            (status["need"][BRIDGE]["answer"] == answer).then_some(())
+            if status["need"][BRIDGE]["answer"] == answer {
+                Some(())
+            } else {
+                None
+            }
         })
     };
     wait_for("no");
@@ -230,7 +238,8 @@ fn the_verdict_agrees_with_an_experiment(release: Release, usual: &str) {
     for udns in sizes.split(',').map(|size| size.parse().unwrap()) {
         let rig = node(release, udns);
         let verdict = verdict(&rig);
-        let (need, text) = (&verdict["need"], verdict["description"].as_str().unwrap());
+        let need = &verdict["need"];
+        let text = verdict["description"].as_str().unwrap();
         assert_eq!(
             need["answer"] == "yes",
             !all_follow(&rig.lab, 1, need),
@@ -263,7 +272,11 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
 
     let _agent = rig.agent(&["--http", HTTP]);
     rig.wait_for_status("the verdict of audit", |status| {
-        (status["need"][BRIDGE] == verdict["need"]).then_some(())
+        if status["need"][BRIDGE] == verdict["need"] {
+            Some(())
+        } else {
+            None
+        }
     });
     let status = rig.query(&["status"]).output().unwrap();
     for output in [status, rig.run(&["doctor"])] {
@@ -281,7 +294,11 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     eventually("the verdict on the page", || {
         let shown = ["#need .marked", "#need li"].map(|selector| texts(&mut browser, selector));
         let shown = serde_json::json!(shown);
-        (shown == expected).then_some(()).ok_or(shown)
+        if shown == expected {
+            Ok(())
+        } else {
+            Err(shown)
+        }
     });
 }
 
@@ -296,7 +313,7 @@ fn status_shows_no_verdict_or_resubmits_from_before_steering_began() {
     assert!(rig.wait_for_status("the first verdict", is_steered));
     assert!(rig.query(&["pause"]).status().unwrap().success());
     rig.wait_for_status("a bridge that is not steered", |status| {
-        (!is_steered(status)?).then_some(())
+        if !is_steered(status)? { Some(()) } else { None }
     });
     assert!(rig.query(&["resume"]).status().unwrap().success());
     let used = rig.wait_for_status("the next verdict", |status| {

@@ -29,7 +29,7 @@ pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
     });
     let test = json!({
         "rule_files": [folder().join("rules.yaml")],
-        "tests": [{"interval": "1m", "input_series": Vec::from_iter(series), "promql_expr_test": [{
+        "tests": [{"interval": "1m", "input_series": series.into_iter().collect::<Vec<_>>(), "promql_expr_test": [{
             "expr": format!("count(ALERTS{{alertstate='firing',alertname='{alert}',{labels}}})"),
             "eval_time": "16m",
             "exp_samples": [{"labels": "{}", "value": 1}],
@@ -48,20 +48,25 @@ pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
 /// Repeats a fault until a real Prometheus fires exactly these alerts, each as its name and cause.
 fn wait_for_alerts(rig: &Rig, expected: &[&str], fault: impl Fn()) {
     let prometheus = Prometheus::start(&rig.lab, HTTP).unwrap();
-    let expected = BTreeSet::from_iter(expected.iter().map(ToString::to_string));
+    let expected: BTreeSet<_> = expected.iter().map(ToString::to_string).collect();
     wait_until(TIMEOUT * 5, format!("{expected:?}"), || {
         fault();
         let firing = prometheus
             .query("ALERTS{alertstate='firing'}")
             .unwrap_or_default();
-        let firing = BTreeSet::from_iter(firing.iter().map(|alert| {
-            ["alertname", "cause"]
-                .map(|label| alert["metric"][label].as_str().unwrap_or_default())
-                .join(" ")
-        }));
-        (firing == expected)
-            .then_some(())
-            .ok_or(format!("{firing:?}"))
+        let firing: BTreeSet<_> = firing
+            .iter()
+            .map(|alert| {
+                ["alertname", "cause"]
+                    .map(|label| alert["metric"][label].as_str().unwrap_or_default())
+                    .join(" ")
+            })
+            .collect();
+        if firing == expected {
+            Ok(())
+        } else {
+            Err(format!("{firing:?}"))
+        }
     })
     .unwrap();
 }

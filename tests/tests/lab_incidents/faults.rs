@@ -51,10 +51,11 @@ pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
             &[arp_announcement(Mac([2, 0, 0, 0, 9, number]), marker)],
         );
         let (listed, _) = rig.query_json(&["neighbors", &marker.to_string()]);
-        listed[0]["claims"][0]
-            .is_object()
-            .then_some(())
-            .ok_or(listed)
+        if listed[0]["claims"][0].is_object() {
+            Ok(())
+        } else {
+            Err(listed)
+        }
     });
 }
 
@@ -124,11 +125,10 @@ pub(crate) fn provoke<const N: usize>(
         });
         let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
         found.map_err(|_| {
-            Vec::from_iter(
-                all.iter()
-                    .map(|incident| format!("{}: {}", key(incident), incident["what"])),
-            )
-            .join("\n")
+            all.iter()
+                .map(|incident| format!("{}: {}", key(incident), incident["what"]))
+                .collect::<Vec<_>>()
+                .join("\n")
         })
     })
     .unwrap()
@@ -196,7 +196,11 @@ fn unanswered_requests(mode: Mode) {
         send_from_pod(&rig, Network::DEFAULT, &remote);
         let metrics = get(&rig, "/metrics");
         let line = "\nneighsteer_next_hop_incidents{cause=\"no-answer\"} 2";
-        metrics.contains(line).then_some(()).ok_or(metrics)
+        if metrics.contains(line) {
+            Ok(())
+        } else {
+            Err(metrics)
+        }
     });
     assert_eq!(
         addresses(&rig),
@@ -253,16 +257,19 @@ fn three_routers_know(rig: &Rig, address: Ipv4Addr, mac: Mac, with_row: &[u16]) 
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let found =
             ["source", "routers", "others", "routers_not_read"].map(|field| &listed[0][field]);
-        (json!(found) == json!([mac.to_string(), 3, 0, 0]))
-            .then_some(())
-            .ok_or(listed)
+        if json!(found) == json!([mac.to_string(), 3, 0, 0]) {
+            Ok(())
+        } else {
+            Err(listed)
+        }
     });
 }
 
 fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
     let (rig, _agent) = node(Lab::builder(), mode);
     let mut peer = rig.lab.add_peer_node(1).unwrap();
-    let (address, old) = (peer.ipv4(), peer.mac());
+    let address = peer.ipv4();
+    let old = peer.mac();
     three_routers_know(&rig, address, old, with_row);
 
     // The host has another MAC and announces nothing. Its reply to a probe of the node's kernel reaches no router.
@@ -333,7 +340,7 @@ fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dis
         "its MAC changed at least",
     )];
     provoke(&rig, expected, || {
-        send(&rig, &Vec::from_iter((0..15).flat_map(|_| pair())));
+        send(&rig, &(0..15).flat_map(|_| pair()).collect::<Vec<_>>());
     });
 }
 
@@ -341,7 +348,8 @@ fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dis
 fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice() {
     let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
     // Two nodes answer for a load balancer's address, and one has kept an EgressIP that this node has now.
-    let (balanced, egress) = (Ipv4Addr::new(172, 18, 4, 1), Ipv4Addr::new(172, 18, 4, 2));
+    let balanced = Ipv4Addr::new(172, 18, 4, 1);
+    let egress = Ipv4Addr::new(172, 18, 4, 2);
     let nodes = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     for node in &nodes {
         run(
@@ -401,7 +409,8 @@ fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node() {
         "this node's own requests cause",
     )];
     provoke(&rig, expected, || {
-        let (uplink, pace) = (rig.lab.uplink(), Duration::from_micros(250));
+        let uplink = rig.lab.uplink();
+        let pace = Duration::from_micros(250);
         rig.lab
             .send(rig.lab.node_netns(), &uplink, &probes, pace)
             .unwrap();

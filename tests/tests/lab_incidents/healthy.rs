@@ -37,7 +37,7 @@ fn healthy(mode: Mode) {
             NODE_IPV4,
         )
     });
-    send(&rig, &Vec::from_iter(gone));
+    send(&rig, &gone.into_iter().collect::<Vec<_>>());
     let masquerade = Network(1).snat_ipv4();
     let probes_of_other_nodes = [ONE, OTHER].map(|mac| who_has(mac, masquerade, GATEWAY_IPV4));
     let for_nobody = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];

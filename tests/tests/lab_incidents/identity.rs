@@ -91,9 +91,11 @@ fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
         }
         eventually("the link-local address as this node's", || {
             let (listed, _) = rig.query_json(&["neighbors", LINK_LOCAL]);
-            (listed[0]["role"] == "this-node")
-                .then_some(())
-                .ok_or(listed)
+            if listed[0]["role"] == "this-node" {
+                Ok(())
+            } else {
+                Err(listed)
+            }
         });
         assert_eq!(causes(&rig), ["old-mac"]);
     }

@@ -47,7 +47,11 @@ fn routers_that_keep_an_old_mac_are_named_and_why_says_so_of_them_alone() {
     // Another agent has the lock, and does nothing.
     let holder = Holder::start(&rig, "steal");
     rig.wait_for_status("a lock that is lost", |status| {
-        (status["mirror_lock"] != "held").then_some(())
+        if status["mirror_lock"] != "held" {
+            Some(())
+        } else {
+            None
+        }
     });
     let expected = [format!("old-mac {SHARED}")];
     wait_for(&rig, &expected, || arping(&rig, OTHER, SHARED, 1).wait());

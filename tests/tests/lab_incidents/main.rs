@@ -62,7 +62,11 @@ fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
     eventually(format!("{expected:?}"), || {
         cause();
         let open = open(rig);
-        (open == expected).then_some(()).ok_or(format!("{open:?}"))
+        if open == expected {
+            Ok(())
+        } else {
+            Err(format!("{open:?}"))
+        }
     });
     println!("{expected:?} after {:.1} s", start.elapsed().as_secs_f32());
 }
@@ -212,13 +216,16 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
     for (kind, decision) in [("arp-reply", "steer-arp"), ("arp-announcement", "flood")] {
         // The metrics are from the agent's last reading, and `why` has just caused a reply.
         eventually("the program's count in the metrics", || {
-            let (counted, body) = (rig::packets(&rig, kind, decision), get(&rig, "/metrics"));
+            let counted = rig::packets(&rig, kind, decision);
+            let body = get(&rig, "/metrics");
             let line = format!(
                 "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {counted}.0\n"
             );
-            (counted > 0 && body.contains(&line))
-                .then_some(())
-                .ok_or(line + &body)
+            if counted > 0 && body.contains(&line) {
+                Ok(())
+            } else {
+                Err(line + &body)
+            }
         });
     }
     assert!(get(&rig, "/readyz").contains("200 OK"));
@@ -337,7 +344,11 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
     let wait_for_check = |expected: &[&str]| {
         wait_until(rig::TIMEOUT * 2, "a check of the flows", || {
             let open = open(&rig);
-            (open == expected).then_some(()).ok_or(format!("{open:?}"))
+            if open == expected {
+                Ok(())
+            } else {
+                Err(format!("{open:?}"))
+            }
         })
         .unwrap();
     };
@@ -479,7 +490,11 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
     );
     eventually("the same in the metrics", || {
         let metrics = get(&rig, "/metrics");
-        metrics.contains(&line).then_some(()).ok_or(metrics)
+        if metrics.contains(&line) {
+            Ok(())
+        } else {
+            Err(metrics)
+        }
     });
     drop(agent);
 }

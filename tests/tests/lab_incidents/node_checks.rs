@@ -27,9 +27,10 @@ fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0x4001);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let [high, low] = number.to_be_bytes();
-    let host = match is_ipv4 {
-        true => Ipv4Addr::new(172, 18, high, low).into(),
-        false => Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, number).into(),
+    let host = if is_ipv4 {
+        Ipv4Addr::new(172, 18, high, low).into()
+    } else {
+        Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, number).into()
     };
     rig.lab.add_external_host(host).unwrap();
     host
@@ -57,10 +58,13 @@ fn status(rig: &Rig) -> (bool, String) {
 fn wait_for_loss(rig: &Rig, words: &str) {
     let start = Instant::now();
     wait_until(TIMEOUT * 2, words, || {
-        let (works, (is_green, text)) = (connects(rig), status(rig));
-        (!works && !is_green && text.contains(words))
-            .then_some(())
-            .ok_or(format!("works: {works}\n{text}"))
+        let works = connects(rig);
+        let (is_green, text) = status(rig);
+        if !works && !is_green && text.contains(words) {
+            Ok(())
+        } else {
+            Err(format!("works: {works}\n{text}"))
+        }
     })
     .unwrap();
     println!("{words}: after {:.0?}, {:?}", start.elapsed(), open(rig));
@@ -69,12 +73,12 @@ fn wait_for_loss(rig: &Rig, words: &str) {
 #[track_caller]
 fn wait_for_green(rig: &Rig) {
     wait_until(TIMEOUT * 2, "a new connection", || {
-        connects(rig).then_some(()).ok_or("lost")
+        if connects(rig) { Ok(()) } else { Err("lost") }
     })
     .unwrap();
     wait_until(TIMEOUT * 2, "a green status", || {
         let (is_green, text) = status(rig);
-        is_green.then_some(()).ok_or(text)
+        if is_green { Ok(()) } else { Err(text) }
     })
     .unwrap();
 }
@@ -96,10 +100,11 @@ fn is_named_everywhere(rig: &Rig, cause: &str, words: &str) {
     wait_for_loss(rig, words);
     eventually("no other cause", || {
         let open = open(rig);
-        open.iter()
-            .all(|key| key.starts_with(cause))
-            .then_some(())
-            .ok_or(format!("{open:?}"))
+        if open.iter().all(|key| key.starts_with(cause)) {
+            Ok(())
+        } else {
+            Err(format!("{open:?}"))
+        }
     });
     assert_fires(rig, "NeighsteerNodeAtRisk", &format!("cause='{cause}'"));
     let host = new_host(rig, false).to_string();
@@ -116,7 +121,9 @@ fn is_named_everywhere(rig: &Rig, cause: &str, words: &str) {
 fn stall_and_kill(rig: &mut Rig, daemon: Daemon, words: Option<[&str; 2]>) {
     let check = |rig: &Rig, case: usize| match words {
         Some(words) => wait_for_loss(rig, words[case]),
-        None => eventually(daemon.name(), || connects(rig).then_some(()).ok_or("lost")),
+        None => eventually(daemon.name(), || {
+            if connects(rig) { Ok(()) } else { Err("lost") }
+        }),
     };
     rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
     check(rig, 0);
@@ -171,9 +178,11 @@ fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
     let is_named = |rig: &Rig, words: &str| {
         wait_until(TIMEOUT * 2, words, || {
             let (is_green, text) = status(rig);
-            (!is_green && text.contains(words))
-                .then_some(())
-                .ok_or(text)
+            if !is_green && text.contains(words) {
+                Ok(())
+            } else {
+                Err(text)
+            }
         })
         .unwrap();
     };
@@ -217,7 +226,8 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
     let state = rig.lab.state_directory().display().to_string();
     prints(&rig, &["bindings", "--state-dir", &state], 0, words);
     rig.ping(Network(1), known);
-    let (known, unknown) = (known.to_string(), "unknown  binding");
+    let known = known.to_string();
+    let unknown = "unknown  binding";
     prints(&rig, &["why", "tenant-1", &known], 2, words);
     prints(&rig, &["why", "tenant-1", &known, "--passive"], 2, unknown);
     let bundle = rig
@@ -415,9 +425,11 @@ fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
             .unwrap();
         wait_until(TIMEOUT * 2, words, || {
             let (is_green, text) = status(&rig);
-            (!is_green && text.contains(words))
-                .then_some(())
-                .ok_or(text)
+            if !is_green && text.contains(words) {
+                Ok(())
+            } else {
+                Err(text)
+            }
         })
         .unwrap();
         prints(&rig, &["doctor"], 1, words);
@@ -473,10 +485,11 @@ fn a_crowded_localnet_is_named_on_each_vlan() {
             network.trim_start_matches("cluster_udn_")
         );
         wait_until(TIMEOUT * 3, key, || {
-            open(&rig)
-                .contains(&key.to_owned())
-                .then_some(())
-                .ok_or_else(|| status(&rig).1)
+            if open(&rig).contains(&key.to_owned()) {
+                Ok(())
+            } else {
+                Err(status(&rig).1)
+            }
         })
         .unwrap();
         let (_, text) = status(&rig);
@@ -510,9 +523,11 @@ fn a_warning_comes_before_the_first_network_is_lost() {
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_until(TIMEOUT * 3, "a warning that is no problem", || {
         let (is_green, text) = status(&rig);
-        (is_green && text.contains("warning: bridge br-ex is near the resubmit limit"))
-            .then_some(())
-            .ok_or(text)
+        if is_green && text.contains("warning: bridge br-ex is near the resubmit limit") {
+            Ok(())
+        } else {
+            Err(text)
+        }
     })
     .unwrap();
     assert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");

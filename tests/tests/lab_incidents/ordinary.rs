@@ -71,13 +71,17 @@ fn wait_for_host(rig: &Rig, address: IpAddr, mac: Mac) {
     eventually(format!("{address} at {mac}"), || {
         let (listed, _) = rig.query_json(&["neighbors", &address.to_string()]);
         let is_there = listed[0]["claims"][0]["mac"] == mac.to_string();
-        is_there.then_some(()).ok_or(listed)
+        if is_there { Ok(()) } else { Err(listed) }
     });
     // OVN learns the MAC independently of the agent's neighbour table.
     eventually("no router with another MAC", || {
         let rows = rig.lab.mac_bindings(address).unwrap();
         let is_current = rows.iter().all(|row| row.mac == mac.to_string());
-        is_current.then_some(()).ok_or(format!("{rows:?}"))
+        if is_current {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     });
     rig.lab.sync().unwrap();
     rig.ping(Network(1), address);
@@ -149,7 +153,11 @@ fn ten_thousand_frames_of_a_busy_network_are_no_incident() {
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
     eventually("all frames to be read", || {
         let (listed, _) = rig.query_json(&["neighbors", &last.to_string()]);
-        listed[0].is_object().then_some(()).ok_or(listed)
+        if listed[0].is_object() {
+            Ok(())
+        } else {
+            Err(listed)
+        }
     });
     let (report, _) = rig.query_json(&["incidents", "--all"]);
     let none = json!({"node": report["node"], "open": [], "over": [], "left_out": 0});
@@ -179,15 +187,22 @@ fn the_probes_by_which_ovn_refreshes_rows_are_no_incident() {
     let capture = rig.lab.capture_outside().unwrap();
     let start = Instant::now();
     wait_until(TIMEOUT * 4, "two probes of each neighbour", || {
-        let probes = Vec::from_iter(neighbours.iter().map(|neighbour| {
-            for pod in &pods {
-                pod.send_to(b"one way", (*neighbour, 9)).unwrap();
-            }
-            capture.count(|frame| is_request(frame, *neighbour))
-        }));
+        let probes: Vec<_> = neighbours
+            .iter()
+            .map(|neighbour| {
+                for pod in &pods {
+                    pod.send_to(b"one way", (*neighbour, 9)).unwrap();
+                }
+                capture.count(|frame| is_request(frame, *neighbour))
+            })
+            .collect();
         let is_enough =
             probes.iter().all(|count| *count >= 2) && start.elapsed() > Duration::from_secs(20);
-        is_enough.then_some(()).ok_or(format!("{probes:?}"))
+        if is_enough {
+            Ok(())
+        } else {
+            Err(format!("{probes:?}"))
+        }
     })
     .unwrap();
     let (report, _) = rig.query_json(&["incidents", "--all"]);

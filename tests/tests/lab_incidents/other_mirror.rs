@@ -29,11 +29,16 @@ fn nobody_mirrors(mode: Mode) {
     eventually("`why` to name the mirror", || {
         let output = rig.run(&["why", "tenant-1", "172.18.0.50"]);
         let is_named = String::from_utf8_lossy(&output.stdout).contains("has not mirrored");
-        is_named.then_some(()).ok_or(format!("{output:?}"))
+        if is_named {
+            Ok(())
+        } else {
+            Err(format!("{output:?}"))
+        }
     });
 
     for host in hosts {
-        let (host, mac) = (host.to_string(), GATEWAY_MAC.to_string());
+        let host = host.to_string();
+        let mac = GATEWAY_MAC.to_string();
         rig.lab
             .insert_mac_binding(Network(1), &host, &mac, now_ms())
             .unwrap();

@@ -36,7 +36,9 @@ fn hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
     [1, 2].map(|number| {
         let host = rig.lab.add_peer_node(number).unwrap();
         let namespace = host.namespace();
-        (namespace.sysctl("net/ipv4/conf/all/arp_ignore", "1")).unwrap();
+        namespace
+            .sysctl("net/ipv4/conf/all/arp_ignore", "1")
+            .unwrap();
         run(&host, &["ip", "link", "set", "lo", "up"]);
         for address in ADDRESSES.map(|address| address.to_string()) {
             run(
@@ -108,7 +110,7 @@ fn load_sharing(mode: Mode) {
             eventually("both MACs as shared", || {
                 let record = record(&rig, address);
                 let is_shared = record["shared_by"] == json!(macs);
-                is_shared.then_some(()).ok_or(record)
+                if is_shared { Ok(()) } else { Err(record) }
             });
             let passive = ["tenant-1", &address.to_string(), "--passive"];
             assert_eq!(wrong(&rig, &passive), None);
@@ -118,9 +120,9 @@ fn load_sharing(mode: Mode) {
             for (network, mac) in [Network::DEFAULT, Network(2)].into_iter().zip(macs) {
                 let ip = SHARED.to_string();
                 rig.lab.delete_mac_binding(network, &ip).unwrap();
-                (rig.lab
-                    .insert_mac_binding(network, &ip, &mac.to_string(), now().unsigned_abs()))
-                .unwrap();
+                rig.lab
+                    .insert_mac_binding(network, &ip, &mac.to_string(), now().unsigned_abs())
+                    .unwrap();
             }
             let mut bindings = rig.command(&["bindings", "--output", "json"]);
             let output = bindings
@@ -158,7 +160,8 @@ fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
 #[test]
 fn routers_that_reply_in_turn_are_no_duplicate_if_most_rows_have_the_other_mac() {
     let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
-    let (macs, address) = (hosts(&rig, "lo").map(|host| host.mac()), SHARED.to_string());
+    let macs = hosts(&rig, "lo").map(|host| host.mac());
+    let address = SHARED.to_string();
     // The first reply has the MAC of tenant-1's row.
     for network in rig.lab.networks() {
         let mac = macs[usize::from(network != Network(1))].to_string();

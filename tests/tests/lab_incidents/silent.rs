@@ -158,7 +158,11 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
     answered_pings(&rig, &[ipv4]);
     for &address in filtering.iter().chain([&ipv6]) {
         eventually("a reset", || {
-            is_answered(&rig, address, 80).then_some(()).ok_or(address)
+            if is_answered(&rig, address, 80) {
+                Ok(())
+            } else {
+                Err(address)
+            }
         });
     }
 
@@ -248,7 +252,11 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
                     .map(|key| report["open"][index][key].as_i64());
                 last > changed.or(since).map(|at| at + 30_000)
             };
-            (is_kept(0) && is_kept(1)).then_some(()).ok_or(report)
+            if is_kept(0) && is_kept(1) {
+                Ok(())
+            } else {
+                Err(report)
+            }
         },
     )
     .unwrap();
@@ -259,7 +267,11 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
         ip(host.namespace(), "link set eth0 up");
         eventually("a probe that finds the repair", || {
             let why = rig.run(&why[..3]);
-            why.status.success().then_some(()).ok_or(format!("{why:?}"))
+            if why.status.success() {
+                Ok(())
+            } else {
+                Err(format!("{why:?}"))
+            }
         });
     }
     crate::wait_for(&rig, &[], || {});
@@ -279,9 +291,11 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
         ping_each(&rig, &pinged);
         let (report, _) = rig.query_json(&["incidents"]);
         let [since, last] = ["since_ms", "last_ms"].map(|key| report["open"][0][key].as_i64());
-        (last > since.map(|since| since + 9_000))
-            .then_some(())
-            .ok_or(report)
+        if last > since.map(|since| since + 9_000) {
+            Ok(())
+        } else {
+            Err(report)
+        }
     })
     .unwrap();
     assert_eq!(open(&rig), [key]);
@@ -292,7 +306,11 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
     assert!(why.status.success(), "{why:?}");
     eventually("its end", || {
         let open = open(&rig);
-        open.is_empty().then_some(()).ok_or(format!("{open:?}"))
+        if open.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{open:?}"))
+        }
     });
     assert_eq!(addresses(&rig), [].into());
     let expected = [(format!("no-answer {NOBODY}"), "no host answers")];
@@ -321,9 +339,11 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
     eventually("the note", || {
         let (report, _) = rig.query_json(&["incidents"]);
         let note = report["not_seen"]["br-ex"].as_str().unwrap_or_default();
-        note.contains("hardware offload")
-            .then_some(())
-            .ok_or(report)
+        if note.contains("hardware offload") {
+            Ok(())
+        } else {
+            Err(report)
+        }
     });
     let doctor = rig.run(&["doctor"]);
     let doctor = String::from_utf8_lossy(&doctor.stdout);

@@ -30,7 +30,11 @@ fn an_incident_stays_open_while_its_check_fails() {
     });
     let failed_ms = last_ms();
     eventually("further readings", || {
-        (last_ms() > failed_ms + 4_000).then_some(()).ok_or("none")
+        if last_ms() > failed_ms + 4_000 {
+            Ok(())
+        } else {
+            Err("none")
+        }
     });
     assert_eq!(open(&rig), [key]);
     for command in ["incidents", "status"] {
@@ -86,16 +90,18 @@ fn a_switch_port_in_another_vlan_is_one_incident() {
     rig.lab.clear_mac_bindings().unwrap();
     let remote = ["192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().unwrap());
     let hosts = (100..112).map(|host| IpAddr::from([172, 18, 0, host]));
-    let addresses = Vec::from_iter(remote.into_iter().chain(hosts));
+    let addresses: Vec<_> = remote.into_iter().chain(hosts).collect();
     wait_until(TIMEOUT * 2, "one incident for all hosts", || {
         send_from_pod(&rig, Network(1), &addresses);
         let (report, _) = rig.query_json(&["incidents"]);
         let others = report["open"][0]["figures"]["addresses"]
             .as_array()
             .map(Vec::len);
-        (others == Some(13) && open(&rig) == [format!("no-answer {GATEWAY_IPV4}")])
-            .then_some(())
-            .ok_or(report)
+        if others == Some(13) && open(&rig) == [format!("no-answer {GATEWAY_IPV4}")] {
+            Ok(())
+        } else {
+            Err(report)
+        }
     })
     .unwrap();
     let all = all(&rig);

@@ -22,7 +22,11 @@ fn stale_rows_that_a_redirect_covers_raise_no_incident() {
     // Another agent has the lock, so the followers keep the old MAC.
     let _holder = Holder::start(&rig, "steal");
     rig.wait_for_status("a lock that is lost", |status| {
-        (status["mirror_lock"] != "held").then_some(())
+        if status["mirror_lock"] != "held" {
+            Some(())
+        } else {
+            None
+        }
     });
     send(&rig, &[arp_announcement(OTHER, SHARED)]);
     rig.wait_for_status("a redirect", |status| {
@@ -54,7 +58,7 @@ fn routers_that_learn_every_host_that_announces_itself_are_named_with_their_rows
         .collect();
     let key = "binding-table-grows always_learn_from_arp_request".to_owned();
     let words = "rows for 5 gateway routers with always_learn_from_arp_request=true";
-    let udn_ports = Vec::from_iter(rig.lab.udns().map(Network::external_port));
+    let udn_ports: Vec<_> = rig.lab.udns().map(Network::external_port).collect();
     // These routers also learn each other host that sends a request meanwhile.
     let (incident, words) = wait_until(TIMEOUT * 2, "the number of the table's rows", || {
         let pace = Duration::from_millis(10);

@@ -24,7 +24,8 @@ use crate::{
 #[test]
 fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_finds_the_repair() {
     let (rig, _agent) = node(Lab::builder(), Mode::Steering);
-    let (gateway, host) = (GATEWAY_IPV4.to_string(), rig.lab.add_peer_node(1).unwrap());
+    let gateway = GATEWAY_IPV4.to_string();
+    let host = rig.lab.add_peer_node(1).unwrap();
     let address = |verb| {
         run(
             &host,
@@ -59,14 +60,13 @@ fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_find
 #[test]
 fn no_answer_fails_why_without_a_probe_and_is_an_incident_in_the_status() {
     let (rig, _agent) = node(Lab::builder(), Mode::Steering);
-    let (address, bundle) = (
-        NOBODY.to_string(),
-        rig.lab
-            .directory()
-            .join("case.tar.gz")
-            .display()
-            .to_string(),
-    );
+    let address = NOBODY.to_string();
+    let bundle = rig
+        .lab
+        .directory()
+        .join("case.tar.gz")
+        .display()
+        .to_string();
     let pod = |is_done: &AtomicBool| {
         while !is_done.load(Ordering::Relaxed) {
             send_from_pod(&rig, Network(1), &[NOBODY.into()]);
@@ -133,6 +133,10 @@ fn the_advice_for_a_gateway_outside_the_nodes_subnet_corrects_the_rows() {
     eventually("the new MAC in all rows", || {
         send(&rig, &[arp_reply(ONE, hop, Mac([0xff; 6]), hop)]);
         let (listed, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
-        (listed[0]["routers"] == 3).then_some(()).ok_or(listed)
+        if listed[0]["routers"] == 3 {
+            Ok(())
+        } else {
+            Err(listed)
+        }
     });
 }

@@ -71,7 +71,7 @@ fn ten_bridges_take_about_ten_times_the_memory_of_one() {
     let [(_one, of_one), (ten, of_ten)] = [1, 10].map(mirrors);
     println!("one bridge: {of_one} bytes; ten bridges: {of_ten} bytes");
     let rows = ten.mirrors.values().map(|mirror| mirror.status(NOW).rows);
-    assert_eq!(Vec::from_iter(rows), [5_000; 10]);
+    assert_eq!(rows.into_iter().collect::<Vec<_>>(), [5_000; 10]);
     // A copy of all rows for each bridge would take 100 times as much.
     assert!(of_ten < 20 * of_one, "{of_one} and {of_ten} bytes");
 }

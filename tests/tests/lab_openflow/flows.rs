@@ -79,7 +79,8 @@ fn combinations() -> Vec<Flow> {
             for addresses in ADDRESSES {
                 for kind in KINDS {
                     let index = flows.len();
-                    let (table, actions) = (index % 3, ACTIONS[index % ACTIONS.len()]);
+                    let table = index % 3;
+                    let actions = ACTIONS[index % ACTIONS.len()];
                     let text = format!(
                         "cookie={index}, priority={index}, table={table}, \
                          {port}{vlan}{addresses}{kind}actions={actions}"

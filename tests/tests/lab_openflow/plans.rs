@@ -244,7 +244,8 @@ async fn a_steered_reply_reaches_source_and_host_and_a_broadcast_no_follower() {
     let (vswitch, switch) = bridge();
     converge(&vswitch, &switch, &desired(None)).await;
     let mut control = control(&vswitch).await;
-    let (from, to) = ([172, 18, 0, 1].into(), [172, 18, 0, 3].into());
+    let from = [172, 18, 0, 1].into();
+    let to = [172, 18, 0, 3].into();
     let reply = hex(&arp_reply(NEIGHBOUR, from, mac(BRIDGE_MAC), to));
     for ingress in ["in_port=1", "in_port=7"] {
         let trace = control

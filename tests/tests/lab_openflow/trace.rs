@@ -138,7 +138,11 @@ async fn traced(session: &mut UnixCtlSession, case: &Case) -> Option<Decision> {
 }
 
 fn steered(decision: Decision) -> Option<Decision> {
-    decision.is_steered().then_some(decision)
+    if decision.is_steered() {
+        Some(decision)
+    } else {
+        None
+    }
 }
 
 /// A frame that is too short to be one: `ofproto/trace` wants an Ethernet header.
@@ -180,7 +184,9 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
     let mut session = session(&switch).await;
     let mut runner = TestRunner::default();
     let strategy = generate::case();
-    let (mut traced_frames, mut steered_frames, mut differing) = (0, 0, 0);
+    let mut traced_frames = 0;
+    let mut steered_frames = 0;
+    let mut differing = 0;
     while traced_frames < GENERATED {
         let mut case = strategy.new_tree(&mut runner).unwrap().current();
         case.policy = Policy {
@@ -197,7 +203,8 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
         };
         let decision = steered(classify(&frame, Some(&case.policy)).decision);
         let [kernel, userspace] = [Datapath::Kernel, Datapath::Userspace].map(|datapath| {
-            let (frame, tag) = (&case.frame, case.outer_tag);
+            let frame = &case.frame;
+            let tag = case.outer_tag;
             steered(oracle::decision(frame, tag, &case.policy, datapath))
         });
         let taken = traced(&mut session, &case).await;

@@ -145,7 +145,8 @@ async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for index in 0..20_000 {
-        let (high, low) = (index >> 8, index & 0xff);
+        let high = index >> 8;
+        let low = index & 0xff;
         writeln!(
             file,
             "priority=7,ip,nw_dst=10.1.{high}.{low},actions=NORMAL"
@@ -155,7 +156,10 @@ async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
     let path = file.path().to_str().unwrap();
     // Unread: more than the socket and the switch's queue hold.
     ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
-    let (mut added, mut deleted, mut paused, mut resumed) = (0, false, false, false);
+    let mut added = 0;
+    let mut deleted = false;
+    let mut paused = false;
+    let mut resumed = false;
     while added < 20_000 || !deleted || !resumed {
         match next(&mut watch).await {
             FlowEvent::Added(flow) if flow.priority == 7 => added += 1,

@@ -381,10 +381,9 @@ async fn server_that_answers_echoes_and_no_request_for_a_lock_or_other_rows_is_l
             tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
         let lock = (method == "lock").then(|| peer.client.lock("a").unwrap());
         if lock.is_none() {
-            (peer
-                .client
-                .set_condition("T", MonitorCondition::AnyOf(Vec::new())))
-            .unwrap();
+            peer.client
+                .set_condition("T", MonitorCondition::AnyOf(Vec::new()))
+                .unwrap();
         }
         strings.request(method).await;
         tokio::join!(strings.echo(), peer.until(|peer| !peer.errors.is_empty()));

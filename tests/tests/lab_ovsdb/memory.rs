@@ -25,7 +25,8 @@ fn snapshot() -> String {
     let mut json =
         String::from("[false,\"00000000-0000-0000-0000-000000000000\",{\"MAC_Binding\":{");
     for row in 0..FOLLOWERS * BINDINGS {
-        let (router, neighbor) = (row / BINDINGS, row % BINDINGS);
+        let router = row / BINDINGS;
+        let neighbor = row % BINDINGS;
         let (uuid, datapath) = (Uuid::random(), uuid::Uuid::from_u128(router as u128));
         write!(
             json,

@@ -353,7 +353,8 @@ async fn certificates_of_ovs_pki_are_good() {
             ca_cert: Path::new(directory.path()).join("pki/switchca/cacert.pem"),
         }
     };
-    let (ours, theirs) = (files("chassis", "switch"), files("ovnsb", "switch"));
+    let ours = files("chassis", "switch");
+    let theirs = files("ovnsb", "switch");
     let server = serve(&theirs);
     let mut peer = Peer::synced(options(&server, &ours)).await;
     assert_eq!(peer.errors.len(), 0, "{:?}", peer.errors);

@@ -24,7 +24,8 @@ const MACS: [Mac; 3] = [
 const IP: Ipv4Addr = Ipv4Addr::new(172, 18, 7, 7);
 
 fn insert(rig: &Rig, networks: &[u16], ip: IpAddr) {
-    let (ip, mac) = (ip.to_string(), MACS[0].to_string());
+    let ip = ip.to_string();
+    let mac = MACS[0].to_string();
     for network in networks {
         rig.lab
             .insert_mac_binding(Network(*network), &ip, &mac, now_ms())
@@ -41,7 +42,11 @@ fn wait_for_mac(rig: &Rig, ip: IpAddr, mac: Mac, deadline: Duration) {
     wait_until(deadline, format_args!("{mac} in all rows for {ip}"), || {
         let rows = rig.lab.mac_bindings(ip).unwrap();
         let is_right = !rows.is_empty() && rows.iter().all(|row| row.mac == mac.to_string());
-        is_right.then_some(()).ok_or(format!("{rows:?}"))
+        if is_right {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     })
     .unwrap();
 }
@@ -85,7 +90,11 @@ pub fn the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends(versi
         send(&rig, arp_announcement(MACS[2], IP));
         let rows = rig.lab.mac_bindings(IP.into()).unwrap();
         let is_right = rows.iter().all(|row| row.mac == MACS[2].to_string());
-        is_right.then_some(()).ok_or(format!("{rows:?}"))
+        if is_right {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     })
     .unwrap();
 }

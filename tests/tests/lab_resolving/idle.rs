@@ -73,15 +73,22 @@ fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<Agent
 
 /// The hosts send one frame each. Returns the node's ARP requests and NS for them in three thresholds.
 fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
-    let families = Family::ALL
-        .map(|family| Vec::from_iter((1..=HOSTS).map(|number| add_host(rig, family, number))));
+    let families = Family::ALL.map(|family| {
+        (1..=HOSTS)
+            .map(|number| add_host(rig, family, number))
+            .collect::<Vec<_>>()
+    });
     let hosts = families.concat();
-    let frames = Vec::from_iter(hosts.iter().map(|host| match *host {
-        IpAddr::V4(host) => who_has(GATEWAY_MAC, host, NODE_IPV4),
-        // OVN makes no row from an NS.
-        IpAddr::V6(_) => reply(GATEWAY_MAC, *host),
-    }));
-    let (capture, start) = (rig.lab.capture_outside().unwrap(), Instant::now());
+    let frames: Vec<_> = hosts
+        .iter()
+        .map(|host| match *host {
+            IpAddr::V4(host) => who_has(GATEWAY_MAC, host, NODE_IPV4),
+            // OVN makes no row from an NS.
+            IpAddr::V6(_) => reply(GATEWAY_MAC, *host),
+        })
+        .collect();
+    let capture = rig.lab.capture_outside().unwrap();
+    let start = Instant::now();
     rig.lab
         .send_from_outside(&frames, Duration::from_millis(50))
         .unwrap();
@@ -133,7 +140,8 @@ fn use_rows(rig: &Rig, hosts: &[IpAddr]) {
 /// In each family, one host dies and one changes its MAC. Returns the times until no router has a row for the dead hosts,
 /// and until a pod that keeps sending reaches the others.
 fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
-    let (dead, moved) = (used_hosts(rig, 1), used_hosts(rig, 2));
+    let dead = used_hosts(rig, 1);
+    let moved = used_hosts(rig, 2);
     let hosts = [dead[0], dead[1], moved[0], moved[1]];
     wait_for_source(rig, &hosts);
     rig.lab.sync().unwrap();

@@ -158,19 +158,28 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
         .into_iter()
         .zip([METERED_PACE, METERED_PACE / 10])
     {
-        let hosts = Vec::from_iter((1..=100).map(|number| add_host(&rig, family, number)));
+        let hosts: Vec<_> = (1..=100)
+            .map(|number| add_host(&rig, family, number))
+            .collect();
         eventually("the source's rows", || {
             let missing = hosts
                 .iter()
                 .filter(|host| !has_mac(&rig, Network::DEFAULT, **host, GATEWAY_MAC));
-            let replies = Vec::from_iter(missing.map(|host| reply(GATEWAY_MAC, *host)));
+            let replies: Vec<_> = missing.map(|host| reply(GATEWAY_MAC, *host)).collect();
             rig.lab.send_from_outside(&replies, pace).unwrap();
-            replies.is_empty().then_some(()).ok_or(replies.len())
+            if replies.is_empty() {
+                Ok(())
+            } else {
+                Err(replies.len())
+            }
         });
         wait_until_shared(&rig, &hosts);
         assert_no_retry(
             &rig,
-            &Vec::from_iter(hosts.iter().map(|host| (Network(2), *host))),
+            &hosts
+                .iter()
+                .map(|host| (Network(2), *host))
+                .collect::<Vec<_>>(),
         );
     }
 }
@@ -178,12 +187,12 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
 pub fn known_neighbours_need_no_retry_from_24_networks_at_once(version: OvnVersion) {
     let rig = rig(version, Release::LATEST, 24, 24);
     let _agent = rig.steering_agent();
-    let networks = Vec::from_iter(rig.lab.udns());
+    let networks: Vec<_> = rig.lab.udns().collect();
     let hosts = used_hosts(&rig, 1);
     warm_up(&rig, &networks);
     wait_until_shared(&rig, &hosts);
     for host in hosts {
-        let pairs = Vec::from_iter(networks.iter().map(|network| (*network, host)));
+        let pairs: Vec<_> = networks.iter().map(|network| (*network, host)).collect();
         assert_no_retry(&rig, &pairs.repeat(3));
     }
 }

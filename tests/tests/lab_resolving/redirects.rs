@@ -52,11 +52,11 @@ fn run(rig: &Rig, verb: &str) {
     command.envs(rig.lab.shell_environment());
     eventually(verb, || {
         let output = command.output().unwrap();
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(format!("{output:?}"))
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(format!("{output:?}"))
+        }
     });
 }
 
@@ -64,7 +64,11 @@ fn wait_for_text(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
     eventually(format_args!("{text:?} from {arguments:?}"), || {
         before();
         let said = query(rig, arguments);
-        said.contains(text).then_some(()).ok_or(said)
+        if said.contains(text) {
+            Ok(())
+        } else {
+            Err(said)
+        }
     });
 }
 
@@ -141,7 +145,9 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
     let ports = ["LOCAL".to_owned(), rig.lab.uplink()];
     let geneve = ports.iter().flat_map(|port| {
         let ethernet = format!("in_port={port},dl_src={BRIDGE_MAC},dl_dst={GATEWAY_MAC}");
-        (families.iter()).map(move |ip| format!("{ethernet},{ip},udp_dst=6081"))
+        families
+            .iter()
+            .map(move |ip| format!("{ethernet},{ip},udp_dst=6081"))
     });
     let trace = |packet: &str| {
         let arguments = ["ofproto/trace", BRIDGE, packet];
@@ -151,9 +157,11 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
         let lines = trace.lines().map(str::to_owned);
         let is_result =
             |line: &String| line.starts_with("Megaflow:") || line.starts_with("Datapath ");
-        Vec::from_iter(lines.filter(is_result))
+        lines.filter(is_result).collect::<Vec<_>>()
     };
-    let before = Vec::from_iter(geneve.map(|frame| (datapath_flow(&trace(&frame)), frame)));
+    let before: Vec<_> = geneve
+        .map(|frame| (datapath_flow(&trace(&frame)), frame))
+        .collect();
 
     let moved = at(&GATEWAYS, A);
     wire.expect(&moved, POD, &at(&REMOTE, A)).unwrap();
@@ -164,8 +172,11 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
             anyhow::ensure!(trace.contains(&COOKIE.to_string()), "{trace}");
             Ok(trace)
         });
-        let has_destination =
-            |flow: &[String]| (["nw_dst", "ipv6_dst"].iter()).any(|field| flow[0].contains(field));
+        let has_destination = |flow: &[String]| {
+            ["nw_dst", "ipv6_dst"]
+                .iter()
+                .any(|field| flow[0].contains(field))
+        };
         let flow = datapath_flow(&during);
         assert!(!has_destination(&before), "{before:?}");
         assert!(!has_destination(&flow), "{during}");
@@ -180,7 +191,7 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
     let before = at(&[GATEWAYS[0], OTHER], GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let router = POD.gateway_router();
-    let nbctl = |arguments: String| rig.nbctl(&Vec::from_iter(arguments.split(' ')));
+    let nbctl = |arguments: String| rig.nbctl(&arguments.split(' ').collect::<Vec<_>>());
     nbctl(format!(
         "--wait=hv lr-route-add {router} {} {OTHER}",
         REMOTE[0]
@@ -274,7 +285,8 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     );
     let event = format!("on br-ex redirect-start: {text}");
     wait_for_text(&rig, &["events", "--recent"], &event, announce);
-    let (router, address) = (POD.gateway_router(), HOSTS[0].to_string());
+    let router = POD.gateway_router();
+    let address = HOSTS[0].to_string();
     let why = ["why", &router, &address, "--passive"];
     wait_for_text(&rig, &why, &text, announce);
     let stale = format!("still has {A} for {address} (MAC_Binding), and a redirect takes");
@@ -296,7 +308,11 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
             let finding = "\n\nbridge br-ex: 1 finding\n  ovn-controller does not answer";
             let is_clean = String::from_utf8_lossy(&audit.stdout).contains(finding)
                 && !flows(&rig.lab).unwrap().is_empty();
-            is_clean.then_some(()).ok_or(format!("{audit:?}"))
+            if is_clean {
+                Ok(())
+            } else {
+                Err(format!("{audit:?}"))
+            }
         },
     );
 
@@ -322,13 +338,19 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     let rig = rig(version);
     let before = at(&[HOSTS[0], OTHER], A);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
-    let (port, ip, mac) = (POD.external_port(), OTHER.to_string(), A.to_string());
+    let port = POD.external_port();
+    let ip = OTHER.to_string();
+    let mac = A.to_string();
     let masquerade = rig.lab.masquerade_bindings().unwrap().len();
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
     let mut agent = rig.steering_agent_with(&FLAGS);
     rig.wait_for_status("the static binding", |status| {
         let rows = status["nodes"]["static_rows"]["rows"].as_u64()?;
-        (rows > masquerade as u64).then_some(())
+        if rows > masquerade as u64 {
+            Some(())
+        } else {
+            None
+        }
     });
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();

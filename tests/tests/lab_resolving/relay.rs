@@ -34,7 +34,8 @@ pub fn ipv6(host: u16) -> Ipv6Addr {
 /// Five networks send one packet each to an address, and one reply comes. OVN makes all their rows, and no more requests
 /// go out than they have sent. The source knows the MAC before, so that its row shows nothing of the reply.
 fn all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
-    let (text, mac) = (ip.to_string(), MAC.to_string());
+    let text = ip.to_string();
+    let mac = MAC.to_string();
     let source = rig
         .lab
         .insert_mac_binding(Network::DEFAULT, &text, &mac, now_ms());
@@ -52,9 +53,11 @@ fn all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
             });
         }
         let all_sent = || {
-            (waiting() == Some(5) && requests() > 0)
-                .then_some(())
-                .ok_or(requests())
+            if waiting() == Some(5) && requests() > 0 {
+                Ok(())
+            } else {
+                Err(requests())
+            }
         };
         eventually("five requests", all_sent);
     });
@@ -114,11 +117,16 @@ pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: Ov
     rig.wait_for_status("two ingress ports", |status| {
         let ports = status["groups"][0]["external_ingress_ports"].as_array()?;
         let is_synced = status["mirror"]["br-ex"]["synced"] == true;
-        (ports.len() == 2 && status["settled"] == true && is_synced).then_some(())
+        if ports.len() == 2 && status["settled"] == true && is_synced {
+            Some(())
+        } else {
+            None
+        }
     });
     let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
     let replies = |host| {
-        let (v4, v6) = (ipv4(host), ipv6(host.into()));
+        let v4 = ipv4(host);
+        let v6 = ipv6(host.into());
         let advertisement = neighbor_advertisement(MAC, v6, BRIDGE_MAC, NODE_IPV6);
         [
             (
@@ -165,7 +173,8 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
     rig.source_learns(&ipv4(9).to_string());
     rig.lab.sync().unwrap();
     let flood = vec![arp_reply(MAC, ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
-    let (is_over, start) = (AtomicBool::new(false), Instant::now());
+    let is_over = AtomicBool::new(false);
+    let start = Instant::now();
     thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) && start.elapsed() < TIMEOUT * 2 {
@@ -181,7 +190,7 @@ pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(vers
                 .ofctl_on("br-ex", &["-OOpenFlow13", "meter-stats"], &[&meter]);
             let stats = stats.unwrap();
             let drops = stats.contains("0: packet_count:") && !stats.contains("0: packet_count:0 ");
-            drops.then_some(()).ok_or(stats)
+            if drops { Ok(()) } else { Err(stats) }
         });
         ping_together(&rig, new);
         ping_together(&rig, known);
@@ -242,9 +251,11 @@ pub fn meters_that_are_deleted_come_back(version: OvnVersion) {
     ofctl("del-meters");
     eventually("both meters", || {
         let meters = ofctl("dump-meters");
-        (meters.matches("meter=").count() == 2)
-            .then_some(())
-            .ok_or(meters)
+        if meters.matches("meter=").count() == 2 {
+            Ok(())
+        } else {
+            Err(meters)
+        }
     });
 }
 

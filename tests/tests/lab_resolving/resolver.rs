@@ -34,14 +34,14 @@ fn wait_for_meters() {
 pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
     version: OvnVersion,
 ) {
-    let udns = Vec::from_iter(1..=20);
+    let udns: Vec<_> = (1..=20).collect();
     let rig = Rig::build(Lab::builder().version(version), 20, &udns);
     let _agent = rig.steering_agent_with(&STEER);
     let capture = rig.lab.capture_outside().unwrap();
     let mut hosts = (1..=40).flat_map(|host| [IpAddr::from(ipv4(host)), ipv6(host.into()).into()]);
     let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
     for (networks, each) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
-        let networks = Vec::from_iter((1..=networks).map(Network));
+        let networks: Vec<_> = (1..=networks).map(Network).collect();
         let mut families = [true, false].into_iter().peekable();
         while let Some(is_ipv4) = families.peek() {
             let host = hosts.find(|host| host.is_ipv4() == *is_ipv4).unwrap();
@@ -124,7 +124,11 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
         send_ns_burst(&rig, Network(1));
         let flows = rig.lab.flows(BRIDGE).unwrap();
         let is_bypass = |flow: &String| flow.contains(" table=54,") && flow.contains("in_port=");
-        flows.iter().any(is_bypass).then_some(()).ok_or("none")
+        if flows.iter().any(is_bypass) {
+            Ok(())
+        } else {
+            Err("none")
+        }
     });
     let capture = rig.lab.capture_outside().unwrap();
     thread::scope(|scope| {
@@ -139,7 +143,11 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
         });
         let is_scan = |frame: &[u8]| (1..=50).any(|host| is_request(frame, ipv6(host).into()));
         eventually("the scan's NS", || {
-            (capture.count(is_scan) > 0).then_some(()).ok_or("none")
+            if capture.count(is_scan) > 0 {
+                Ok(())
+            } else {
+                Err("none")
+            }
         });
         // ovn-controller's own queue drops packets of all networks in a flood.
         eventually("another network's answer", || {
@@ -209,9 +217,9 @@ pub fn followers_resolve_without_a_working_agent_and_without_a_manager(version: 
         .filter(|flow| flow.contains("ct(") || flow.contains("ct_state"));
     let for_pods = for_pods.map(|flow| flow.replace("0xdeff105", "0x1") + "\n");
     let file = rig.lab.directory().join("pods.flows");
-    fs::write(&file, String::from_iter(for_pods)).unwrap();
+    fs::write(&file, for_pods.into_iter().collect::<String>()).unwrap();
     let file = file.display().to_string();
-    (rig.lab)
+    rig.lab
         .ofctl_on(
             "br-ex",
             &["-OOpenFlow13", "--bundle", "replace-flows"],
@@ -239,7 +247,9 @@ pub fn a_first_packet_does_not_wait_for_the_agents_main_thread(version: OvnVersi
     nix::sys::wait::waitpid(main_thread, None).unwrap();
     let host = ipv4(1).into();
     rig.lab.add_external_host(host).unwrap();
-    let times = (rig.lab).connect_together(&[Network(1), Network(2)], 1, host, PING);
+    let times = rig
+        .lab
+        .connect_together(&[Network(1), Network(2)], 1, host, PING);
     nix::sys::ptrace::detach(main_thread, None).unwrap();
     let times = times.unwrap();
     let is_in_time = |time: &Option<Duration>| time.is_some_and(|time| time < TCP_RETRY);
@@ -253,8 +263,9 @@ pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 1, &[]);
     let [moved, marker] = [ipv4(1), ipv4(2)];
     for (ip, network) in [(moved, 0), (moved, 1), (marker, 1)] {
-        let (ip, mac) = (ip.to_string(), old.to_string());
-        (rig.lab)
+        let ip = ip.to_string();
+        let mac = old.to_string();
+        rig.lab
             .insert_mac_binding(Network(network), &ip, &mac, now_ms())
             .unwrap();
     }
@@ -264,7 +275,11 @@ pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
     let has_moved = |ip: Ipv4Addr| {
         let rows = rig.lab.mac_bindings(ip.into()).unwrap();
         let is_new = rows.iter().all(|row| row.mac == new.to_string());
-        is_new.then_some(()).ok_or(format!("{rows:?}"))
+        if is_new {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     };
     let send = |frames: &[Vec<u8>]| rig.lab.send_from_outside(frames, Duration::ZERO).unwrap();
     let signal = |signal| rig.lab.signal_daemon(Daemon::Vswitchd, signal).unwrap();
@@ -298,7 +313,11 @@ pub fn addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_nex
         eventually("reports that are too old", || are_old().ok_or("not yet"));
         agent.signal(Signal::SIGCONT).unwrap();
         rig.wait_for_status("the count of lost reports", |status| {
-            (status["resolver"]["br-ex"]["lost_mac_changes"].as_u64()? >= 1_000).then_some(())
+            if status["resolver"]["br-ex"]["lost_mac_changes"].as_u64()? >= 1_000 {
+                Some(())
+            } else {
+                None
+            }
         });
         announce();
     });
@@ -318,8 +337,9 @@ fn move_a_thousand_addresses(
         .zip([&[0, 1, 2][..], &[0, 1], &[2]].into_iter().cycle());
     for (ip, networks) in rows {
         for network in networks {
-            let (ip, old) = (ip.to_string(), "02:aa:00:00:00:01");
-            (rig.lab)
+            let ip = ip.to_string();
+            let old = "02:aa:00:00:00:01";
+            rig.lab
                 .insert_mac_binding(Network(*network), &ip, old, now_ms())
                 .unwrap();
         }
@@ -328,18 +348,26 @@ fn move_a_thousand_addresses(
     let agent = rig.steering_agent_with(&ASKED);
     rig.wait_for_status("the eBPF program's reports", |status| {
         let resolver = &status["resolver"]["br-ex"];
-        (resolver["lease"] == true && resolver["broadcast_packet_ins"] == false).then_some(())
+        if resolver["lease"] == true && resolver["broadcast_packet_ins"] == false {
+            Some(())
+        } else {
+            None
+        }
     });
-    let announcements = Vec::from_iter(addresses.map(|ip| arp_announcement(NEW, ip)));
+    let announcements: Vec<_> = addresses.map(|ip| arp_announcement(NEW, ip)).collect();
     scenario(&rig, &agent, &|| {
-        (rig.lab)
+        rig.lab
             .send_from_outside(&announcements, Duration::ZERO)
             .unwrap();
     });
     eventually("the new MAC in all rows", || {
         let rows = rig.lab.all_mac_bindings().unwrap();
         let new = rows.iter().filter(|row| row.mac == NEW.to_string()).count();
-        (new == 334 * 3 + 333 * 2 + 333).then_some(()).ok_or(new)
+        if new == 334 * 3 + 333 * 2 + 333 {
+            Ok(())
+        } else {
+            Err(new)
+        }
     });
 }
 
@@ -361,7 +389,11 @@ pub fn a_row_ages_out_if_its_probes_get_no_reply(version: OvnVersion) {
             rig.lab.ping(Network(udn), host.into(), timeout).unwrap();
         }
         let rows = rig.lab.mac_bindings(host.into()).unwrap();
-        rows.is_empty().then_some(()).ok_or(format!("{rows:?}"))
+        if rows.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     });
 }
 
@@ -375,11 +407,15 @@ pub fn the_hosts_reply_reaches_the_follower_that_waits_for_it(version: OvnVersio
     let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
     socket.send_to(b"first", (address, 9)).unwrap();
     rig.wait_for_status("the request", |status| {
-        (status["mirror"]["br-ex"]["unanswered"] == 1).then_some(())
+        if status["mirror"]["br-ex"]["unanswered"] == 1 {
+            Some(())
+        } else {
+            None
+        }
     });
     // Linux ignores a request whose sender is one of its own addresses, so the test sends the reply.
     let reply = [arp_reply(BRIDGE_MAC, address, BRIDGE_MAC, NODE_IPV4)];
-    (rig.lab)
+    rig.lab
         .send(rig.lab.node_netns(), "br-ex", &reply, Duration::ZERO)
         .unwrap();
     let macs = rig.wait_for_bindings(address.into(), &[0, 2]);

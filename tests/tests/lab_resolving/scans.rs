@@ -45,7 +45,11 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         let (_stop, stopped) = channel();
         scope.spawn(move || control_plane::scan(lab, &stopped).unwrap());
         rig.wait_for_status("a limit", |status| {
-            (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())
+            if status["limited_routers"] == json!([Network(1).gateway_router()]) {
+                Some(())
+            } else {
+                None
+            }
         });
         lab.sync_datapath().unwrap();
         for host in 1..=10 {
@@ -108,7 +112,11 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         // At 10,000 a second, the lab's switch loses this pod's pings with or without a row.
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
         rig.wait_for_status("a limit", |status| {
-            (status["limited_routers"] == json!([Network(1).gateway_router()])).then_some(())
+            if status["limited_routers"] == json!([Network(1).gateway_router()]) {
+                Some(())
+            } else {
+                None
+            }
         });
         lab.sync_datapath().unwrap();
         for _ in 0..2 {
@@ -116,9 +124,14 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
             lab.clear_mac_bindings().unwrap();
             eventually("the limited router's row of its gateway", || {
                 let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
-                let has_it =
-                    (rows.iter()).any(|row| row.logical_port == Network(1).external_port());
-                has_it.then_some(()).ok_or(format!("{rows:?}"))
+                let has_it = rows
+                    .iter()
+                    .any(|row| row.logical_port == Network(1).external_port());
+                if has_it {
+                    Ok(())
+                } else {
+                    Err(format!("{rows:?}"))
+                }
             });
             lab.sync_datapath().unwrap();
             for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
@@ -130,7 +143,10 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     let [_, limited, ..] = policies(lab);
     let protocols = |policy: &Value| {
         let meters = policy["meters"][1].as_array().unwrap();
-        Vec::from_iter(meters.iter().map(|pair| pair[0].clone()))
+        meters
+            .iter()
+            .map(|pair| pair[0].clone())
+            .collect::<Vec<_>>()
     };
     let [ours, theirs] = &*limited else {
         panic!("{limited:?}");
@@ -142,7 +158,11 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     let observer = rig.agent(&[]);
     eventually("the former policies", || {
         let now = policies(lab);
-        (now == before).then_some(()).ok_or(format!("{now:?}"))
+        if now == before {
+            Ok(())
+        } else {
+            Err(format!("{now:?}"))
+        }
     });
     drop(observer);
     lab.sync().unwrap();
@@ -151,7 +171,11 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     let mut observer = rig.agent(&[]);
     let log = || lab.daemon_log(Daemon::Northbound).unwrap();
     rig.wait_for_status("a search for limits", |status| {
-        (status["settled"] == true && log().contains(r#""Meter":[{"#)).then_some(())
+        if status["settled"] == true && log().contains(r#""Meter":[{"#) {
+            Some(())
+        } else {
+            None
+        }
     });
     observer.terminate(TIMEOUT).unwrap();
     assert!(!log().contains(r#"method="transact""#), "{}", log());

@@ -64,7 +64,7 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     eventually("the new MAC on all routers", || {
         let macs = rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
         let is_new = macs.iter().all(|mac| *mac == OTHER.to_string());
-        is_new.then_some(()).ok_or(macs.join(", "))
+        if is_new { Ok(()) } else { Err(macs.join(", ")) }
     });
 }
 

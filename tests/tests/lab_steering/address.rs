@@ -28,7 +28,11 @@ fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is
     address(OTHER);
     rig.wait_for_status("the other address", |status| {
         let trouble = status["groups"][0]["mac_trouble"].as_str()?;
-        (trouble.contains(OTHER) && status["settled"] == true).then_some(())
+        if trouble.contains(OTHER) && status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     wait_complete(&rig, 1, &[1, 2]);
     let reply = gateway_reply();
@@ -43,10 +47,18 @@ fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is
 
     address(&BRIDGE_MAC.to_string());
     rig.wait_for_status("the routers' address", |status| {
-        status["groups"][0]["mac_trouble"].is_null().then_some(())
+        if status["groups"][0]["mac_trouble"].is_null() {
+            Some(())
+        } else {
+            None
+        }
     });
     // `doctor` repeats the agent's incident, which ends a moment after its cause.
     eventually("a doctor without the other address", || {
-        (!says(&doctor, 0)).then_some(()).ok_or(OTHER)
+        if !says(&doctor, 0) {
+            Ok(())
+        } else {
+            Err(OTHER)
+        }
     });
 }

@@ -42,7 +42,11 @@ fn ovnkube_starts(rig: &Rig) {
 fn wait_for_waiting(rig: &Rig) {
     rig.wait_for_status("a wait for ovnkube-node", |status| {
         let bridge = bridge(status, "br-ex")?;
-        (bridge["waits_for_manager"] == true && bridge["flows"] == 0).then_some(())
+        if bridge["waits_for_manager"] == true && bridge["flows"] == 0 {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -78,7 +82,11 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     wait_complete(&rig, 1, &[1, 2]);
     eventually("readiness", || {
         let answer = ready();
-        answer.contains(" 200 ").then_some(()).ok_or(answer)
+        if answer.contains(" 200 ") {
+            Ok(())
+        } else {
+            Err(answer)
+        }
     });
     let answer = rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING);
     assert!(answer.unwrap().is_some());

@@ -24,8 +24,11 @@ fn agent_of_all(rig: &Rig, gates: &[&str]) -> AgentProcess {
 fn wait_for_all(rig: &Rig) {
     rig.wait_for_status("the complete set in place", |status| {
         let bridge = bridge(status, "br-ex")?;
-        (bridge["converged"] == true && bridge["watched"] == true && bridge["flows"] != 0)
-            .then_some(())
+        if bridge["converged"] == true && bridge["watched"] == true && bridge["flows"] != 0 {
+            Some(())
+        } else {
+            None
+        }
     });
 }
 
@@ -65,11 +68,19 @@ fn a_manager_that_comes_to_a_bridge_with_the_complete_set_finds_it_left_to_him()
     let manager = rig.lab.manager(flows, Duration::from_millis(500)).unwrap();
     rig.wait_for_status("a managed bridge", |status| {
         let error = bridge(status, "br-ex")?["last_error"].as_str()?.to_owned();
-        error.contains("managed by OVN-Kubernetes").then_some(())
+        if error.contains("managed by OVN-Kubernetes") {
+            Some(())
+        } else {
+            None
+        }
     });
     eventually("a bridge without flows of ours", || {
         let ours = rig.our_flows();
-        ours.is_empty().then_some(()).ok_or(format!("{ours:?}"))
+        if ours.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{ours:?}"))
+        }
     });
     let has_entry = rig.lab.has_static_fdb_entry().unwrap();
     assert!(has_entry, "the manager writes it too");

@@ -60,25 +60,37 @@ fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before
         .unwrap();
         let lost = number(&rig, "flows_lost");
         rig.wait_for_status("more losses", |status| {
-            (bridge(status, "br-ex")?["flows_lost"].as_u64()? > lost).then_some(())
+            if bridge(status, "br-ex")?["flows_lost"].as_u64()? > lost {
+                Some(())
+            } else {
+                None
+            }
         });
     });
     assert!(agent.log().contains("more than 20 times a second"));
     assert!(agent.log().contains("WARN"));
     wait_complete(&rig, 1, &[1]);
     rig.wait_for_status("the end of the contention", |status| {
-        (bridge(status, "br-ex")?["contended"] == false).then_some(())
+        if bridge(status, "br-ex")?["contended"] == false {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.wait_for_lease(true);
     // The cap delays no later repair.
     let warnings = || agent.log().matches("times a second").count();
     let before = warnings();
-    (rig.lab
-        .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")]))
-    .unwrap();
+    rig.lab
+        .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")])
+        .unwrap();
     wait_complete(&rig, 1, &[1]);
     rig.wait_for_status("flows that do not last", |status| {
-        (status["lasting_flows"]["br-ex"] == "no").then_some(())
+        if status["lasting_flows"]["br-ex"] == "no" {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(warnings(), before);
 }

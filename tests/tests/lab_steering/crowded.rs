@@ -75,7 +75,11 @@ fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_th
                         .iter()
                         .any(|trace| receivers(&rig.lab, trace) == [true; 2]);
                     let last = traces[5].raw.clone();
-                    (is_crowded && reaches_both).then_some(traces).ok_or(last)
+                    if is_crowded && reaches_both {
+                        Ok(traces)
+                    } else {
+                        Err(last)
+                    }
                 },
             );
             let mut agent = watching_agent(&rig);
@@ -101,7 +105,8 @@ fn on_a_gateway_vlan_the_host_gets_steered_frames_without_the_tag() {
     for release in Release::ALL {
         let rig = Rig::on(Lab::builder().release(release).vlan(100).start().unwrap());
         let _agent = watching_agent(&rig);
-        let trace = (rig.lab)
+        let trace = rig
+            .lab
             .trace(&rig.lab.uplink(), &tagged(gateway_reply(), 100))
             .unwrap();
         assert_eq!(

@@ -48,7 +48,11 @@ fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
     wait_bare(&rig);
     let done = rig.wait_for_status("all of it", |status| {
         let bridge = bridge(status, "br-ex")?.clone();
-        (status["settled"] == true).then_some(bridge)
+        if status["settled"] == true {
+            Some(bridge)
+        } else {
+            None
+        }
     });
     let done = [
         "flows_added",

@@ -72,9 +72,11 @@ fn a_network_that_joins_gets_no_flood_and_one_that_leaves_leaves_nothing() {
     wait_complete(&rig, 1, &[2, 3]);
     eventually("a record without that port", || {
         let state = std::fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();
-        (!state.contains(&Network(1).patch_port()))
-            .then_some(())
-            .ok_or(state)
+        if !state.contains(&Network(1).patch_port()) {
+            Ok(())
+        } else {
+            Err(state)
+        }
     });
 }
 
@@ -108,8 +110,11 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     let rig = bare_rig(3);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
     rig.wait_for_status("all in place", |status| {
-        (status["settled"] == true && bridge(status, "br-ex")?["checks"].as_u64()? > 2)
-            .then_some(())
+        if status["settled"] == true && bridge(status, "br-ex")?["checks"].as_u64()? > 2 {
+            Some(())
+        } else {
+            None
+        }
     });
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab
@@ -119,7 +124,11 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     let before = log().len();
     let checks = number(&rig, "checks");
     rig.wait_for_status("three checks", |status| {
-        (bridge(status, "br-ex")?["checks"].as_u64()? >= checks + 3).then_some(())
+        if bridge(status, "br-ex")?["checks"].as_u64()? >= checks + 3 {
+            Some(())
+        } else {
+            None
+        }
     });
     let log = log();
     let new = &log[before..];
@@ -162,7 +171,8 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
     rig.lab.vsctl(["set", "bridge", "br-ex", &address]).unwrap();
     // The bridge's own is not enough (`address.rs`): as ovnkube-node does at its next start.
     for network in rig.lab.networks() {
-        let (port, mac) = (network.external_port(), format!("mac=\"{mac}\""));
+        let port = network.external_port();
+        let mac = format!("mac=\"{mac}\"");
         rig.nbctl(&["set", "Logical_Router_Port", &port, &mac]);
     }
     eventually("flows and entry for the new address", || {

@@ -13,7 +13,11 @@ fn a_bridge_that_is_deleted_under_the_agent_ends_nothing_else() {
     let mut agent = watching_agent(&rig);
     rig.lab.vsctl(["del-br", "br-ex"]).unwrap();
     rig.wait_for_status("a node without the bridge", |status| {
-        (status["settled"] == true && bridge(status, "br-ex").is_none()).then_some(())
+        if status["settled"] == true && bridge(status, "br-ex").is_none() {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(agent.try_wait().unwrap(), None, "{}", agent.log());
     let state = fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();

@@ -39,7 +39,8 @@ fn with_100_udns_churn_delays_no_connection_and_a_restart_loses_no_packet_on_any
 fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
     for builder in [Lab::builder(), Lab::builder().vlan(100)] {
         let rig = Rig::on(builder.release(Release::V1_3).start().unwrap());
-        let (lab, gateway) = (&rig.lab, IpAddr::from(GATEWAY_IPV4));
+        let lab = &rig.lab;
+        let gateway = IpAddr::from(GATEWAY_IPV4);
         let replace = || {
             lab.set_flows_with_service(&[[172, 18, 0, 50].into()])
                 .unwrap()
@@ -149,7 +150,8 @@ fn datapath_flows_of_tagged_packets_match_the_whole_pcp() {
     let _agent = watching_agent(&rig);
     let uplink = rig.lab.ofport(&rig.lab.uplink()).unwrap();
     let packet = format!("in_port={uplink},dl_vlan=100,dl_dst={BRIDGE_MAC},tcp");
-    let trace = (rig.lab)
+    let trace = rig
+        .lab
         .appctl(Daemon::Vswitchd, &["ofproto/trace", BRIDGE, &packet])
         .unwrap();
     let megaflow = trace.lines().find(|line| line.starts_with("Megaflow:"));

@@ -87,11 +87,11 @@ fn flows_that_have_ended_stay_away_while_only_the_main_loop_is_stalled() {
     nix::sys::ptrace::interrupt(main_thread).unwrap();
     nix::sys::wait::waitpid(main_thread, None).unwrap();
     eventually("the steering thread to see the expiry", || {
-        agent
-            .log()
-            .contains("the steering lease has expired")
-            .then_some(())
-            .ok_or("not yet")
+        if agent.log().contains("the steering lease has expired") {
+            Ok(())
+        } else {
+            Err("not yet")
+        }
     });
     rig.lab.sync_datapath().unwrap();
     let left = rig.our_flows();

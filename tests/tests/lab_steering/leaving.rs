@@ -33,7 +33,8 @@ pub fn works(rig: &Rig, after: &str) {
     for text in ["172.18.7.7", "fd00:18::7:7"] {
         // The source comes last, because a running agent would copy its row.
         for network in lab.udns().chain([Network::DEFAULT]) {
-            (lab.insert_mac_binding(network, text, "02:aa:00:00:00:01", now_ms())).unwrap();
+            lab.insert_mac_binding(network, text, "02:aa:00:00:00:01", now_ms())
+                .unwrap();
         }
         lab.sync().unwrap();
         lab.sync_datapath().unwrap();
@@ -46,9 +47,11 @@ pub fn works(rig: &Rig, after: &str) {
         eventually(format_args!("the failover of {text} after {after}"), || {
             let rows = lab.mac_bindings(address).unwrap();
             let moved = rows.iter().filter(|row| row.mac == NEW.to_string());
-            (moved.count() == 3)
-                .then_some(())
-                .ok_or(format!("{rows:?}"))
+            if moved.count() == 3 {
+                Ok(())
+            } else {
+                Err(format!("{rows:?}"))
+            }
         });
     }
 }
@@ -89,7 +92,11 @@ fn leave_in_every_way(builder: Builder) {
             let expired = wait_until(2 * TIMEOUT, "our flows to expire", || {
                 let steers =
                     has_cookie(&rig, COOKIE) || has_cookie(&rig, &OVERRIDE_COOKIE.to_string());
-                (!steers).then_some(()).ok_or("some are left")
+                if !steers {
+                    Ok(())
+                } else {
+                    Err("some are left")
+                }
             });
             expired.unwrap();
         }
@@ -138,7 +145,11 @@ fn the_flags_change_their_owner_when_ovnkube_is_upgraded_or_rolled_back() {
         rig.lab.set_release(release).unwrap();
         eventually("fallback flows only for our own flags", || {
             let has_fallback = has_cookie(&rig, &FALLBACK_COOKIE.to_string());
-            (has_fallback == (flags == 0)).then_some(()).ok_or(release)
+            if has_fallback == (flags == 0) {
+                Ok(())
+            } else {
+                Err(release)
+            }
         });
         stdout(&mut rig.query(&["pause"]));
         assert_eq!(rig.lab.no_flood_ports().unwrap().len(), flags, "{release}");

@@ -43,14 +43,22 @@ fn beside_a_manager(at_least: usize) {
     for round in 1..=ROUNDS {
         rig.wait_for_status("the next round", |status| {
             let lost = bridge(status, "br-ex")?["flows_lost"].as_u64()?;
-            (lost >= u64::from(round) * added).then_some(())
+            if lost >= u64::from(round) * added {
+                Some(())
+            } else {
+                None
+            }
         });
     }
     let rounds = manager.stop().unwrap();
     let all = u64::from(rounds) * added;
     rig.wait_for_status("all that was lost put back", |status| {
         let bridge = bridge(status, "br-ex")?;
-        (bridge["flows_lost"] == all && bridge["flows_added"] == all + added).then_some(())
+        if bridge["flows_lost"] == all && bridge["flows_added"] == all + added {
+            Some(())
+        } else {
+            None
+        }
     });
     wait_complete(&rig, 1, &[1, 2, 3, 4, 5]);
     let report = gaps.finish().unwrap();
@@ -87,7 +95,11 @@ fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
             let bridge = bridge(status, "br-ex")?;
             let repaired = bridge["flows_lost"] == round * flows
                 && bridge["flows_added"] == (round + 1) * flows;
-            (repaired && bridge["checks"].as_u64()? > before).then_some(())
+            if repaired && bridge["checks"].as_u64()? > before {
+                Some(())
+            } else {
+                None
+            }
         });
     }
     let checks = number(&rig, "checks") - first;

@@ -47,7 +47,11 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     assert_eq!(dry["bindings"], serde_json::json!([]));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
     rig.wait_for_status("a start that stays paused", |status| {
-        (status["paused"] == true && status["settled"] == true).then_some(())
+        if status["paused"] == true && status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     wait_bare(&rig);
     let seven = "172.18.7.7".parse().unwrap();
@@ -109,7 +113,11 @@ fn flags_on_the_bridge_of_an_uplink_go_with_a_pause() {
     };
     rig.wait_for_status("a steered uplink's bridge", |status| {
         let flags = &bridge(status, UPLINK_BRIDGE)?["no_flood_ports"];
-        (status["settled"] == true && *flags == 1).then_some(())
+        if status["settled"] == true && *flags == 1 {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(no_flood(), 1);
     run_to_completion(&rig, "pause");

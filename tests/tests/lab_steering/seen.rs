@@ -21,8 +21,11 @@ pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
     rig.wait_for_status("a watched bridge that has all", |status| {
         let bridge = bridge(status, "br-ex")?;
-        (status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0)
-            .then_some(())
+        if status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0 {
+            Some(())
+        } else {
+            None
+        }
     });
     agent
 }

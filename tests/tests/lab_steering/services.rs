@@ -59,9 +59,11 @@ fn wait_for(rig: &Rig, addresses: usize, flows: usize) {
         let status = rig.status();
         let counted = bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
         let found = (counted, our_flows(rig).len());
-        (found == (Some(addresses.into()), flows))
-            .then_some(())
-            .ok_or(format!("{found:?}"))
+        if found == (Some(addresses.into()), flows) {
+            Ok(())
+        } else {
+            Err(format!("{found:?}"))
+        }
     })
     .unwrap();
 }
@@ -164,9 +166,11 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
     wait_for(&rig, 2, 3);
     eventually("the source to get requests for a UDN's service", || {
         let entered = requests().map(|request| trace(lab, &request).entered);
-        (entered == [1; 4])
-            .then_some(())
-            .ok_or(format!("{entered:?}"))
+        if entered == [1; 4] {
+            Ok(())
+        } else {
+            Err(format!("{entered:?}"))
+        }
     });
     let differences = rig.run(&["flows", "--diff"]);
     assert!(differences.status.success(), "{differences:?}");
@@ -198,9 +202,11 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
         eventually("stats to count what trace says", || {
             lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
                 .unwrap();
-            (packets(&rig, kind, decision) > before)
-                .then_some(())
-                .ok_or(decision)
+            if packets(&rig, kind, decision) > before {
+                Ok(())
+            } else {
+                Err(decision)
+            }
         });
     }
     assert_eq!(rig.json(&["audit"])[0]["findings"], json!([]));

@@ -19,7 +19,11 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
         .ofctl_on("br-ex", &["add-flow"], &[&theirs])
         .unwrap();
     rig.wait_for_status("standing down", |status| {
-        (bridge(status, "br-ex")?["standing_down"] == true).then_some(())
+        if bridge(status, "br-ex")?["standing_down"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(
@@ -40,7 +44,11 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
     );
     assert!(agent.log().contains("standing down"));
     rig.wait_for_status("no mirror", |status| {
-        (status["mirror"] == serde_json::json!({})).then_some(())
+        if status["mirror"] == serde_json::json!({}) {
+            Some(())
+        } else {
+            None
+        }
     });
     let seven = "172.18.7.7".parse().unwrap();
     rig.source_learns_next_hop("172.18.7.7");

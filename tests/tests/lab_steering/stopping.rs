@@ -79,7 +79,11 @@ fn fail_over(lab: &Lab, when: &str) {
     for (ip, _) in announcements().into_iter().filter(|(ip, _)| *ip != SERVICE) {
         eventually(format_args!("the failover of {ip} {when}"), || {
             let moved = moved(lab, ip);
-            (moved.len() == 3).then_some(()).ok_or(format!("{moved:?}"))
+            if moved.len() == 3 {
+                Ok(())
+            } else {
+                Err(format!("{moved:?}"))
+            }
         });
     }
 }
@@ -110,9 +114,11 @@ fn fail_over_after_each_signal(builder: Builder) {
             format_args!("the service's failover after {signal}"),
             || {
                 let moved = moved(lab, SERVICE.into());
-                (moved.is_superset(&without_agent))
-                    .then_some(())
-                    .ok_or(format!("{moved:?} instead of {without_agent:?}"))
+                if moved.is_superset(&without_agent) {
+                    Ok(())
+                } else {
+                    Err(format!("{moved:?} instead of {without_agent:?}"))
+                }
             },
         );
         if signal == Signal::SIGSTOP {
@@ -170,9 +176,11 @@ fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() 
     eventually("a starting agent", || {
         let said = rig.status_command().output().unwrap().stderr;
         let said = String::from_utf8(said).unwrap();
-        said.contains("waits for a database")
-            .then_some(())
-            .ok_or(said)
+        if said.contains("waits for a database") {
+            Ok(())
+        } else {
+            Err(said)
+        }
     });
     agent.signal(Signal::SIGTERM).unwrap();
     agent.wait_for_log("finishing the start", TIMEOUT).unwrap();
@@ -192,9 +200,11 @@ pub fn restart_in_a_stream(rig: &Rig, agent: &mut AgentProcess, network: Network
     let some_more_rounds = || {
         let wanted = rounds.load(Ordering::Relaxed) + 20;
         eventually("the stream to go on", || {
-            (rounds.load(Ordering::Relaxed) >= wanted)
-                .then_some(())
-                .ok_or("too few packets")
+            if rounds.load(Ordering::Relaxed) >= wanted {
+                Ok(())
+            } else {
+                Err("too few packets")
+            }
         });
     };
     thread::scope(|scope| {

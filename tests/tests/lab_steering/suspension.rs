@@ -48,7 +48,7 @@ fn agent(rig: &Rig) -> AgentProcess {
 fn wait_until_steering(rig: &Rig, followers: &[u16]) {
     rig.wait_for_status("steering", |status| {
         let is_steering = status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true;
-        is_steering.then_some(())
+        if is_steering { Some(()) } else { None }
     });
     wait_complete(rig, 1, followers);
 }
@@ -179,8 +179,12 @@ fn a_restart_of_the_databases_changes_no_flow_also_while_a_router_is_left_out() 
             status["databases"][name]["disconnects"] == 1
                 && status["databases"][name]["connected"] == true
         };
-        (is_back("OVN_Northbound") && is_back("OVN_Southbound") && status["mirror_lock"] == "held")
-            .then_some(())
+        if is_back("OVN_Northbound") && is_back("OVN_Southbound") && status["mirror_lock"] == "held"
+        {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(number(&rig, "flows_deleted"), 0, "{}", agent.log());
 }

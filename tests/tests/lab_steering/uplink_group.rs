@@ -68,7 +68,11 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     // A router that joins before the source by name moves nothing, and neither does a restart.
     rig.lab.move_more_to_uplink(&[1]).unwrap();
     rig.wait_for_status("three routers on the uplink's bridge", |status| {
-        (bridge(status, UPLINK_BRIDGE)?["no_flood_ports"] == 2).then_some(())
+        if bridge(status, UPLINK_BRIDGE)?["no_flood_ports"] == 2 {
+            Some(())
+        } else {
+            None
+        }
     });
     assert_eq!(source(&rig), Network(3).gateway_router());
     agent.terminate(Duration::from_secs(20)).unwrap();

@@ -98,7 +98,11 @@ fn the_manager_removes_the_flows_of_others() {
     assert!(add.status().unwrap().success());
     wait_until(TIMEOUT * 3, "the next replacement", || {
         let now = lab.bridge_state().unwrap();
-        (now == before).then_some(()).ok_or(format!("{now:?}"))
+        if now == before {
+            Ok(())
+        } else {
+            Err(format!("{now:?}"))
+        }
     })
     .unwrap();
 }
@@ -138,14 +142,15 @@ fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
     // OVN may let the packet go before it has committed the rows.
     wait_until(TIMEOUT, "a binding on both routers", || {
         let rows = first.mac_bindings(GATEWAY_IPV4.into()).unwrap().len();
-        (rows == 2).then_some(()).ok_or(rows)
+        if rows == 2 { Ok(()) } else { Err(rows) }
     })
     .unwrap();
     assert!(second.mac_bindings(GATEWAY_IPV4.into()).unwrap().is_empty());
 
     for lab in [first, second] {
         let id = lab.state().id.clone();
-        let (directory, processes) = (lab.directory().to_owned(), processes(&lab));
+        let directory = lab.directory().to_owned();
+        let processes = processes(&lab);
         drop(lab);
         assert_eq!(remains(&id, &directory, &processes), Vec::<String>::new());
     }

@@ -59,7 +59,11 @@ fn master_sets_a_cleared_flag_again() {
     lab.set_no_flood(Network(2), false).unwrap();
     wait_until(TIMEOUT, "the flag", || {
         let now = lab.no_flood_ports().unwrap();
-        (now == before).then_some(()).ok_or(format!("{now:?}"))
+        if now == before {
+            Ok(())
+        } else {
+            Err(format!("{now:?}"))
+        }
     })
     .unwrap();
 }
@@ -76,7 +80,11 @@ fn churn_changes_one_flow_at_a_time_and_leaves_the_bridge_as_it_was() {
         assert!(flows.len() <= 1, "{flows:?}");
         added.extend(flows);
         added.dedup();
-        (added.len() == 3).then_some(()).ok_or(added.len())
+        if added.len() == 3 {
+            Ok(())
+        } else {
+            Err(added.len())
+        }
     })
     .unwrap();
     assert!(churn.stop().unwrap() >= 3);

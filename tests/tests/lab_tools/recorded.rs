@@ -57,8 +57,10 @@ fn frames_reach_the_same_ports_as_beside_master_on_a_vlan() {
 
 fn release(folder: &str) -> Bridge {
     let mut bridge = Bridge::recorded(folder, None);
-    bridge.flows =
-        (bridge.flows.replace("172.18.16.1", SERVICE_IPV4)).replace("fd00:18::16:1", SERVICE_IPV6);
+    bridge.flows = bridge
+        .flows
+        .replace("172.18.16.1", SERVICE_IPV4)
+        .replace("fd00:18::16:1", SERVICE_IPV6);
     bridge
 }
 
@@ -73,7 +75,8 @@ fn add_service(lab: &Lab, network: Network) {
 }
 
 fn compare(lab: &Lab, real: &Bridge) {
-    let (ours, real) = (Bridge::of(lab).deliveries(), real.deliveries());
+    let ours = Bridge::of(lab).deliveries();
+    let real = real.deliveries();
     assert_eq!(ours.len(), real.len());
     assert!(real.values().any(|ports| ports.len() > 6), "{real:?}");
     for (frame, ports) in &real {
@@ -116,7 +119,7 @@ impl Bridge {
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../userspace/ovn/src/fixtures/recorded");
         let read = |file| fs::read_to_string(recorded.join(folder).join(file)).unwrap();
         let port = |line: &str| {
-            let words = Vec::from_iter(line.split(' '));
+            let words: Vec<_> = line.split(' ').collect();
             let role = match words[1] {
                 "eth0" => Role::Uplink,
                 "patch-br-ex_nod" => Role::Default,
@@ -174,7 +177,8 @@ impl Bridge {
 
     /// The switch with this bridge, and the roles of its ports by name.
     fn build(&self) -> (DummySwitch, BTreeMap<String, Role>) {
-        let (switch, mac) = (DummySwitch::start().unwrap(), BRIDGE_MAC.to_string());
+        let switch = DummySwitch::start().unwrap();
+        let mac = BRIDGE_MAC.to_string();
         switch.add_bridge(BRIDGE, &mac).unwrap();
         let mut roles = BTreeMap::from([(BRIDGE.to_owned(), Role::Host)]);
         for port in &self.ports {
@@ -211,7 +215,7 @@ impl Bridge {
     /// What becomes of each kind of frame from each kind of port, untagged and on VLAN 100.
     fn deliveries(&self) -> BTreeMap<String, Delivery> {
         let (switch, roles) = self.build();
-        let senders = BTreeMap::from_iter(roles.iter().map(|(name, role)| (*role, name)));
+        let senders: BTreeMap<_, _> = roles.iter().map(|(name, role)| (*role, name)).collect();
         let mut deliveries = BTreeMap::new();
         for (role, port) in senders {
             let source = match role {
@@ -233,8 +237,10 @@ impl Bridge {
 
 /// Every kind of ARP and NDP, to all, to the node and to another host.
 fn frames() -> Vec<String> {
-    let (node, other) = (BRIDGE_MAC.to_string(), "02:aa:00:00:00:63");
-    let (node_ipv4, node_ipv6) = (NODE_IPV4.to_string(), NODE_IPV6.to_string());
+    let node = BRIDGE_MAC.to_string();
+    let other = "02:aa:00:00:00:63";
+    let node_ipv4 = NODE_IPV4.to_string();
+    let node_ipv6 = NODE_IPV6.to_string();
     let mut frames = Vec::new();
     for mac in ["ff:ff:ff:ff:ff:ff", &node, other] {
         for (operation, target) in [
@@ -276,7 +282,10 @@ fn delivery(trace: &str, roles: &BTreeMap<String, Role>, mut is_tagged: bool) ->
             _ => {}
         }
     }
-    let mut delivery = Vec::from_iter(copies.into_iter().map(|(port, tags)| (roles[port], tags)));
+    let mut delivery: Vec<_> = copies
+        .into_iter()
+        .map(|(port, tags)| (roles[port], tags))
+        .collect();
     delivery.sort();
     delivery
 }

@@ -109,7 +109,8 @@ pub async fn becomes(feed: &mut NodeFeed, what: &str, wanted: impl Fn(&Inventory
         }
     };
     if timeout(DEADLINE, reached).await.is_err() {
-        let (inventory, status) = (feed.inventory(), feed.status());
+        let inventory = feed.inventory();
+        let status = feed.status();
         panic!("wanted {what}, got {inventory:#?} {status:#?}");
     }
 }

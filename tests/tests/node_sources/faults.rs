@@ -148,10 +148,8 @@ async fn a_list_that_does_not_end_is_given_up() {
 #[tokio::test]
 async fn a_credential_plugin_that_hangs_is_given_up() {
     let server = serving(&["a"]).await;
-    let (path, kept) = (
-        server.kubeconfig(),
-        server.kubeconfig().with_extension("kept"),
-    );
+    let path = server.kubeconfig();
+    let kept = server.kubeconfig().with_extension("kept");
     std::fs::copy(&path, &kept).unwrap();
     // It ends with the server's folder.
     let script = format!("while [ -e {} ]; do sleep 0.1; done", kept.display());
@@ -301,7 +299,8 @@ async fn the_last_node_is_never_removed() {
 
 #[tokio::test]
 async fn a_server_of_another_authority_is_not_believed() {
-    let (server, other) = (serving(&["a"]).await, serving(&["b"]).await);
+    let server = serving(&["a"]).await;
+    let other = serving(&["b"]).await;
     let mixed = std::fs::read_to_string(server.kubeconfig()).unwrap();
     let authority = |server: &neighsteer_tests::apiserver::ApiServer| {
         let path = server.kubeconfig();

@@ -117,7 +117,8 @@ async fn a_bookmark_spares_a_list() {
     server.put(NODES, node("b", "10.0.0.2", MAC));
     has_nodes(&mut feed, &["a", "b"]).await;
     let status = feed.status();
-    let (expired, lists) = (status.nodes.expired, status.nodes.lists);
+    let expired = status.nodes.expired;
+    let lists = status.nodes.lists;
     assert_eq!((expired, lists), (0, 1), "{status:?}");
 }
 

@@ -109,7 +109,10 @@ fn the_path_of_each_listed_bundle_can_be_pasted_into_a_shell() {
     shell(two_nodes, &fixture());
     let listed = command("topology", folder.path()).output().unwrap();
     let listed = String::from_utf8(listed.stderr).unwrap();
-    let paths = Vec::from_iter(listed.lines().filter_map(|line| line.split_once("--from=")));
+    let paths: Vec<_> = listed
+        .lines()
+        .filter_map(|line| line.split_once("--from="))
+        .collect();
     assert_eq!(paths.len(), 2, "{listed}");
     for (_, path) in paths {
         shell(
@@ -122,7 +125,8 @@ fn the_path_of_each_listed_bundle_can_be_pasted_into_a_shell() {
 /// Runs a command on the fixture after `tar` has packed it again, with a text replaced in these parts.
 fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
     let folder = tempfile::tempdir().unwrap();
-    let (unpacked, file) = (folder.path().join("a"), folder.path().join("a.tar.gz"));
+    let unpacked = folder.path().join("a");
+    let file = folder.path().join("a.tar.gz");
     let tar = |arguments: &[&str], file: &Path| {
         let mut tar = Command::new("tar");
         tar.args(arguments).arg(file).current_dir(&unpacked);

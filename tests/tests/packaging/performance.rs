@@ -82,21 +82,25 @@ fn json_output_has_ratios_to_the_baseline_and_is_read_back_the_same() {
     assert_eq!(output.status.code(), Some(1), "the run has a failure");
     let run: Run = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(run, Run::parse(SMALL).unwrap());
-    let ratios = Vec::from_iter(run.figures.iter().filter_map(|figure| figure.ratio));
+    let ratios: Vec<_> = run
+        .figures
+        .iter()
+        .filter_map(|figure| figure.ratio)
+        .collect();
     assert_eq!(ratios, [0.208, 0.01269, 0.009868, 1.105]);
 }
 
 #[test]
 fn a_failover_is_compared_with_rows_alone_and_is_in_the_readmes_chart() {
     let mut run = Run::parse(SMALL).unwrap();
-    run.figures = Vec::from_iter(
-        [
-            (variant::LEGACY, 900.0),
-            (variant::ASKED, 10.0),
-            (variant::REFERENCE, 500.0),
-        ]
-        .map(|(variant, ms)| Figure::new("failover", variant, 500_u16, "ms", vec![ms])),
-    );
+    run.figures = [
+        (variant::LEGACY, 900.0),
+        (variant::ASKED, 10.0),
+        (variant::REFERENCE, 500.0),
+    ]
+    .map(|(variant, ms)| Figure::new("failover", variant, 500_u16, "ms", vec![ms]))
+    .into_iter()
+    .collect::<Vec<_>>();
     let documents = run.with_ratios().documents().unwrap();
     let rows = "| reference mirror | 500 |\n| legacy | 900 = 1.80× |\n| neighsteer (asked) | 10 = 0.020× |";
     assert!(documents["docs/reference/performance.md"].contains(rows));
@@ -130,7 +134,12 @@ fn a_scenario_that_is_kept_from_an_earlier_run_names_that_run() {
 
 #[test]
 fn a_name_a_part_of_it_or_a_former_benchs_name_selects_a_scenario() {
-    let selected = |name: &str| Vec::from_iter(select(&[name.to_owned()]).unwrap());
+    let selected = |name: &str| {
+        select(&[name.to_owned()])
+            .unwrap()
+            .into_iter()
+            .collect::<Vec<_>>()
+    };
     for scenario in SCENARIOS {
         assert_eq!(selected(scenario.name), [scenario.name]);
     }

@@ -79,7 +79,10 @@ fn a_key_that_a_release_did_not_know_may_have_a_value_of_any_type() {
             .as_array()
             .unwrap()
     {
-        let values = Value::from_iter(keys.clone().map(|key| (key.clone(), value.clone())));
+        let values: Value = keys
+            .clone()
+            .map(|key| (key.clone(), value.clone()))
+            .collect();
         render(&values.to_string(), false);
     }
 }

@@ -161,12 +161,12 @@ fn flags_in_the_help() -> Vec<String> {
             let entry = entry.lines().take_while(|line| {
                 line.is_empty() || !line.ends_with(':') || line.starts_with(' ')
             });
-            let lines = Vec::from_iter(entry.map(str::trim));
+            let lines: Vec<_> = entry.map(str::trim).collect();
             // Values with a help of their own have a line each: `- tc: …`.
             let listed = lines
                 .iter()
                 .filter_map(|line| line.strip_prefix("- ")?.split(':').next());
-            let listed = Vec::from_iter(listed).join("|");
+            let listed = listed.into_iter().collect::<Vec<_>>().join("|");
             let entry = lines.join(" ");
             let note = |name: &str| {
                 entry
@@ -176,16 +176,21 @@ fn flags_in_the_help() -> Vec<String> {
                     .next()
             };
             let mut words = entry.split(' ');
-            let (name, kind) = (words.next().unwrap(), words.next().unwrap_or_default());
-            let (name, kind) = (name.split('[').next().unwrap(), kind.strip_prefix('<'));
+            let name = words.next().unwrap();
+            let kind = words.next().unwrap_or_default();
+            let name = name.split('[').next().unwrap();
+            let kind = kind.strip_prefix('<');
             let values = kind.map(|it| {
                 let listed = Some(&*listed).filter(|listed| !listed.is_empty());
                 note("possible values")
                     .or(listed)
                     .unwrap_or_else(|| examples(it.trim_end_matches('>')))
             });
-            let values = values
-                .map(|it| Vec::from_iter(it.split(['|', ',']).map(|it| format!("={}", it.trim()))));
+            let values = values.map(|it| {
+                it.split(['|', ','])
+                    .map(|it| format!("={}", it.trim()))
+                    .collect::<Vec<_>>()
+            });
             for value in values.unwrap_or_else(|| vec![String::new()]) {
                 let line = format!("--{name}{value} {}", note("env").unwrap_or("-"));
                 *flags.entry(line).or_default() += &format!(" {command}");

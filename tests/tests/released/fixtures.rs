@@ -44,7 +44,7 @@ pub fn lines(name: &str) -> BTreeSet<String> {
 pub fn write_lines(file: &Path, lines: impl IntoIterator<Item = String>) {
     fs::write(
         file,
-        String::from_iter(lines.into_iter().map(|it| it + "\n")),
+        lines.into_iter().map(|it| it + "\n").collect::<String>(),
     )
     .unwrap();
 }

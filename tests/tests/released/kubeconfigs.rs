@@ -176,7 +176,8 @@ fn a_pod_connects_directly_if_the_proxy_does_not_reach_the_server() {
         ("http", silent.local_addr().unwrap().port(), &[SERVED]),
         ("socks4", port, &[SERVED]),
     ] {
-        let (agent, mut pod) = (network.agent(&[]), Command::new("unshare"));
+        let agent = network.agent(&[]);
+        let mut pod = Command::new("unshare");
         pod.args(["--mount", "sh", "-c", account, "sh"]);
         pod.arg(agent.get_program()).args(agent.get_args());
         let variables = [

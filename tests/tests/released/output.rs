@@ -94,8 +94,8 @@ impl<'a> Steps<'a> {
                 .iter()
                 .filter(|it| !is_kept(it))
                 .map(|it| format!("\n  {it}"));
-            let lost = String::from_iter(lost);
-            lost.is_empty().then_some(()).ok_or(lost)
+            let lost: String = lost.into_iter().collect();
+            if lost.is_empty() { Ok(()) } else { Err(lost) }
         });
         self.lost.extend(result.err().map(|it| it.to_string()));
     }
@@ -200,9 +200,11 @@ fn metrics(text: &str) -> Facts {
 fn commands_and_routes_print_all_that_the_releases_printed() {
     let rig = Rig::start(2, &[1]);
     let lab = &rig.lab;
-    let (manifests, peer) = (lab.manifests().unwrap(), lab.add_peer_node(1).unwrap());
+    let manifests = lab.manifests().unwrap();
+    let peer = lab.add_peer_node(1).unwrap();
     manifests.put(&peer).unwrap();
-    (lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())).unwrap();
+    lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())
+        .unwrap();
     // `neighbors` prints the host's entry for the gateway, which the host otherwise has only by chance.
     let gateway = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     lab.host_resolves(BRIDGE, gateway, GATEWAY_MAC).unwrap();
@@ -264,11 +266,11 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     watch.envs(lab.shell_environment());
     let watch = lab.start_agent(watch).unwrap();
     let has_started = || {
-        watch
-            .log()
-            .contains("follower_count")
-            .then_some(())
-            .ok_or_else(|| watch.log())
+        if watch.log().contains("follower_count") {
+            Ok(())
+        } else {
+            Err(watch.log())
+        }
     };
     wait_until(TIMEOUT, "the first record of bindings --watch", has_started).unwrap();
     rig.source_learns_next_hop("172.18.7.8");

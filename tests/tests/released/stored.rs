@@ -54,7 +54,10 @@ fn a_released_state_file_is_read_whole_and_written_back_whole() {
 }
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
-    let mut entries = Vec::from_iter(fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()));
+    let mut entries: Vec<_> = fs::read_dir(folder)
+        .unwrap()
+        .map(|it| it.unwrap().path())
+        .collect();
     entries.sort();
     entries
 }
@@ -89,7 +92,9 @@ fn layout(pin: &Path) -> Option<String> {
         return None;
     }
     let map = MapInfo::from_pin(pin).unwrap();
-    let (kind, key, value) = (map.map_type().unwrap(), map.key_size(), map.value_size());
+    let kind = map.map_type().unwrap();
+    let key = map.key_size();
+    let value = map.value_size();
     Some(format!(
         "{} {kind:?} {key} {value} {}",
         name(pin),
@@ -120,7 +125,11 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
         let before = counted();
         rig.lab.send_from_outside(&reply, Duration::ZERO).unwrap();
         wait_until(TIMEOUT, "a counted frame", || {
-            (counted() > before).then_some(()).ok_or(before)
+            if counted() > before {
+                Ok(())
+            } else {
+                Err(before)
+            }
         })
         .unwrap();
 

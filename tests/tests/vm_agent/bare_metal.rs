@@ -69,10 +69,11 @@ fn stays_quiet(steers: bool, duration: Duration) {
     eventually("the gateway's frames to be read", || {
         send_traffic(&rig);
         let listed = query(&rig, &["neighbors", &GATEWAY_IPV4.to_string()]);
-        listed[0]["claims"][0]
-            .is_object()
-            .then_some(())
-            .ok_or(listed)
+        if listed[0]["claims"][0].is_object() {
+            Ok(())
+        } else {
+            Err(listed)
+        }
     });
     let bond = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
     for (failed, other) in [(0, 1), (1, 0)].map(|(failed, other)| (MEMBERS[failed], MEMBERS[other]))
@@ -80,9 +81,11 @@ fn stays_quiet(steers: bool, duration: Duration) {
         lab.plug_member(failed, false).unwrap();
         eventually("a failover", || {
             let bond = bond();
-            bond.contains(&format!("active_slave {other}"))
-                .then_some(())
-                .ok_or(bond)
+            if bond.contains(&format!("active_slave {other}")) {
+                Ok(())
+            } else {
+                Err(bond)
+            }
         });
         lab.plug_member(failed, true).unwrap();
         let start = Instant::now();
@@ -130,7 +133,11 @@ fn second_card_is_named_once_it_answers_for_the_node(rig: &Rig) {
             .as_array()
             .unwrap()
             .clone();
-        (!open.is_empty()).then_some(open).ok_or("none")
+        if !open.is_empty() {
+            Ok(open)
+        } else {
+            Err("none")
+        }
     });
     let names_card = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_CARD);
     assert!(open.iter().all(names_card), "{open:?}");

@@ -117,7 +117,11 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
             let listed = query(&rig, &["neighbors", &bond.to_string()]);
             let claims = listed[0]["claims"].as_array().into_iter().flatten();
             let asked: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
-            (asked >= REQUESTS).then_some(()).ok_or(listed)
+            if asked >= REQUESTS {
+                Ok(())
+            } else {
+                Err(listed)
+            }
         });
         ip("bond", "link del bond0");
     }

@@ -41,9 +41,11 @@ fn agent(rig: &Rig, further: &[&str]) -> AgentProcess {
         let bridge = &status["steering"][0];
         let converged = bridge["converged"] == true && bridge["flows"].as_u64() > Some(0);
         let attached = status["datapath"][0]["mode"].is_string();
-        (converged && attached)
-            .then_some(())
-            .ok_or_else(|| format!("{status}, {}", agent.log()))
+        if converged && attached {
+            Ok(())
+        } else {
+            Err(format!("{status}, {}", agent.log()))
+        }
     });
     agent
 }
@@ -72,7 +74,8 @@ fn advertisement() -> Vec<u8> {
 
 /// Frames that the program counted as steered Router Advertisements.
 fn counted(rig: &Rig) -> u64 {
-    let (stats, uplink) = (rig.stats().unwrap(), rig.lab.uplink());
+    let stats = rig.stats().unwrap();
+    let uplink = rig.lab.uplink();
     packets_on(&stats, &uplink, "router-advertisement", "steer-ra")
 }
 
@@ -200,12 +203,15 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
             let mut command = lab.neighsteer(command).unwrap();
             let output = command.args(flags).output().unwrap();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            text.contains(expected)
-                .then_some(())
-                .ok_or(format!("{output:?}"))
+            if text.contains(expected) {
+                Ok(())
+            } else {
+                Err(format!("{output:?}"))
+            }
         })
     };
-    let (table, gateway) = ("IPv4 neighbour table has", GATEWAY_IPV4.to_string());
+    let table = "IPv4 neighbour table has";
+    let gateway = GATEWAY_IPV4.to_string();
     let why = ["why", "default", &gateway];
     let found = wait_for(&["incidents"], &state, table)
         .and_then(|()| wait_for(&why, &lab.agent_flags(), table));

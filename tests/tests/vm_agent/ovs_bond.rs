@@ -21,32 +21,43 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     eventually("a program on each member", || {
         let datapath = status(lab)["datapath"].clone();
         let is_attached = [0, 1].map(|nth| datapath[nth]["mode"].is_string());
-        (is_attached == [true; 2]).then_some(()).ok_or(datapath)
+        if is_attached == [true; 2] {
+            Ok(())
+        } else {
+            Err(datapath)
+        }
     });
     for (member, host) in MEMBERS.into_iter().zip(1..) {
         lab.set_carrier(member, false).unwrap();
         eventually("the agent to see that a member has failed", || {
             let path = status(lab)["groups"][0]["uplink_path"].to_string();
             let is_alone = path.matches("(no carrier)").count() == 1;
-            (is_alone && path.contains(&format!("{member} (no carrier)")))
-                .then_some(())
-                .ok_or(path)
+            if is_alone && path.contains(&format!("{member} (no carrier)")) {
+                Ok(())
+            } else {
+                Err(path)
+            }
         });
         let neighbour = IpAddr::from([172, 18, 5, host]);
         lab.add_external_host(neighbour).unwrap();
         eventually("an echo reply, and a row on every router", || {
             let time = lab.ping(Network(1), neighbour, Duration::from_secs(5));
-            let (time, rows) = (time.unwrap(), lab.mac_bindings(neighbour).unwrap());
-            (time.is_some() && rows.len() == lab.networks().count())
-                .then_some(())
-                .ok_or(format!("{time:?} {rows:?}"))
+            let time = time.unwrap();
+            let rows = lab.mac_bindings(neighbour).unwrap();
+            if time.is_some() && rows.len() == lab.networks().count() {
+                Ok(())
+            } else {
+                Err(format!("{time:?} {rows:?}"))
+            }
         });
         eventually("its reply to be counted", || {
             let listed = query(&rig, &["neighbors", &neighbour.to_string()]);
             let claim = &listed[0]["claims"][0];
-            (claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0))
-                .then_some(())
-                .ok_or(listed.to_string())
+            if claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0) {
+                Ok(())
+            } else {
+                Err(listed.to_string())
+            }
         });
         lab.set_carrier(member, true).unwrap();
     }
@@ -58,6 +69,6 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     });
     eventually("no open incident", || {
         let open = query(&rig, &["incidents"])["open"].clone();
-        (open == json!([])).then_some(()).ok_or(open)
+        if open == json!([]) { Ok(()) } else { Err(open) }
     });
 }

@@ -24,7 +24,8 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
     let hosts: [IpAddr; 2] = ["172.18.7.7", "fd00:18::7:7"].map(|ip| ip.parse().unwrap());
     for host in hosts {
         lab.add_external_host(host).unwrap();
-        let (ip, mac) = (host.to_string(), GATEWAY_MAC.to_string());
+        let ip = host.to_string();
+        let mac = GATEWAY_MAC.to_string();
         lab.insert_mac_binding(Network::DEFAULT, &ip, &mac, now_ms())
             .unwrap();
     }
@@ -42,7 +43,11 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
             .unwrap();
         thread::sleep(Duration::from_millis(500));
         let rows = hosts.map(|host| lab.mac_bindings(host).unwrap().len());
-        (rows == [2, 2]).then_some(()).ok_or(format!("{rows:?}"))
+        if rows == [2, 2] {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     });
 }
 

@@ -77,7 +77,8 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
                 .userspace
                 .as_ref()
                 .map_or(verdict.decision, |userspace| userspace.0);
-            let (mut took, mut counts) = (vec![], vec![]);
+            let mut took = vec![];
+            let mut counts = vec![];
             if arrives(&frame) {
                 took.extend(Some(read).filter(|decision| is_steered(*decision)));
                 let key = (verdict.kind, verdict.decision);

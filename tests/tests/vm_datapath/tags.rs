@@ -53,7 +53,8 @@ async fn a_tag_beside_the_frame_is_steered_and_counted_as_one_in_it() {
         bridge.receive(&[reply()]).await;
         let steered = [(Decision::SteerArp, expected)].into();
         assert_eq!(bridge.steered().await, steered, "{gateway_vlan:?}");
-        let (mut packets, mut bytes) = (BTreeMap::new(), 0);
+        let mut packets = BTreeMap::new();
+        let mut bytes = 0;
         for (key, (frames, length)) in bridge.counters() {
             let before = before.get(&key).copied().unwrap_or_default();
             packets.insert(key.1, frames - before.0);

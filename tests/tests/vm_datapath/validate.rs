@@ -44,7 +44,8 @@ async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dro
             })
             .unwrap();
             let what = format!("{hook} {validate} {hop_limit}");
-            let (steered, received) = (bridge.steered().await, bridge.received().await);
+            let steered = bridge.steered().await;
+            let received = bridge.received().await;
             bridge.receive(&[solicitation(hop_limit)]).await;
             let (expected, at_routers) = if arrives {
                 (

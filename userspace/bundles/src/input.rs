@@ -37,7 +37,10 @@ impl Input {
             path
         };
         let within = path.strip_prefix(root).unwrap_or(path).iter();
-        let within = Vec::from_iter(within.map(|name| name.to_string_lossy())).join("/");
+        let within = within
+            .map(|name| name.to_string_lossy())
+            .collect::<Vec<_>>()
+            .join("/");
         let bytes = if root == stdin {
             Some(read_pipe(io::stdin())?)
         } else if root.is_dir() || root.is_file() {

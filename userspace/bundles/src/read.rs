@@ -71,9 +71,11 @@ fn read_exactly(size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
     content
         .take(size.min(MAX_UNPACKED_BYTES) + 1)
         .read_to_end(&mut bytes)?;
-    (bytes.len() as u64 == size)
-        .then_some(bytes)
-        .ok_or(Error::Damaged)
+    if bytes.len() as u64 == size {
+        Ok(bytes)
+    } else {
+        Err(Error::Damaged)
+    }
 }
 
 /// Whether `places` has a key at or below `place`.
@@ -124,7 +126,11 @@ impl<'a> Tally<'a> {
             Kind::File(size) => {
                 self.bytes = self.bytes.saturating_add(size);
                 if self.names.insert(fingerprint(name)) {
-                    (self.bytes > MAX_UNPACKED_BYTES).then_some(Error::LargeBundle)
+                    if self.bytes > MAX_UNPACKED_BYTES {
+                        Some(Error::LargeBundle)
+                    } else {
+                        None
+                    }
                 } else {
                     Some(Error::Twice(name.to_owned()))
                 }

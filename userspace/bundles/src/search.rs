@@ -201,7 +201,8 @@ impl Searcher<'_> {
     /// Removes the bundles that share their path in the input with a different bundle, and records a failure for that
     /// path. Files are looked up by path, so one node's bundle would otherwise get the other node's files.
     fn remove_shared_places(&mut self) {
-        let (mut recordings, mut shared) = (BTreeMap::new(), BTreeSet::new());
+        let mut recordings = BTreeMap::new();
+        let mut shared = BTreeSet::new();
         for found in &self.bundles {
             if *recordings.entry(&found.place).or_insert(found.recording) != found.recording {
                 shared.insert(found.place.clone());

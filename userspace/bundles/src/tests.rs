@@ -110,7 +110,7 @@ fn a_bundle_is_read_in_every_wrapping() {
     for packed in [bundle("a"), padded, tar(files), zip(files)] {
         for packed in wrapped(&packed) {
             let files = read_one(&Input::from_bytes(packed)).unwrap();
-            assert_eq!(Vec::from_iter(files.keys()), [PART, MANIFEST]);
+            assert_eq!(files.keys().collect::<Vec<_>>(), [PART, MANIFEST]);
             assert_eq!(files[PART], b"a");
         }
     }
@@ -142,7 +142,7 @@ fn each_of_several_nodes_is_listed_with_a_path_that_leads_to_it_alone() {
     fs::write(folder.path().join("joined"), joined).unwrap();
     let input = Input::open(folder.path()).unwrap();
     let bundles = input.search().unwrap().bundles;
-    let names = Vec::from_iter(bundles.iter().map(|found| &*found.node));
+    let names: Vec<_> = bundles.iter().map(|found| &*found.node).collect();
     assert_eq!(names, ["a", "b", "c", "d"]);
     for found in &bundles {
         let files = read_one(&Input::open(&found.path).unwrap()).unwrap();
@@ -159,7 +159,8 @@ fn each_of_several_nodes_is_listed_with_a_path_that_leads_to_it_alone() {
 
 #[test]
 fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
-    let (whole, other) = (bundle("a"), bundle("b"));
+    let whole = bundle("a");
+    let other = bundle("b");
     let input = Input::from_bytes(tar(&[
         ("a.tar.gz", &whole),
         ("b.tar.gz", &other[..other.len() - 1]),
@@ -168,11 +169,11 @@ fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
     let Search {
         bundles, failures, ..
     } = input.search().unwrap();
-    let damaged = Vec::from_iter(bundles.iter().map(|found| found.is_damaged));
+    let damaged: Vec<_> = bundles.iter().map(|found| found.is_damaged).collect();
     assert_eq!(damaged, [false, true]);
     assert!(matches!(input.read(&bundles[1]), Err(Error::CutOff)));
     assert_eq!(
-        Vec::from_iter(failures.iter().map(ToString::to_string)),
+        failures.iter().map(ToString::to_string).collect::<Vec<_>>(),
         [
             "-/b.tar.gz: it is damaged or cut off; copy it again",
             "-/c.tar.bz2: it is packed with bzip2; unpack it, and give the folder"
@@ -304,7 +305,11 @@ fn layers_of_any_kind_end_at_the_limit() {
 fn failures_beside_a(input: &Input) -> String {
     assert_eq!(read_one(input).unwrap()[PART], b"a");
     let failures = input.search().unwrap().failures;
-    Vec::from_iter(failures.iter().map(ToString::to_string)).join("\n")
+    failures
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[test]
@@ -334,7 +339,8 @@ fn a_zip_file_that_was_made_from_a_pipe_is_read() {
 
 #[test]
 fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archive() {
-    let (other, whole) = (bundle("b"), manifest("b"));
+    let other = bundle("b");
+    let whole = manifest("b");
     for (name, content, expected) in [
         ("b.tar.gz", &b""[..], "b.tar.gz: it is no folder and no tar"),
         ("b.tgz", &other[..1], "b.tgz: it is no folder and no tar"),
@@ -390,10 +396,8 @@ fn a_link_that_may_stand_for_another_nodes_bundle_is_reported() {
     let [folder, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
     fs::write(elsewhere.path().join("b"), bundle("b")).unwrap();
-    let (link, input) = (
-        folder.path().join("other"),
-        Input::open(folder.path()).unwrap(),
-    );
+    let link = folder.path().join("other");
+    let input = Input::open(folder.path()).unwrap();
     for (target, is_reported) in [
         (elsewhere.path().join("b"), true),
         (elsewhere.path().to_owned(), true),

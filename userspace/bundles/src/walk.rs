@@ -138,7 +138,8 @@ impl Walk<'_> {
     }
 
     fn on_disk(&mut self, place: &str, entry: &fs::DirEntry) -> Result<(), Error> {
-        let (path, metadata) = (entry.path(), entry.metadata()?);
+        let path = entry.path();
+        let metadata = entry.metadata()?;
         let is_outside = |target: PathBuf| {
             !target.starts_with(&self.root) && (target.is_file() || target.is_dir())
         };
@@ -205,9 +206,13 @@ impl Walk<'_> {
             let room = room.inside()?;
             self.stream(place, &mut self.budget.unxz(&mut stream)?, room)
         } else if head.starts_with(ZIP_MAGIC) {
-            let (mut room, mut bytes) = (room.inside()?, Vec::new());
+            let mut room = room.inside()?;
+            let mut bytes = Vec::new();
             let length = stream.take(room.memory + 1).read_to_end(&mut bytes)?;
-            room.memory = (room.memory.checked_sub(length as u64)).ok_or(Error::LargeZip)?;
+            room.memory = room
+                .memory
+                .checked_sub(length as u64)
+                .ok_or(Error::LargeZip)?;
             self.zip(place, Cursor::new(bytes), room)
         } else {
             let mut formats = UNSUPPORTED.iter();

@@ -28,16 +28,17 @@ pub fn commit(_: TokenStream) -> TokenStream {
     // Cargo watches included files. The program does not contain them.
     let watched =
         files_of_head(&root).map(|file| format!("const _: &[u8] = include_bytes!({file:?});"));
-    let code = format!("{{ {} {hash:?} }}", String::from_iter(watched));
+    let code = format!("{{ {} {hash:?} }}", watched.into_iter().collect::<String>());
     code.parse().unwrap_or_default()
 }
 
 fn short(hash: &str) -> Option<&str> {
     let short = hash.get(..DIGITS)?;
-    short
-        .bytes()
-        .all(|digit| digit.is_ascii_hexdigit())
-        .then_some(short)
+    if short.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        Some(short)
+    } else {
+        None
+    }
 }
 
 /// The files of git that change when another commit is checked out or made.

@@ -43,7 +43,7 @@ impl<T> DerefMut for List<T> {
 
 impl<T> FromIterator<T> for List<T> {
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
-        Self(Vec::from_iter(items))
+        Self(items.into_iter().collect::<Vec<_>>())
     }
 }
 
@@ -89,7 +89,7 @@ impl<T> First<T> {
     /// A list that keeps all of `items`, for writing.
     pub fn whole(items: impl IntoIterator<Item = T>) -> Self {
         Self {
-            kept: Vec::from_iter(items),
+            kept: items.into_iter().collect(),
             left_out: 0,
         }
     }
@@ -97,7 +97,7 @@ impl<T> First<T> {
 
 impl<T> Default for First<T> {
     fn default() -> Self {
-        Self::from_iter([])
+        [].into_iter().collect()
     }
 }
 
@@ -172,6 +172,9 @@ mod tests {
     fn a_long_list_is_written_whole_and_a_reader_keeps_its_start() {
         let json = serde_json::to_string(&First::whole(0..70)).unwrap();
         let read: First<u8> = serde_json::from_str(&json).unwrap();
-        assert_eq!((read.kept, read.left_out), (Vec::from_iter(0..50), 20));
+        assert_eq!(
+            (read.kept, read.left_out),
+            ((0..50).collect::<Vec<_>>(), 20)
+        );
     }
 }

@@ -162,6 +162,8 @@ impl Problem<String> {
 impl<T: fmt::Display> fmt::Display for Problem<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.found)?;
-        (self.advice.iter()).try_for_each(|advice| write!(f, "; to do: {advice}"))
+        self.advice
+            .iter()
+            .try_for_each(|advice| write!(f, "; to do: {advice}"))
     }
 }

@@ -55,7 +55,8 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
         }
     }
     Pins::new(bpffs, interface).remove_empty_directories();
-    let (mut found, mut failed) = (false, None);
+    let mut found = false;
+    let mut failed = None;
     for part in parts {
         match part {
             Ok(was_there) => found |= was_there,

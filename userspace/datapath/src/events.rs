@@ -35,9 +35,15 @@ impl Event {
         let rest = &mut event;
         let at_ns = u64::from_ne_bytes(take(rest)?);
         let mut word = || take(rest).map(u32::from_ne_bytes);
-        let (verdict, length, _interface, lost) = (word()?, word()?, word()?, word()?);
+        let verdict = word()?;
+        let length = word()?;
+        let _interface = word()?;
+        let lost = word()?;
         let mut half = || take(rest).map(u16::from_ne_bytes);
-        let (tpid, tci, captured, direction) = (half()?, half()?, half()?, half()?);
+        let tpid = half()?;
+        let tci = half()?;
+        let captured = half()?;
+        let direction = half()?;
         Some(Self {
             at_ns,
             direction: Direction::from_number(u8::try_from(direction).ok()?)?,

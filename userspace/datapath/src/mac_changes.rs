@@ -101,7 +101,8 @@ impl MacChanges {
     pub fn report_again(&mut self, change: &MacChange) -> Option<()> {
         let frame = Bytes::from(&*change.frame);
         let recognised = Recognised::in_frame(&frame);
-        let (address, vlan) = (recognised.sender(&frame)?.address, recognised.vlan(&frame));
+        let address = recognised.sender(&frame)?.address;
+        let vlan = recognised.vlan(&frame);
         let key = [&address[..], &vlan.to_ne_bytes()].concat();
         let key: [u8; size_of::<abi::AddressKey>()] = key.try_into().ok()?;
         let map = MapData::from_pin(&self.last_macs).and_then(Map::from_map_data);
@@ -184,7 +185,7 @@ pub(crate) fn reusable_maps(
         &[abi::MAC_CHANGES, abi::MAC_LOSSES]
     };
     let pins = Pins::new(bpffs, first);
-    let kept = Vec::from_iter(names.iter().map(|name| (*name, pins.map(name))));
+    let kept: Vec<_> = names.iter().map(|name| (*name, pins.map(name))).collect();
     let has_shape =
         |(name, pin): &(&'static str, PathBuf)| load::check_shape(object, name, pin).is_ok();
     if kept.iter().all(has_shape) {

@@ -93,7 +93,8 @@ impl NeighborSocket {
     }
 
     fn receive(&self) -> nix::Result<Option<(usize, bool, Vec<u8>)>> {
-        let (mut frame, mut control) = (vec![0; MAX_BYTES.into()], vec![0; 64]);
+        let mut frame = vec![0; MAX_BYTES.into()];
+        let mut control = vec![0; 64];
         let mut buffers = [IoSliceMut::new(&mut frame)];
         let socket = self.0.as_raw_fd();
         let message =
@@ -102,7 +103,8 @@ impl NeighborSocket {
             ControlMessageOwned::Unknown(data) => tag(&data.data_bytes),
             _ => None,
         });
-        let (length, address) = (message.bytes, message.address);
+        let length = message.bytes;
+        let address = message.address;
         frame.truncate(length);
         if let Some([high, low]) = tag.filter(|_| length >= 12) {
             frame.splice(12..12, [0x81, 0, high, low]);
@@ -116,5 +118,9 @@ impl NeighborSocket {
 fn tag(data: &[u8]) -> Option<[u8; 2]> {
     let status = u32::from_ne_bytes(*data.first_chunk()?);
     let tci = u16::from_ne_bytes(*data.get(16..)?.first_chunk()?);
-    (status & HAS_TAG != 0).then_some(tci.to_be_bytes())
+    if status & HAS_TAG != 0 {
+        Some(tci.to_be_bytes())
+    } else {
+        None
+    }
 }

@@ -78,7 +78,11 @@ fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     let index = link.interface_index?;
     let name = links::name_of(index)?;
     let runs = link.runs_on(index);
-    (runs != Some(false)).then_some((index, name, runs.is_some()))
+    if runs != Some(false) {
+        Some((index, name, runs.is_some()))
+    } else {
+        None
+    }
 }
 
 /// An interface's pins in the ABI versions that `is_wanted` accepts, whatever their directories are called. If no

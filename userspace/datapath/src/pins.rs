@@ -329,10 +329,8 @@ mod tests {
     #[test]
     fn directories_go_as_far_as_they_are_empty() {
         let bpffs = tempfile::tempdir().unwrap();
-        let (one, two) = (
-            Pins::new(bpffs.path(), "one"),
-            Pins::new(bpffs.path(), "two"),
-        );
+        let one = Pins::new(bpffs.path(), "one");
+        let two = Pins::new(bpffs.path(), "two");
         fs::create_dir_all(one.directory()).unwrap();
         fs::create_dir_all(two.directory()).unwrap();
         one.remove_empty_directories();

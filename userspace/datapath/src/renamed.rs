@@ -108,7 +108,8 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
 }
 
 fn put(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
-    let (from, directory) = (from.directory(), to.directory());
+    let from = from.directory();
+    let directory = to.directory();
     let lives = || links::ingress(to).is_some_and(|link| link.interface_index.is_some());
     if from.exists() && directory.exists() && !lives() {
         to.remove_all()?;

@@ -151,7 +151,7 @@ fn authorities(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
         let prefix = before.rsplit('\n').next().filter(|text| !text.contains('#'))?;
         let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
         let lines = base64.lines().filter(|line| !line.contains(':'));
-        let der = STANDARD.decode(String::from_iter(lines.flat_map(str::split_whitespace))).ok()?;
+        let der = STANDARD.decode(lines.flat_map(str::split_whitespace).collect::<String>()).ok()?;
         if base64.contains(':') {
             warn("certificate-authority has a header line after a BEGIN CERTIFICATE: remove that line");
         }

@@ -175,7 +175,8 @@ fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
         AuthError::AuthExecStart(io::Error::new(error.kind(), text))
     })?;
     if !output.status.success() {
-        let (cmd, out) = (String::new(), Box::new(output));
+        let cmd = String::new();
+        let out = Box::new(output);
         return Err(AuthError::AuthExecRun { cmd, out });
     }
     let credential = serde_saphyr::from_slice::<ExecCredential>(&output.stdout);

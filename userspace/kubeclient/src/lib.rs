@@ -80,7 +80,9 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         && proxy.gets_requests(&config.cluster_url)
     {
         let header = proxy.authorization();
-        (config.headers).extend(header.map(|value| (PROXY_AUTHORIZATION, value)));
+        config
+            .headers
+            .extend(header.map(|value| (PROXY_AUTHORIZATION, value)));
     }
     let connector = Arc::new(Connector {
         proxy,
@@ -93,7 +95,8 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
     let connector = tower::service_fn(move |server| Arc::clone(&connector).connect(server));
     let http = HttpClient::builder(TokioExecutor::new()).build::<_, Body>(connector);
     let http = tower::service_fn(move |mut request: Request<Body>| {
-        let (http, plugin) = (http.clone(), Arc::clone(&plugin));
+        let http = http.clone();
+        let plugin = Arc::clone(&plugin);
         async move {
             if let Some(plugin) = &*plugin
                 && let Some(header) = plugin.authorization().await?

@@ -27,7 +27,8 @@ impl Proxy {
             _ => return Err(unsupported()),
         };
         let authority = url.authority().ok_or_else(unsupported)?;
-        let (host, port) = (authority.host(), authority.port_u16().unwrap_or(port));
+        let host = authority.host();
+        let port = authority.port_u16().unwrap_or(port);
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));

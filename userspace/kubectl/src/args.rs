@@ -201,8 +201,10 @@ impl Selection {
     /// no selection. A pause brings the fan-out back, so it must not hit all nodes by accident.
     pub(crate) fn check_pause(&self, all_nodes: bool) -> Result<(), &'static str> {
         // An empty selector, as from an unset variable, matches every node.
-        let has_selector =
-            (self.node_selector.as_ref()).is_some_and(|labels| !labels.trim().is_empty());
+        let has_selector = self
+            .node_selector
+            .as_ref()
+            .is_some_and(|labels| !labels.trim().is_empty());
         match (all_nodes, has_selector || !self.nodes.is_empty()) {
             (false, false) => {
                 Err("name the nodes to pause with --node or --node-selector, or give --all-nodes")

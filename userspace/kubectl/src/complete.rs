@@ -39,9 +39,11 @@ pub(crate) async fn run(words: &[String]) {
         (Some(flag), _) => Some((flag, word)),
         (None, Some((flag, Some(value)))) => Some((flag, value)),
         _ if word.starts_with('-') => None,
-        _ => {
-            (line.command.get_positionals().nth(line.positionals)).map(|argument| (argument, word))
-        }
+        _ => line
+            .command
+            .get_positionals()
+            .nth(line.positionals)
+            .map(|argument| (argument, word)),
     };
     let (candidates, start) = match valued {
         Some((argument, start)) => {
@@ -57,11 +59,10 @@ pub(crate) async fn run(words: &[String]) {
     } else {
         NO_FILES
     };
-    let mut lines = Vec::from_iter(
-        candidates
-            .into_iter()
-            .filter(|text| text.starts_with(start)),
-    );
+    let mut lines: Vec<_> = candidates
+        .into_iter()
+        .filter(|text| text.starts_with(start))
+        .collect();
     lines.push(format!(":{directive}\n"));
     // The shell may have given up.
     let _ = io::stdout().write_all(lines.join("\n").as_bytes());
@@ -99,9 +100,21 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
     let file = || kubeconfig::read(&args.access).ok();
     let api = || Api::new(&args.access, TIMEOUT).ok();
     let names: Vec<String> = match argument.get_id().as_str() {
-        "context" => Vec::from_iter(file()?.contexts.into_iter().map(|named| named.name)),
-        "cluster" => Vec::from_iter(file()?.clusters.into_iter().map(|named| named.name)),
-        "user" => Vec::from_iter(file()?.auth_infos.into_iter().map(|named| named.name)),
+        "context" => file()?
+            .contexts
+            .into_iter()
+            .map(|named| named.name)
+            .collect::<Vec<_>>(),
+        "cluster" => file()?
+            .clusters
+            .into_iter()
+            .map(|named| named.name)
+            .collect::<Vec<_>>(),
+        "user" => file()?
+            .auth_infos
+            .into_iter()
+            .map(|named| named.name)
+            .collect::<Vec<_>>(),
         "nodes" => list(&api()?, NODES).await?,
         "namespace" | "agent_namespace" => list(&api()?, "/api/v1/namespaces").await?,
         "pod" => {
@@ -113,11 +126,16 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
             let pods = list(&api, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
             let prefix = typed.map(|namespace| format!("{namespace}/"));
             let prefix = prefix.unwrap_or_default();
-            Vec::from_iter(pods.iter().map(|pod| format!("{prefix}{pod}")))
+            pods.iter()
+                .map(|pod| format!("{prefix}{pod}"))
+                .collect::<Vec<_>>()
         }
         _ => {
             let values = argument.get_possible_values();
-            Vec::from_iter(values.iter().map(|value| value.get_name().to_owned()))
+            values
+                .iter()
+                .map(|value| value.get_name().to_owned())
+                .collect::<Vec<_>>()
         }
     };
     Some(

@@ -32,7 +32,9 @@ pub fn run() -> ExitCode {
 #[must_use]
 pub fn run_of(commit: Option<&str>) -> ExitCode {
     let words = std::env::args_os().skip(1);
-    let words = Vec::from_iter(words.map(|word| word.to_string_lossy().into_owned()));
+    let words: Vec<_> = words
+        .map(|word| word.to_string_lossy().into_owned())
+        .collect();
     let command = async {
         match words.split_first() {
             Some((first, words)) if first == complete::WORD => {
@@ -60,7 +62,7 @@ pub fn run_of(commit: Option<&str>) -> ExitCode {
 fn parse(commit: Option<&str>, words: &[String]) -> args::Args {
     let mut root = args::Args::command().version(commands::version::short(commit));
     root.build();
-    let mut arguments = Vec::from_iter(std::env::args_os());
+    let mut arguments: Vec<_> = std::env::args_os().collect();
     // clap drops the values that a repeatable flag has before the subcommand if it also has some after it.
     let line = line::Line::read(&root, words);
     if let Some(index) = line.command_index

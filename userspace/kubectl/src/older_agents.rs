@@ -11,7 +11,9 @@ use neighsteer_contract::{
 /// The problems in the text that `neighsteer status` of release 0.1.0 or before has printed with this exit code.
 pub(crate) fn problems_in_text(status: &Status, text: &str, exit_code: u8) -> First<Problem> {
     let lines = text.lines();
-    let mut found = Vec::from_iter(lines.filter_map(|line| line.strip_prefix("problem: ")));
+    let mut found: Vec<_> = lines
+        .filter_map(|line| line.strip_prefix("problem: "))
+        .collect();
     if found.is_empty() && exit_code != 0 {
         found.push("`neighsteer status` fails on this node, and its text is not understood");
     }

@@ -21,7 +21,10 @@ pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide
     let first = names
         .by_ref()
         .take(if is_wide { usize::MAX } else { NAMES });
-    let first = Vec::from_iter(first.map(|name| name.to_string())).join(", ");
+    let first = first
+        .map(|name| name.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
     match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),

@@ -54,7 +54,8 @@ impl Tci {
     /// The matches with which a flow lasts.
     pub(crate) fn of(flow: &Flow) -> Vec<Self> {
         if is_pcp_flow(flow) {
-            let (value, mask) = (PCP, PCP);
+            let value = PCP;
+            let mask = PCP;
             return vec![Self { value, mask }];
         }
         Self::halves(flow.matches.dl_vlan)
@@ -100,7 +101,11 @@ pub(crate) fn merge(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledF
     let mut merged: Vec<InstalledFlow> = Vec::new();
     let mut positions = HashMap::new();
     for installed in dump {
-        let key = (installed.flow.cookie.is_own()).then(|| installed.flow.clone());
+        let key = installed
+            .flow
+            .cookie
+            .is_own()
+            .then(|| installed.flow.clone());
         let first = match key.map(|flow| positions.entry(flow)) {
             Some(Entry::Occupied(position)) => merged.get_mut::<usize>(*position.get()),
             Some(Entry::Vacant(position)) => {

@@ -61,7 +61,11 @@ impl LearnReply {
             cookie,
             hard_timeout,
         };
-        (learn.to_string() == text).then_some(learn)
+        if learn.to_string() == text {
+            Some(learn)
+        } else {
+            None
+        }
     }
 }
 

@@ -40,7 +40,11 @@ impl Lease {
             cookie,
             hard_timeout,
         };
-        (lease.to_string() == text).then_some(lease)
+        if lease.to_string() == text {
+            Some(lease)
+        } else {
+            None
+        }
     }
 }
 

@@ -212,7 +212,7 @@ impl Switch {
             Action::MeteredController { meter, .. } => Some(*meter),
             _ => None,
         });
-        for meter in BTreeSet::from_iter(meters) {
+        for meter in meters.into_iter().collect::<BTreeSet<_>>() {
             // A flow binds to its meter when it is added, so the meter comes first. Adding it fails
             // if it exists or the datapath has no meters; the flows work in both cases.
             session.send(Request::AddMeter(meter, PACKET_IN_RATE))?;

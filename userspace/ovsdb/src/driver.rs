@@ -39,7 +39,8 @@ struct Unused;
 impl Driver {
     /// Connects, serves the handles, and reconnects after failures, until every handle is dropped.
     pub async fn run(mut self) {
-        let (options, shared) = (&*self.options, &*self.shared);
+        let options = &*self.options;
+        let shared = &*self.shared;
         let transactions = &mut self.transactions;
         let mut replica = Replica::default();
         let mut cause = None;

@@ -35,12 +35,11 @@ fn main() -> ExitCode {
 
 /// The command that starts xtask, or everything that is missing.
 fn command() -> Result<Command, Vec<String>> {
-    let words = Vec::from_iter(
-        env::args_os()
-            .skip(1)
-            .map(|word| word.display().to_string()),
-    );
-    let needs = Needs::of(&Vec::from_iter(words.iter().map(String::as_str)));
+    let words: Vec<_> = env::args_os()
+        .skip(1)
+        .map(|word| word.display().to_string())
+        .collect();
+    let needs = Needs::of(&words.iter().map(String::as_str).collect::<Vec<_>>());
     let typed = format!("cargo xtask {}", words.join(" "));
     if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
         return Err(vec![format!(

@@ -38,7 +38,10 @@ const LOCAL_OPTIONS: [&str; 5] = [
 
 impl Needs {
     pub(crate) fn of(arguments: &[&str]) -> Self {
-        let words = Vec::from_iter(arguments.iter().flat_map(|word| word.splitn(2, '=')));
+        let words: Vec<_> = arguments
+            .iter()
+            .flat_map(|word| word.splitn(2, '='))
+            .collect();
         let has = |options: &[&str]| words.iter().any(|word| options.contains(word));
         let wants_help = has(&["--help", "-h"]);
         let (root, debian) = match words.as_slice() {
@@ -103,7 +106,7 @@ mod tests {
             ("lint fmt", Root::Unused, Debian::Unused),
             ("", Root::Unused, Debian::Unused),
         ] {
-            let words = Vec::from_iter(line.split_whitespace());
+            let words: Vec<_> = line.split_whitespace().collect();
             assert_eq!(Needs::of(&words), Needs { root, debian }, "{line}");
         }
     }

@@ -23,7 +23,8 @@ const TRAITS: [&str; 12] = [
 
 /// The public paths and their traits that the former JSON of a crate has, and the present one lacks.
 pub(super) fn lost(former: &str, present: &str) -> anyhow::Result<Vec<String>> {
-    let (former, present) = (exports(former)?, exports(present)?);
+    let former = exports(former)?;
+    let present = exports(present)?;
     Ok(former.difference(&present).cloned().collect())
 }
 
@@ -118,14 +119,16 @@ mod tests {
         };
         let import = |name: &str, id: u8, is_glob: bool| json!({"use": {"name": name, "id": id, "is_glob": is_glob}});
         let display = json!({"impl": {"trait": {"path": "fmt::Display"}}});
-        let index = serde_json::Map::from_iter([
+        let index: serde_json::Map<_, _> = [
             item(0, "agent", "public", json!({"module": {"items": root}})),
             item(1, "Mac", "public", json!({"struct": {"impls": impls}})),
             item(2, "", "default", display),
             item(3, "", "public", import("mirror", 99, false)),
             item(4, "released", "crate", json!({"module": {"items": [1, 3]}})),
             item(5, "", "public", import("released", 4, true)),
-        ]);
+        ]
+        .into_iter()
+        .collect();
         json!({"root": 0, "index": index}).to_string()
     }
 

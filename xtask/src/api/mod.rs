@@ -41,7 +41,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let program = tools::cargo_semver_checks(workspace)?;
     let baseline = baseline(workspace)?;
     let current = document(workspace, &workspace.root, workspace.cargo(), "current")?;
-    let mut released = Vec::from_iter(files::list(&baseline));
+    let mut released: Vec<_> = files::list(&baseline).collect();
     ensure!(!released.is_empty(), "{} is empty", baseline.display());
     released.sort();
     let mut broken = Vec::new();
@@ -66,7 +66,8 @@ fn is_compatible(program: &Path, name: &str, former: &Path, now: &Path) -> anyho
         eprintln!("the crate {name} is gone");
         return Ok(false);
     }
-    let (former_text, text) = (files::read(former)?, files::read(now)?);
+    let former_text = files::read(former)?;
+    let text = files::read(now)?;
     if former_text == text {
         return Ok(true);
     }

@@ -82,14 +82,15 @@ pub(crate) fn cargo(
     let linker = names.join("bpf-linker");
     files::write_program(&linker, LINK)?;
     let mut flags = FLAGS.map(OsString::from).to_vec();
-    flags.push(OsString::from_iter([
-        "-Clinker=".as_ref(),
-        linker.as_os_str(),
-    ]));
+    flags.push(
+        ["-Clinker=".as_ref(), linker.as_os_str()]
+            .into_iter()
+            .collect::<OsString>(),
+    );
     for (name, folder) in sources_by_name(workspace, toolchain)? {
         let remap = OsStr::new("--remap-path-prefix=");
         let parts = [remap, folder.as_os_str(), "=".as_ref(), &name];
-        flags.push(OsString::from_iter(parts));
+        flags.push(parts.into_iter().collect::<OsString>());
         link(&folder, &names.join(name))?;
     }
     cargo
@@ -138,7 +139,8 @@ fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
         )
     };
     // The symbol of a function that is not inlined has a hash of the clone's path.
-    let (mangled, plain) = (symbols("--no-demangle")?, symbols("--demangle")?);
+    let mangled = symbols("--no-demangle")?;
+    let plain = symbols("--demangle")?;
     for (mangled, plain) in mangled.lines().zip(plain.lines()) {
         if let Some((_, name)) = plain.rsplit_once("::") {
             objcopy.arg(format!("--redefine-sym={mangled}={name}"));
@@ -157,7 +159,8 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     let linker = tools::BPF_LINKER;
     // aya's bindings are those of the architecture that compiles.
     let machine = env::consts::ARCH;
-    let (rustc, llvm) = (rustc.trim(), llvm.trim());
+    let rustc = rustc.trim();
+    let llvm = llvm.trim();
     Ok(format!(
         "{rustc}, LLVM {llvm}, bpf-linker {linker}, on {machine}"
     ))

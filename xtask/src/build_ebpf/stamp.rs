@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn files_that_changed_or_went_other_flags_and_no_stamp_are_reported() {
         let root = std::env::temp_dir().join(format!("xtask-stamp-{}", std::process::id()));
-        let (stamp, sources) = (root.join("STAMP"), ["a.rs", "b.rs", "c.rs"]);
+        let stamp = root.join("STAMP");
+        let sources = ["a.rs", "b.rs", "c.rs"];
         let sources = sources.map(|name| root.join(name));
         for source in &sources {
             files::write(source, "as it was").unwrap();

@@ -51,7 +51,7 @@ fn with_version(text: &str, version: &str) -> String {
     let parts = text
         .split(RPM_SUFFIX)
         .map(|part| replace_after_prefixes(part, version));
-    Vec::from_iter(parts).join(RPM_SUFFIX)
+    parts.into_iter().collect::<Vec<_>>().join(RPM_SUFFIX)
 }
 
 fn replace_after_prefixes(text: &str, version: &str) -> String {
@@ -64,7 +64,7 @@ fn replace_after_prefixes(text: &str, version: &str) -> String {
                 part.to_owned()
             }
         });
-        Vec::from_iter(parts).join(prefix)
+        parts.into_iter().collect::<Vec<_>>().join(prefix)
     })
 }
 

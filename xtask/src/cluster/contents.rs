@@ -59,7 +59,8 @@ pub(super) fn write_images(
     folder: &Path,
 ) -> anyhow::Result<()> {
     let step = progress::step("making the images");
-    let (images, scratch) = (folder.join("images"), folder.join("image"));
+    let images = folder.join("images");
+    let scratch = folder.join("image");
     files::remove(&images)?;
     files::make_folder(&images)?;
     let archive = images.join("agent.tar");

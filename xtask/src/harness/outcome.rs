@@ -26,7 +26,9 @@ impl AddAssign for Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (passed, failed, skipped) = (self.passed, self.failed, self.skipped);
+        let passed = self.passed;
+        let failed = self.failed;
+        let skipped = self.skipped;
         write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
@@ -71,7 +73,11 @@ impl Reader {
             self.counted = true;
             self.skipped += 1;
         }
-        (skipped || line.starts_with(TABLE)).then_some(line)
+        if skipped || line.starts_with(TABLE) {
+            Some(line)
+        } else {
+            None
+        }
     }
 
     /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.

@@ -75,8 +75,13 @@ impl Run {
         let taken = self
             .selection
             .extract_if(.., |flag| binaries.contains(&flag.as_str()));
-        let (tier, selection): (_, Vec<_>) = (self.tier, taken.collect());
-        (!selection.is_empty()).then_some(Self { tier, selection })
+        let tier = self.tier;
+        let selection: Vec<_> = taken.collect();
+        if !selection.is_empty() {
+            Some(Self { tier, selection })
+        } else {
+            None
+        }
     }
 }
 

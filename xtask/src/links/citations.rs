@@ -49,7 +49,7 @@ mod tests {
             https://other.example/docs/i.md their-docs/j.md docs/ docs/folder"#
         );
         assert_eq!(
-            Vec::from_iter(find(&text)),
+            find(&text).collect::<Vec<_>>(),
             [
                 "docs/a.md",
                 "docs/b/c.yaml",

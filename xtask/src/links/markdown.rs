@@ -18,14 +18,16 @@ pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
 
 /// The anchors that GitHub gives the page's headings. A repeated heading gets a number.
 pub(super) fn anchors(text: &str) -> BTreeSet<String> {
-    let (mut anchors, mut words) = (BTreeSet::new(), String::new());
+    let mut anchors = BTreeSet::new();
+    let mut words = String::new();
     for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
         match event {
             Event::Start(Tag::Heading { .. }) => words.clear(),
             Event::Text(part) | Event::Code(part) => words.push_str(&part),
             Event::End(TagEnd::Heading(_)) => {
                 let first = anchor(&words);
-                let (mut candidate, mut repeats) = (first.clone(), 0);
+                let mut candidate = first.clone();
+                let mut repeats = 0;
                 while !anchors.insert(candidate) {
                     repeats += 1;
                     candidate = format!("{first}-{repeats}");
@@ -52,7 +54,7 @@ mod tests {
     fn headings_get_the_anchors_that_github_gives_them() {
         let page = "# OVN's `own` gate, 0.1\n```\n# code\n```\n## Limits\ntext\n## Limits\n";
         assert_eq!(
-            Vec::from_iter(anchors(page)),
+            anchors(page).into_iter().collect::<Vec<_>>(),
             ["limits", "limits-1", "ovns-own-gate-01"]
         );
     }
@@ -60,6 +62,6 @@ mod tests {
     #[test]
     fn links_in_tables_count_and_links_in_code_or_to_other_sites_do_not() {
         let page = "| a |\n| - |\n| [b](c.md#d) |\n\n`[e](f.md)` [g](https://h.example/i.md)";
-        assert_eq!(Vec::from_iter(relative_links(page)), ["c.md#d"]);
+        assert_eq!(relative_links(page).collect::<Vec<_>>(), ["c.md#d"]);
     }
 }

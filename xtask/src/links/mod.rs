@@ -73,7 +73,11 @@ fn resolve(folder: &Path, link: &str) -> Result<(), &'static str> {
     }
     let text = std::fs::read_to_string(target).map_err(|_| "cannot read the file")?;
     let has_anchor = markdown::anchors(&text).contains(anchor);
-    has_anchor.then_some(()).ok_or("no such heading")
+    if has_anchor {
+        Ok(())
+    } else {
+        Err("no such heading")
+    }
 }
 
 fn is_markdown(path: &Path) -> bool {

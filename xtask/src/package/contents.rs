@@ -59,9 +59,10 @@ pub(super) fn documents(
     root: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
-    let (clone, docs) = (&workspace.root, root.join(DOCS));
+    let clone = &workspace.root;
+    let docs = root.join(DOCS);
     pages::copy(clone, &docs)?;
-    let components = Vec::from_iter(crates.iter().map(sbom::component));
+    let components: Vec<_> = crates.iter().map(sbom::component).collect();
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
     let mut copyright = files::read(&clone.join("LICENSE"))?;
     for name in ["LICENSE-MIT", "LICENSE-GPL-2.0"] {

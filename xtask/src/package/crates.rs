@@ -15,7 +15,9 @@ use crate::{
 pub(super) fn of_agent(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
     let own = linked(workspace, "", "neighsteer", None)?;
     let ebpf = linked(workspace, "ebpf", "neighsteer-ebpf", None)?;
-    let unique: BTreeMap<_, _> = (own.into_iter().chain(ebpf))
+    let unique: BTreeMap<_, _> = own
+        .into_iter()
+        .chain(ebpf)
         .map(|package| ((package.name.clone(), package.version.clone()), package))
         .collect();
     Ok(unique.into_values().collect())
@@ -35,7 +37,8 @@ fn linked(
     package: &str,
     target: Option<&str>,
 ) -> anyhow::Result<Vec<Package>> {
-    let (mut tree, manifest) = (workspace.cargo(), workspace.manifest(folder));
+    let mut tree = workspace.cargo();
+    let manifest = workspace.manifest(folder);
     tree.args(["tree", "--locked", "--package", package])
         .args(["--edges=normal,no-proc-macro", "--prefix=none"])
         .args(target.map(|target| format!("--target={target}")))
@@ -69,8 +72,9 @@ pub(crate) fn hide_source_folders(
     cargo: &mut Command,
 ) -> anyhow::Result<()> {
     let folders = source_folders(workspace)?.into_iter();
-    let flags =
-        Vec::from_iter(folders.map(|folder| format!("--remap-path-prefix={folder}=crates")));
+    let flags: Vec<_> = folders
+        .map(|folder| format!("--remap-path-prefix={folder}=crates"))
+        .collect();
     // A JSON array of strings is also a TOML array.
     let flags = serde_json::to_string(&flags)?;
     cargo.args(["--config", &format!("build.rustflags={flags}")]);

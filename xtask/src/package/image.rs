@@ -44,7 +44,7 @@ pub(super) fn write(
         &notices,
         files::read(&notices)? + &host_files::licences(&libraries)?,
     )?;
-    let mut components = Vec::from_iter(crates.iter().map(sbom::component));
+    let mut components: Vec<_> = crates.iter().map(sbom::component).collect();
     components.extend(host_files::components(&libraries)?);
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
     check_sbom(&root)?;
@@ -69,7 +69,8 @@ pub(crate) fn write_bare(
     folder: &Path,
     to: &Path,
 ) -> anyhow::Result<()> {
-    let (agent, root) = (Agent::read(binary.to_owned())?, folder.join("root"));
+    let agent = Agent::read(binary.to_owned())?;
+    let root = folder.join("root");
     files::remove(folder)?;
     files::copy_stripped(&agent.strip(), binary, &root.join(PROGRAM))?;
     add_libraries(&agent, &root)?;
@@ -84,7 +85,8 @@ pub(crate) fn archive(
     entrypoint: &[&str],
     to: &Path,
 ) -> anyhow::Result<()> {
-    let (root, layout) = (folder.join("root"), folder.join("layout"));
+    let root = folder.join("root");
+    let layout = folder.join("layout");
     let blobs = layout.join("blobs/sha256");
     files::make_folder(&blobs)?;
     let tar = folder.join("layer.tar");
@@ -232,7 +234,8 @@ mod tests {
     #[test]
     fn dockers_manifest_names_the_tag_and_files_of_the_archive() {
         let folder = tempfile::tempdir().unwrap();
-        let (folder, name) = (folder.path(), "neighsteer:1.2.3");
+        let folder = folder.path();
+        let name = "neighsteer:1.2.3";
         files::write(&folder.join("root/file"), "content").unwrap();
         let tar = folder.join("image.tar");
         archive(folder, name, "arm64", &[ENTRYPOINT], &tar).unwrap();

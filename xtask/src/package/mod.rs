@@ -83,7 +83,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
     if let (Some(release), [deb, rpm, image]) = (args.install, made.as_slice()) {
         let lab = own.with_file_name("neighsteer-lab");
-        let (root, former) = (root(workspace, &agent), args.former.as_deref());
+        let root = root(workspace, &agent);
+        let former = args.former.as_deref();
         install::run(workspace, release, &root, [deb, rpm, image], former, &lab)?;
     }
     Ok(ExitCode::SUCCESS)
@@ -117,7 +118,8 @@ pub(crate) fn pack(
     formats: &[Format],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
-    let (folder, root) = (workspace.target.join("package"), root(workspace, agent));
+    let folder = workspace.target.join("package");
+    let root = root(workspace, agent);
     let crates = crates::of_agent(workspace)?;
     if formats != [Format::Image] {
         files::remove(&root)?;

@@ -58,7 +58,7 @@ pub(super) fn expression(crates: &[Package]) -> String {
             }
         })
         .collect();
-    Vec::from_iter(terms).join(" AND ")
+    terms.into_iter().collect::<Vec<_>>().join(" AND ")
 }
 
 /// A licence text under the name of what it covers.

@@ -18,7 +18,8 @@ fn copy_folder(from: &Path, to: &Path, to_top: &str) -> anyhow::Result<()> {
         if entry.is_dir() {
             copy_folder(&entry, &copy, &format!("../{to_top}"))?;
         } else if entry.extension().is_some_and(|extension| extension == "md") {
-            let (outside, url) = (format!("]({to_top}"), format!("]({REPOSITORY}"));
+            let outside = format!("]({to_top}");
+            let url = format!("]({REPOSITORY}");
             files::write(&copy, files::read(&entry)?.replace(&outside, &url))?;
         } else {
             files::write(&copy, files::read_bytes(&entry)?)?;

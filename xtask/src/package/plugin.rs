@@ -53,7 +53,9 @@ impl Platform {
 
     /// The platform's entry in the krew manifest.
     fn entry(self, sha256: &str) -> String {
-        let (Self { os, arch }, archive, [program, _]) = (self, self.archive(), self.programs());
+        let Self { os, arch } = self;
+        let archive = self.archive();
+        let [program, _] = self.programs();
         format!(
             "    - selector:
         matchLabels: {{ os: {os}, arch: {arch} }}
@@ -85,16 +87,20 @@ pub(crate) fn write(
         platforms.push((platform, Some(target), prebuilt));
     }
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
-    let (_, template) = (template.split_once('\n')).context("the krew manifest is empty")?;
+    let (_, template) = template
+        .split_once('\n')
+        .context("the krew manifest is empty")?;
     let mut manifest = template.replace("@VERSION@", VERSION);
-    let (folder, mut made) = (workspace.target.join("package"), Vec::new());
+    let folder = workspace.target.join("package");
+    let mut made = Vec::new();
     for (platform, target, prebuilt) in platforms {
         let built = prebuilt.map_or_else(|| build(workspace, profile, target), Ok)?;
         // This machine's `strip` knows only its own programs.
         let content = folder.join("plugin");
         files::remove(&content)?;
         for name in platform.programs() {
-            let (from, to) = (built.join(&name), content.join(&name));
+            let from = built.join(&name);
+            let to = content.join(&name);
             match target {
                 None => files::copy_stripped("strip", &from, &to)?,
                 Some(_) => files::write_program(&to, files::read_bytes(&from)?)?,

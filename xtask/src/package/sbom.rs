@@ -10,13 +10,15 @@ pub(super) const PATH: &str = "usr/share/doc/neighsteer/sbom.cdx.json";
 /// The component of a crate.
 pub(super) fn component(package: &Package) -> Value {
     let Package { name, version, .. } = package;
-    let licence = (package.spdx_licence()).map(|text| json!({ "expression": text }));
+    let licence = package
+        .spdx_licence()
+        .map(|text| json!({ "expression": text }));
     json!({
         "type": "library",
         "name": name,
         "version": version,
         "purl": format!("pkg:cargo/{name}@{version}"),
-        "licenses": Vec::from_iter(licence),
+        "licenses": licence.into_iter().collect::<Vec<_>>(),
     })
 }
 

@@ -111,7 +111,11 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
 pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
     let mut all = Kernel::value_variants().iter();
     let are_there = all.all(|&kernel| kept(workspace, kernel).is_there());
-    (!are_there).then_some("kernels for virtual machines")
+    if !are_there {
+        Some("kernels for virtual machines")
+    } else {
+        None
+    }
 }
 
 fn kept(workspace: &Workspace, kernel: Kernel) -> Kept {
@@ -171,7 +175,8 @@ fn payload(image: &[u8]) -> Option<&[u8]> {
 fn keep_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
     let to = tree.join("lib/modules").join(release);
     for kept in KEPT {
-        let (from, to) = (from.join("kernel").join(kept), to.join("kernel").join(kept));
+        let from = from.join("kernel").join(kept);
+        let to = to.join("kernel").join(kept);
         // Kernels differ in what is a module.
         if from.is_dir() {
             files::rename(&from, &to)?;

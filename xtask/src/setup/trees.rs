@@ -220,7 +220,11 @@ impl Tree {
 
     /// Its description, if it is missing.
     pub(super) fn missing(&self, workspace: &Workspace) -> Option<&'static str> {
-        (!self.kept(workspace).is_there()).then_some(self.what)
+        if !self.kept(workspace).is_there() {
+            Some(self.what)
+        } else {
+            None
+        }
     }
 
     fn kept(&self, workspace: &Workspace) -> Kept {

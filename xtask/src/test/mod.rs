@@ -128,8 +128,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let machines = machines.transpose()?;
     let mut rows = Vec::new();
     let mut runs = tiers::plan(&workspace.targets, &tiers);
-    let [waiting, timed] = [&tiers::WAITING[..], &tiers::TIMED]
-        .map(|binaries| Vec::from_iter(runs.iter_mut().filter_map(|run| run.take(binaries))));
+    let [waiting, timed] = [&tiers::WAITING[..], &tiers::TIMED].map(|binaries| {
+        runs.iter_mut()
+            .filter_map(|run| run.take(binaries))
+            .collect::<Vec<_>>()
+    });
     // Without a selection cargo would run all tests.
     runs.retain(|run| !run.selection.is_empty());
     // Many tests mostly wait: the virtual machines have the processors meanwhile.

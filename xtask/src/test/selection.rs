@@ -15,7 +15,8 @@ impl Selection {
     /// `missing` names the privileges that this process lacks. It narrows only the default: the launcher refuses
     /// chosen tiers that cannot run.
     pub(super) fn new(chosen: &[Tier], is_all: bool, missing: Option<&str>) -> Self {
-        let (mut tiers, mut left_out) = (Tier::value_variants().to_vec(), Vec::new());
+        let mut tiers = Tier::value_variants().to_vec();
+        let mut left_out = Vec::new();
         if !chosen.is_empty() {
             tiers.retain(|tier| chosen.contains(tier));
         } else if !is_all {

@@ -105,7 +105,7 @@ impl Job {
     fn command(&self, share: &Path) -> String {
         let program = share.join(&self.program).display().to_string();
         let words = [&program].into_iter().chain(&self.arguments);
-        Vec::from_iter(words.map(|word| quoted(word))).join(" ")
+        words.map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -149,9 +149,10 @@ impl Machine {
         let copies = trees
             .iter()
             .map(|tree| (*tree, workspace.target.join("trees").join(tree)));
-        let copies = Vec::from_iter(copies.chain([("share", share)]));
+        let copies: Vec<_> = copies.chain([("share", share)]).collect();
         let folder = folder.join(&name);
-        let (archive, log) = (folder.join("initramfs.cpio"), folder.join("log"));
+        let archive = folder.join("initramfs.cpio");
+        let log = folder.join("log");
         initramfs::write(
             &archive,
             &folder.join("initramfs"),
@@ -168,7 +169,8 @@ impl Machine {
 
     /// Runs the machine to its end, and says so; each line says which machine's it is.
     pub(super) fn run(mut self) -> anyhow::Result<Counts> {
-        let (name, started) = (self.name, Instant::now());
+        let name = self.name;
+        let started = Instant::now();
         let mut results = Results::default();
         let status = exec::each_line(&mut self.qemu, |line| {
             if let Some(shown) = results.read(line) {

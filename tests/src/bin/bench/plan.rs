@@ -63,11 +63,10 @@ impl Plan {
             loads: vec![60],
             // With 500, OVN 26.03 would send about 800 probes a second at this speedup. `hosts` covers that size.
             rows: vec![60],
-            nodes: Vec::from_iter(
-                nodes
-                    .iter()
-                    .map(|&(followers, nodes)| (ovn, followers, nodes)),
-            ),
+            nodes: nodes
+                .iter()
+                .map(|&(followers, nodes)| (ovn, followers, nodes))
+                .collect(),
             zone: 500,
             rest: vec![(50, 0), (MAX_UDNS, 0), (50, SERVICES)],
             rest_window: Duration::from_mins(1),
@@ -113,12 +112,15 @@ impl Plan {
             rest,
             gateway: networks.clone(),
             loads: if quick {
-                Vec::from_iter(networks.last().copied())
+                networks.last().copied().into_iter().collect::<Vec<_>>()
             } else {
                 networks.clone()
             },
             rows: networks.clone(),
-            nodes: Vec::from_iter(networks.iter().map(|udns| (ovn, *udns, (*udns).min(200)))),
+            nodes: networks
+                .iter()
+                .map(|udns| (ovn, *udns, (*udns).min(200)))
+                .collect(),
             networks,
             step_timeout: Duration::from_mins(30),
             run_timeout,

@@ -287,7 +287,8 @@ impl Mirror {
 
     /// Queues what would age before the next scan.
     fn scan(&mut self) {
-        let (next, now) = (self.scan_interval(), Instant::now());
+        let next = self.scan_interval();
+        let now = Instant::now();
         for (ip, known) in &mut self.neighbours {
             let ages = known.written.is_some_and(|at| at + self.age < now + next);
             if ages && !std::mem::replace(&mut known.is_queued, true) {

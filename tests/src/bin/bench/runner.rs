@@ -70,7 +70,8 @@ pub(crate) fn run(
             earlier: BTreeMap::new(),
         },
     };
-    let (mut progress, start) = (Progress::new(), Instant::now());
+    let mut progress = Progress::new();
+    let start = Instant::now();
     progress.begin(u64::try_from(steps.len())?);
     for (scenario, what, measure) in steps {
         progress.step(format_args!("{scenario}, {what}"));

@@ -51,7 +51,8 @@ pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
 }
 
 fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
-    let (name, command) = (&node.name, format!("{command} --output json"));
+    let name = &node.name;
+    let command = format!("{command} --output json");
     let answer = |ran: Ran| ran.ending_with(code)?.json().map(comparable);
     let live = answer(scene.on_node(node, &command)?)?;
     let line = format!("unshare --mount --net sh -ec '{ELSEWHERE}' ~/case/{name}.tar.gz {command}");

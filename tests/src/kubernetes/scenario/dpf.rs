@@ -23,13 +23,12 @@ const REPRESENTOR: &str = "pf0hpf";
 const DPF: &str = "kubectl --namespace dpf-operator-system";
 
 pub(super) fn install(scene: &Scene) -> Result<()> {
-    let (node, user) = (scene.cluster.first()?, &scene.cluster.user);
+    let node = scene.cluster.first()?;
+    let user = &scene.cluster.user;
     let (request, service) = SERVICE.split_once("\n---\n").context("no DPUService")?;
     let request: Value = serde_saphyr::from_str(request)?;
-    let (account, secret) = (
-        &request["spec"]["serviceAccount"]["name"],
-        &request["spec"]["secret"]["name"],
-    );
+    let account = &request["spec"]["serviceAccount"]["name"];
+    let secret = &request["spec"]["secret"]["name"];
     user.run(&format!(
         "kubectl create namespace dpf-operator-system
         {DPF} create serviceaccount {account}

@@ -17,7 +17,10 @@ fn names_masquerade_address(text: &str) -> bool {
 
 /// Fails unless the text of an agent's `status` has problems, and all of them are the false alarm.
 pub(super) fn ensure_only_problem(status: &str) -> Result<()> {
-    let problems = Vec::from_iter(status.lines().filter(|line| line.starts_with("problem:")));
+    let problems: Vec<_> = status
+        .lines()
+        .filter(|line| line.starts_with("problem:"))
+        .collect();
     let is_known = !problems.is_empty() && problems.into_iter().all(names_masquerade_address);
     ensure!(is_known, "the agent has a problem:\n{status}");
     Ok(())

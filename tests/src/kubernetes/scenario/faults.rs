@@ -26,7 +26,8 @@ const HOSTS: [(&str, Mac); 2] = [
 ];
 
 pub(super) fn why(scene: &Scene) -> Result<()> {
-    let (first, last) = (scene.cluster.first()?, scene.cluster.last()?);
+    let first = scene.cluster.first()?;
+    let last = scene.cluster.last()?;
     let from = format!("{}/{} on {}, network tenant-1", POD.0, POD.1, last.name);
     let texts = [&from, &GATEWAY_MAC.to_string(), &first.name];
     let why = why_gateway(scene)?.ending_with(0)?;
@@ -35,7 +36,7 @@ pub(super) fn why(scene: &Scene) -> Result<()> {
 
 pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
     let nodes = &scene.cluster.nodes;
-    let names = json!(Vec::from_iter(nodes.iter().map(|node| &node.name)));
+    let names = json!(nodes.iter().map(|node| &node.name).collect::<Vec<_>>());
     with_duplicate(scene, "dup", |announce| {
         until("one incident on all nodes", || {
             announce()?;
@@ -60,7 +61,8 @@ pub(super) fn with_duplicate(
     prefix: &str,
     meanwhile: impl FnOnce(&dyn Fn() -> Result<()>) -> Result<()>,
 ) -> Result<()> {
-    let (lab, switches) = (&scene.cluster.first()?.lab, &scene.cluster.switches);
+    let lab = &scene.cluster.first()?.lab;
+    let switches = &scene.cluster.switches;
     let mut hosts = Vec::new();
     for (name, mac) in HOSTS {
         let host = switches.add_host(lab, &format!("{prefix}-{name}"), mac, DUPLICATE)?;
@@ -83,7 +85,8 @@ pub(super) fn with_duplicate(
 }
 
 pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
-    let (node, others) = (scene.cluster.last()?, scene.cluster.nodes.len() - 1);
+    let node = scene.cluster.last()?;
+    let others = scene.cluster.nodes.len() - 1;
     first_pings_arrive(node)?;
     without_cable(&scene.cluster.switches.segment, &node.name, || {
         // The routers still have their rows, so only the unanswered pings show it.
@@ -109,7 +112,8 @@ pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
 }
 
 pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
-    let (first, last) = (scene.cluster.first()?, scene.cluster.last()?);
+    let first = scene.cluster.first()?;
+    let last = scene.cluster.last()?;
     without_cable(&scene.cluster.switches.control, &first.name, || {
         let status = scene
             .plugin("status --output json")?

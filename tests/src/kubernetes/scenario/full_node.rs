@@ -12,7 +12,8 @@ use crate::kubernetes::{node::Node, shape::POD, wait::until};
 
 /// The new pod must wait while the old agent steers, and start after the manual's command. The tenant's pod must stay.
 pub(super) fn upgrade(scene: &Scene) -> Result<()> {
-    let (node, user) = (scene.cluster.last()?, &scene.cluster.user);
+    let node = scene.cluster.last()?;
+    let user = &scene.cluster.user;
     let tenant = format!("kubectl --namespace {}", POD.0);
     let pod = filler(scene, node)?;
     user.run(&format!("echo '{pod}' | {tenant} create --filename -"))?;

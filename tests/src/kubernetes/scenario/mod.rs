@@ -171,7 +171,7 @@ pub(super) fn play(
         before,
     };
     let all = (1_usize..).zip(STEPS);
-    let steps = Vec::from_iter(all.filter(|(number, _)| numbers.contains(number)));
+    let steps: Vec<_> = all.filter(|(number, _)| numbers.contains(number)).collect();
     let mut results = Vec::new();
     for &(_, (name, step, then)) in &steps {
         progress.step(name);

@@ -17,9 +17,11 @@ pub(super) fn audit(scene: &Scene) -> Result<()> {
         .split("```")
         .filter_map(|block| block.strip_prefix("console\n"));
     let block = blocks.find(|block| block.contains("run neighsteer-audit"));
-    let (variables, command) = (block.and_then(|block| block.split_once('\n')))
+    let (variables, command) = block
+        .and_then(|block| block.split_once('\n'))
         .with_context(|| format!("{PAGE} has no command that runs neighsteer-audit"))?;
-    let (node, user) = (&scene.cluster.first()?.name, &scene.cluster.user);
+    let node = &scene.cluster.first()?.name;
+    let user = &scene.cluster.user;
     let ran = user.attempt(&format!(
         "{variables}\nNODE={node} IMAGE={IMAGE}\n{command}"
     ))?;

@@ -119,7 +119,8 @@ pub(super) fn first_pings_arrive(node: &Node) -> Result<()> {
     for network in [TENANT, Network::DEFAULT] {
         for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
             let reply = node.lab.ping(network, gateway, Duration::from_secs(20))?;
-            let (network, node) = (network.name(), &node.name);
+            let network = network.name();
+            let node = &node.name;
             ensure!(
                 reply.is_some(),
                 "the pod of {network} on {node} got no reply from {gateway}"

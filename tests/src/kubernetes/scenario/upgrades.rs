@@ -21,7 +21,8 @@ const HOST_MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 0x0c]);
 const HOST_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 60);
 
 pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
-    let (lab, switches) = (&scene.cluster.last()?.lab, &scene.cluster.switches);
+    let lab = &scene.cluster.last()?.lab;
+    let switches = &scene.cluster.switches;
     let host = switches.add_host(lab, "neighbours", HOST_MAC, HOST_IPV4)?;
     let neighbours = NewNeighbours::prepare(lab, TENANT)?.on_host(&host, HOST_INTERFACE);
     let late = thread::scope(|scope| {
@@ -99,11 +100,16 @@ fn old_agents_stay(
     scene.follow_docs(docs::ROLL_BACK)?;
     let after = until("the new pod to go", pods)?;
     ensure!(after == before, "an old pod was replaced");
-    (scene.cluster.nodes.iter()).try_for_each(|node| scene.expect_agent(node, true))
+    scene
+        .cluster
+        .nodes
+        .iter()
+        .try_for_each(|node| scene.expect_agent(node, true))
 }
 
 pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
-    let (image, user) = ("neighsteer:0.1.0-5ecc4e67", &scene.cluster.user);
+    let image = "neighsteer:0.1.0-5ecc4e67";
+    let user = &scene.cluster.user;
     let ignored = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,commonLabels.team=net,monitorng=1";
     rollout::install_release(scene, image, ignored)?;
     scene.expect_agents(true, image)?;

@@ -66,7 +66,8 @@ pub struct Verdict {
 pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
     let mut verdict = Verdict::default();
     let mut past = Past::before(history);
-    let (mut control, mut needs_control) = (Control::default(), false);
+    let mut control = Control::default();
+    let mut needs_control = false;
     let mut counts: BTreeMap<Option<Address>, Requests> = BTreeMap::new();
     let seen = without.steps.iter().zip(&with.steps);
     for (index, (step, (without, with))) in history.steps.iter().zip(seen).enumerate() {
@@ -209,7 +210,9 @@ fn worse_than_all(step: &Step, moment: &Moment<'_>) -> Option<String> {
 
 /// How a network's echoes did worse than an `outage` at the step's start explains, if they did.
 fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
-    let (without, with, network) = (moment.without, moment.with, moment.network);
+    let without = moment.without;
+    let with = moment.with;
+    let network = moment.network;
     let noticeable = NOTICEABLE + with.stall.min(MAX_STALL);
     if matches!(step, Step::Talk(..)) {
         let missed = |seen: &Seen, late: Duration| {
@@ -218,7 +221,8 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
                 echoes.filter(|echo| echo.answered.is_none_or(|time| time > echo.sent + late));
             missed.count()
         };
-        let (usual, now) = (missed(without, NOTICEABLE), missed(with, noticeable));
+        let usual = missed(without, NOTICEABLE);
+        let now = missed(with, noticeable);
         return (now > usual + TALK_TOLERANCE)
             .then(|| format!("had {now} echoes lost or late, and {usual} without the agent"));
     }

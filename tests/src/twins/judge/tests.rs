@@ -151,7 +151,8 @@ fn a_lost_or_retried_ping_is_a_difference_only_if_the_agent_has_it() {
 #[test]
 fn every_connection_of_a_pod_counts_but_not_which_of_them_waits() {
     let verdict = |first, second| ping().connection(first).connection(second).verdict();
-    let (fast, retried) = (Some(30), Some(1030));
+    let fast = Some(30);
+    let retried = Some(1030);
     assert_eq!(verdict([fast, fast], [fast, retried]), differs(Kind::Reach));
     assert_eq!(
         verdict([fast, fast], [retried, NEVER]),
@@ -352,7 +353,8 @@ fn the_source_may_lose_only_what_it_loses_without_the_agent_and_the_followers_re
         control.history(&twins.history).to_string(),
         "agent start; move a4 h2; ping a4 0"
     );
-    let (answered, lost) = (twins.without.clone(), twins.with.clone());
+    let answered = twins.without.clone();
+    let lost = twins.with.clone();
     control.add_to(&mut twins.without, &twins.history, &answered);
     assert_eq!(twins.verdict().0, [Kind::Reach]);
     control.add_to(&mut twins.without, &twins.history, &lost);

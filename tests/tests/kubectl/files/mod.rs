@@ -188,7 +188,8 @@ fn a_file_that_cannot_be_read_is_named_and_the_other_nodes_are_judged() {
         "m5t8w_sbdb: its record 2 is damaged",
     ];
     case.check(".").expect(1, &texts);
-    (case.check(&format!("{WORKER_1}_sbdb"))).expect(2, &["clustered", "no node can be judged"]);
+    case.check(&format!("{WORKER_1}_sbdb"))
+        .expect(2, &["clustered", "no node can be judged"]);
     fs::create_dir(case.0.path().join("folder")).unwrap();
     case.write("file", "");
     case.check(&format!("{WORKER_2}_nbdb --from folder --from file"))
@@ -233,7 +234,8 @@ fn a_sosreport_adds_its_log_and_its_flows() {
     ] {
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
-        (tar.append_data(&mut header, format!("sosreport/{path}"), content.as_bytes())).unwrap();
+        tar.append_data(&mut header, format!("sosreport/{path}"), content.as_bytes())
+            .unwrap();
     }
     let mut xz = XzWriter::new(Vec::new(), XzOptions::with_preset(0)).unwrap();
     xz.write_all(&tar.into_inner().unwrap()).unwrap();

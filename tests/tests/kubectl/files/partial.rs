@@ -147,7 +147,8 @@ fn packed(case: &Case) -> Vec<u8> {
     ] {
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
-        (tar.append_data(&mut header, path, content.as_bytes())).unwrap();
+        tar.append_data(&mut header, path, content.as_bytes())
+            .unwrap();
     }
     tar.into_inner().unwrap()
 }
@@ -155,7 +156,8 @@ fn packed(case: &Case) -> Vec<u8> {
 #[test]
 fn an_unreadable_file_of_a_second_node_is_an_error_under_any_usual_name() {
     let case = Case::new();
-    let (north, tar) = (case.read(WORKER_3, "nb"), packed(&case));
+    let north = case.read(WORKER_3, "nb");
+    let tar = packed(&case);
     let files: [(&str, &[u8]); 7] = [
         ("ovnnb_db-worker-3.db", b""),
         ("north", &north.as_bytes()[..8_192]),

@@ -31,7 +31,11 @@ fn an_interface_of_the_host_is_followed_when_it_comes_and_gets_another_name() {
         "3600",
     ]);
     rig.wait_for_status("an agent that waits", |status| {
-        (status["mode"] == "dpu-host").then_some(())
+        if status["mode"] == "dpu-host" {
+            Some(())
+        } else {
+            None
+        }
     });
     assert!(attached(&rig).is_empty());
     let ip = |arguments: &str| {

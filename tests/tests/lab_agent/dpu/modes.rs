@@ -103,9 +103,11 @@ fn audit_and_doctor_without_flags_describe_the_agent_of_a_dpu() {
     eventually("the audit of a DPU", || {
         let (plain, _) = rig.query_json(&["audit"]);
         let flagged = rig.json(&[&["audit"], &flags[..]].concat());
-        (plain[0]["steered"] == true && plain[0]["findings"] == flagged[0]["findings"])
-            .then_some(())
-            .ok_or(plain)
+        if plain[0]["steered"] == true && plain[0]["findings"] == flagged[0]["findings"] {
+            Ok(())
+        } else {
+            Err(plain)
+        }
     });
     let checks = rig.query_json(&["doctor"]).0.to_string();
     assert!(
@@ -128,7 +130,11 @@ fn a_dpu_finds_its_hosts_node_by_the_name_in_open_vswitch() {
             let is_unknown = status["nodes"]["warnings"]
                 .to_string()
                 .contains("no node has this chassis");
-            (status["node"] == name && is_unknown != has_node_object).then_some(())
+            if status["node"] == name && is_unknown != has_node_object {
+                Some(())
+            } else {
+                None
+            }
         });
     }
 }
@@ -141,7 +147,9 @@ fn check(cell: Cell) {
     let peer = rig.lab.add_peer_node(1).unwrap();
     let manifests = rig.lab.manifests().unwrap();
     manifests.put(&peer).unwrap();
-    (rig.lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())).unwrap();
+    rig.lab
+        .host_resolves(BRIDGE, peer.addresses(), peer.mac())
+        .unwrap();
     let agent = start(&rig, cell, &manifests.directory().display().to_string());
     let uplink = rig.lab.uplink();
     let datapath: Vec<&str> = cell
@@ -213,7 +221,11 @@ fn start(rig: &Rig, cell: Cell, nodes: &str) -> AgentProcess {
     let agent = rig.agent(&flags);
     rig.wait_for_status("an agent of that mode", |status| {
         let gate = status["steering_gate"].as_bool()?;
-        (status["mode"] == cell.mode && gate == cell.gate).then_some(())
+        if status["mode"] == cell.mode && gate == cell.gate {
+            Some(())
+        } else {
+            None
+        }
     });
     agent
 }

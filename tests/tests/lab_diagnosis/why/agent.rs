@@ -182,7 +182,7 @@ fn a_request_that_the_agent_sends_passes_unless_the_bridge_keeps_it_from_the_upl
         Network(1).patch_port()
     );
     expect(0, &["to the agent alone"], || {
-        rig.run(&Vec::from_iter(request.split(' ')))
+        rig.run(&request.split(' ').collect::<Vec<_>>())
     });
     why(
         &rig,
@@ -192,9 +192,9 @@ fn a_request_that_the_agent_sends_passes_unless_the_bridge_keeps_it_from_the_upl
     );
 
     let uplink = rig.lab.openflow_ports().unwrap()[&rig.lab.uplink()].to_string();
-    (rig.lab
-        .ofctl_on("br-ex", &["mod-port"], &[&uplink, "no-flood"]))
-    .unwrap();
+    rig.lab
+        .ofctl_on("br-ex", &["mod-port"], &[&uplink, "no-flood"])
+        .unwrap();
     why(
         &rig,
         "tenant-1 172.18.0.9 --passive",

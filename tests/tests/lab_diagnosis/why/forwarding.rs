@@ -32,7 +32,8 @@ fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_r
     let pod = rig.lab.pod_netns(Network(u16::MAX));
     succeed(pod.command("ip"), "link set eth0 up");
     let machine = rig.lab.add_peer_node(1).unwrap();
-    let (mac, uplink) = (machine.mac(), rig.lab.uplink());
+    let mac = machine.mac();
+    let uplink = rig.lab.uplink();
     let last_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
     for address in machine.addresses().map(|address| address.to_string()) {
         let stale = format!(

@@ -54,9 +54,12 @@ fn expect(code: i32, texts: &[&str], mut run: impl FnMut() -> Output) {
 }
 
 fn run_why(rig: &Rig, arguments: &str) -> Output {
-    rig.run(&Vec::from_iter(
-        ["why"].into_iter().chain(arguments.split(' ')),
-    ))
+    rig.run(
+        &["why"]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn why(rig: &Rig, arguments: &str, code: i32, texts: &[&str]) {
@@ -76,9 +79,11 @@ fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
         TIMEOUT,
         format!("a ping of {address}: {is_answered}"),
         || {
-            (ping().is_some() == is_answered)
-                .then_some(())
-                .ok_or("the opposite")
+            if ping().is_some() == is_answered {
+                Ok(())
+            } else {
+                Err("the opposite")
+            }
         },
     )
     .unwrap();

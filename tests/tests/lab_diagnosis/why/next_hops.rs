@@ -55,10 +55,8 @@ impl BfdPeer {
 
 /// Two hosts that have the remote addresses, as the external gateways of the default network's pod.
 fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
-    let (router, port) = (
-        Network::DEFAULT.gateway_router(),
-        Network::DEFAULT.external_port(),
-    );
+    let router = Network::DEFAULT.gateway_router();
+    let port = Network::DEFAULT.external_port();
     [1, 2].map(|number| {
         let peer = rig.lab.add_peer_node(number).unwrap();
         let ip = || peer.namespace().command("ip");
@@ -156,7 +154,8 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
 fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
     let rig = node();
     let [gone, alive] = external_gateways(&rig, "--ecmp");
-    let (dead, others) = (gone.addresses(), alive.addresses());
+    let dead = gone.addresses();
+    let others = alive.addresses();
     gone.remove().unwrap();
     for ((dead, other), remote) in dead.into_iter().zip(others).zip(REMOTE) {
         let share = format!(
@@ -191,10 +190,8 @@ fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
 
 /// Routes lead through a dead node with these addresses and through a dead router: only the router is an incident.
 fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
-    let (router, port) = (
-        Network::DEFAULT.gateway_router(),
-        Network::DEFAULT.external_port(),
-    );
+    let router = Network::DEFAULT.gateway_router();
+    let port = Network::DEFAULT.external_port();
     let routes = [
         ("10.244.1.1", format!("{} {port}", node[0])),
         ("fd00:244:1::1", format!("{} {port}", node[1])),
@@ -222,9 +219,9 @@ fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str
         },
     );
     for address in node {
-        (rig.lab
-            .insert_mac_binding(Network::DEFAULT, address, &ONE.to_string(), now_ms()))
-        .unwrap();
+        rig.lab
+            .insert_mac_binding(Network::DEFAULT, address, &ONE.to_string(), now_ms())
+            .unwrap();
         expect(0, &["  node\n"], || of_agent(rig, &["neighbors", address]));
     }
 }
@@ -247,10 +244,8 @@ fn a_dead_node_that_the_databases_show_is_no_next_hop_and_no_incident() {
 #[test]
 fn a_dead_node_that_only_its_node_object_shows_is_no_next_hop_and_no_incident() {
     let rig = node();
-    let (manifests, peer) = (
-        rig.lab.manifests().unwrap(),
-        rig.lab.add_peer_node(7).unwrap(),
-    );
+    let manifests = rig.lab.manifests().unwrap();
+    let peer = rig.lab.add_peer_node(7).unwrap();
     manifests.put(&peer).unwrap();
     let [ipv4, ipv6] = peer.addresses().map(|address| address.to_string());
     peer.remove().unwrap();

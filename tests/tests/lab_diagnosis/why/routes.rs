@@ -43,7 +43,8 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
     );
     why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
     ping(&rig, 1, "192.0.2.1", true);
-    let (port, network) = (Network(1).pod_port(), Network(1).name());
+    let port = Network(1).pod_port();
+    let network = Network(1).name();
     nbctl(
         &rig,
         &format!("set logical_switch_port {port} external_ids:k8s.ovn.org/network={network}"),
@@ -132,10 +133,8 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
     }
 
     // Gateway mode local: the pods' packets go to the management port.
-    let (switch, management) = (
-        Network(1).pod_switch(),
-        format!("k8s-{}", Network(1).pod_switch()),
-    );
+    let switch = Network(1).pod_switch();
+    let management = format!("k8s-{}", Network(1).pod_switch());
     nbctl(&rig, &format!("lsp-add {switch} {management}"));
     let mut addresses = rig.lab.tool("ovn-nbctl");
     addresses.args([

@@ -18,7 +18,11 @@ fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     let rig = Rig::build(Lab::builder().release(Release::Master), 2, &[0, 1]);
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());
     rig.wait_for_status(state, |status| {
-        (status["shared_lookup"]["br-ex"]["state"] == state).then_some(())
+        if status["shared_lookup"]["br-ex"]["state"] == state {
+            Some(())
+        } else {
+            None
+        }
     });
     rig.lab.add_external_host(HOST.parse().unwrap()).unwrap();
     ping(&rig, 0, HOST, true);

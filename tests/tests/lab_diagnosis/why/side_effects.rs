@@ -37,7 +37,8 @@ fn a_late_firewall_takes_no_traffic(rig: &Rig) {
         let pings = || (0..2).for_each(|id| rig.ping(Network(id), address));
         (0..2).for_each(|id| ping(rig, id, &address.to_string(), true));
         wait_for_refill();
-        let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(delay_ms));
+        let firewall = [(OTHER, address)];
+        let delay = Duration::from_millis(delay_ms);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
@@ -78,7 +79,8 @@ fn broadcasts_to_find_a_firewall(
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
     let (socket, _) = rig.lab.external_netns().enter(open).unwrap();
     let count = |stop: &AtomicBool| {
-        let (mut broadcasts, mut frame) = (0, [0; 128]);
+        let mut broadcasts = 0;
+        let mut frame = [0; 128];
         while !stop.load(Ordering::Relaxed) {
             if let Ok(length) = read(&socket, &mut frame)
                 && frame.starts_with(&[0xff; 6])
@@ -90,7 +92,8 @@ fn broadcasts_to_find_a_firewall(
         }
         broadcasts
     };
-    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(400));
+    let firewall = [(OTHER, address)];
+    let delay = Duration::from_millis(400);
     let run = || beside(count, || run_why(rig, &format!("tenant-1 {address}")));
     let (broadcasts, output) = with_responders(&rig.lab, &firewall, delay, run).unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -132,11 +135,13 @@ fn an_unanswered_probe_of_another_mac_does_not_hide_the_firewall() {
 fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
-    let (mac, ip) = (server.mac(), || rig.lab.node_netns().command("ip"));
+    let mac = server.mac();
+    let ip = || rig.lab.node_netns().command("ip");
     for address in server.addresses() {
         let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
         succeed(ip(), &entry);
-        let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(600));
+        let firewall = [(OTHER, address)];
+        let delay = Duration::from_millis(600);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(&rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
@@ -152,9 +157,11 @@ fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
 fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
     let rig = node();
     let server = rig.lab.add_peer_node(1).unwrap();
-    let (mac, ip) = (server.mac(), || rig.lab.node_netns().command("ip"));
+    let mac = server.mac();
+    let ip = || rig.lab.node_netns().command("ip");
     let [address, _] = server.addresses();
-    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(20));
+    let firewall = [(OTHER, address)];
+    let delay = Duration::from_millis(20);
     with_responders(&rig.lab, &firewall, delay, || {
         eventually("the firewall's MAC on all routers", || {
             let socket = rig
@@ -167,9 +174,11 @@ fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
                 .send(&reply(OTHER, address))
                 .unwrap();
             let rows = rig.lab.mac_bindings(address).unwrap().len();
-            (rows == rig.lab.networks().count())
-                .then_some(())
-                .ok_or(rows)
+            if rows == rig.lab.networks().count() {
+                Ok(())
+            } else {
+                Err(rows)
+            }
         });
         let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
         succeed(ip(), &entry);
@@ -188,7 +197,8 @@ fn two_commands_at_once_both_find_the_firewall_and_leave_the_routers_with_their_
     let [address, _] = server.addresses();
     ping(&rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
-    let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(300));
+    let firewall = [(OTHER, address)];
+    let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
         let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
         let both = [(); 2].map(|()| command.stdout(Stdio::piped()).spawn().unwrap());
@@ -213,7 +223,8 @@ fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
         let listener = rig.lab.external_netns().enter(NeighborSocket::open);
         let listener = listener.unwrap().unwrap();
-        let (firewall, delay) = ([(OTHER, address)], Duration::from_millis(600));
+        let firewall = [(OTHER, address)];
+        let delay = Duration::from_millis(600);
         let output = with_responders(&rig.lab, &firewall, delay, || {
             let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
             let why = command.stderr(Stdio::piped()).spawn().unwrap();
@@ -258,7 +269,11 @@ fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only()
     }
     eventually("the new MAC on all routers", || {
         let stale = others(&rig, ipv4, &OTHER.to_string());
-        stale.is_empty().then_some(()).ok_or(stale.join(" "))
+        if stale.is_empty() {
+            Ok(())
+        } else {
+            Err(stale.join(" "))
+        }
     });
 }
 

@@ -68,7 +68,11 @@ fn an_agent_with_the_gate_off_leaves_rows_that_it_is_to_keep() {
         nodes.rig.wait_for_status("rows that are known", |status| {
             let rows = &status["nodes"]["static_rows"];
             let known = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
-            (known && rows["rows"].as_u64()? > 0).then_some(())
+            if known && rows["rows"].as_u64()? > 0 {
+                Some(())
+            } else {
+                None
+            }
         });
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}");
         stdout(&mut nodes.rig.query(&["pause"]));

@@ -51,7 +51,11 @@ fn doctor_names_the_agents_flags_that_have_no_effect() {
     let nodes = Nodes::on(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes.rig.wait_for_status("steering", |status| {
-        (status["settled"] == true).then_some(())
+        if status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     let missing = nodes.rig.lab.directory().join("no-manifests");
     let is_named = |flags: &[&str], check: &str, reason: &str| {

@@ -14,9 +14,14 @@ use crate::rig::{Rig, TIMEOUT};
 /// Waits until the agent steers, knows so many nodes, and has no static binding left to write.
 fn wait_until_idle(nodes: &Nodes, known: usize) {
     nodes.rig.wait_for_status("an idle agent", |status| {
-        let (source, rows) = (&status["nodes"]["source"], &status["nodes"]["static_rows"]);
+        let source = &status["nodes"]["source"];
+        let rows = &status["nodes"]["static_rows"];
         let is_idle = rows["synced"] == true && rows["waiting"] == false && rows["in_flight"] == 0;
-        (status["settled"] == true && source["nodes"]["known"] == known && is_idle).then_some(())
+        if status["settled"] == true && source["nodes"]["known"] == known && is_idle {
+            Some(())
+        } else {
+            None
+        }
     });
     nodes.rig.lab.sync().unwrap();
 }
@@ -85,7 +90,11 @@ fn an_observer_finds_no_old_mac_in_a_node_object_behind_such_a_fabric() {
     let directory = nodes.manifests.directory().to_str().unwrap();
     let _agent = nodes.rig.agent(&["--nodes", directory]);
     nodes.rig.wait_for_status("both nodes", |status| {
-        (status["nodes"]["source"]["nodes"]["known"] == 2).then_some(())
+        if status["nodes"]["source"]["nodes"]["known"] == 2 {
+            Some(())
+        } else {
+            None
+        }
     });
     // These take longer than `old-mac` needs to open.
     ping_all(lab, Network::DEFAULT, addresses, 50);
@@ -121,7 +130,8 @@ fn mirror_all_copies_a_node_only_if_it_gets_no_static_bindings() {
     let mut nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[0]), 0);
     let peer = nodes.rig.lab.add_peer_node(1).unwrap();
     nodes.manifests.put(&peer).unwrap();
-    let (addresses, mac) = (peer.addresses(), peer.mac());
+    let addresses = peer.addresses();
+    let mac = peer.mac();
     nodes.peers.push(peer);
     let behind_fabric = add_far_node(&nodes);
     let _agent = nodes.agent(&["--mirror", "all"]);

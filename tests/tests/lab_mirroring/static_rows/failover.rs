@@ -122,12 +122,20 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
     let frames = nodes.peers[0]
         .addresses()
         .map(|ip| announcement(ip, NEW_MAC));
-    (nodes.rig.lab.send_from_outside(&frames, Duration::ZERO)).unwrap();
+    nodes
+        .rig
+        .lab
+        .send_from_outside(&frames, Duration::ZERO)
+        .unwrap();
     // One probe sends the claimant three requests.
     let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
     eventually("a second probe", || {
         let requests = capture.count(|frame: &[u8]| frame.starts_with(&header));
-        (requests > 3).then_some(()).ok_or(format!("{requests}"))
+        if requests > 3 {
+            Ok(())
+        } else {
+            Err(format!("{requests}"))
+        }
     });
     nodes.peers[0].set_mac(NEW_MAC).unwrap();
     nodes.wait_for_static_rows();
@@ -158,7 +166,8 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     wait_for_pings(&nodes);
-    let (lab, peer) = (&nodes.rig.lab, &nodes.peers[0]);
+    let lab = &nodes.rig.lab;
+    let peer = &nodes.peers[0];
     let rows = lab.static_bindings().unwrap();
     let ip = IpAddr::V4(peer.ipv4());
     let reply = Neighbour {
@@ -179,10 +188,15 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
     eventually("three probes", || {
         lab.send_from_outside(&forged, Duration::ZERO).unwrap();
         let probes = capture.count(is_probe);
-        (probes >= 3).then_some(()).ok_or(format!("{probes}"))
+        if probes >= 3 {
+            Ok(())
+        } else {
+            Err(format!("{probes}"))
+        }
     });
     // On a busy machine a reply may take more than one round.
-    let (probes, seconds) = (capture.count(is_probe) as u64, started.elapsed().as_secs());
+    let probes = capture.count(is_probe) as u64;
+    let seconds = started.elapsed().as_secs();
     assert!(probes <= 3 * (1 + seconds / 2), "{probes} in {seconds} s");
     assert_eq!(lab.static_bindings().unwrap(), rows);
     assert!(lab.ping(POD, ip, PING).unwrap().is_some());

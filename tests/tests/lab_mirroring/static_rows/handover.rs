@@ -61,7 +61,8 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
     rig.ping(Network(1), GATEWAY);
     rig.wait_for_bindings(GATEWAY, &[0, 1, 2]);
     let pings = |stop: &AtomicBool| {
-        let (mut answered, mut lost) = (0, 0);
+        let mut answered = 0;
+        let mut lost = 0;
         while !stop.load(Ordering::Relaxed) {
             let answer = rig.lab.ping(Network(1), GATEWAY, Duration::from_secs(1));
             *answer.unwrap().map_or(&mut lost, |_| &mut answered) += 1;
@@ -82,7 +83,11 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         agent = rig.agent(&["--nodes", nodes_source]);
         wait_for_standing_down(rig, true);
         rig.wait_for_status("rows that are known", |status| {
-            (status["nodes"]["static_rows"]["synced"] == true).then_some(())
+            if status["nodes"]["static_rows"]["synced"] == true {
+                Some(())
+            } else {
+                None
+            }
         });
 
         agent.terminate(TIMEOUT).unwrap();
@@ -92,7 +97,9 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         assert_eq!(nodes.written(), nodes.wanted());
         let learns = |id, mac| {
             let at = now_ms() - 20_000;
-            let row = (rig.lab).insert_mac_binding(Network(id), "172.18.7.7", mac, at);
+            let row = rig
+                .lab
+                .insert_mac_binding(Network(id), "172.18.7.7", mac, at);
             row.unwrap();
         };
         learns(0, MAC);
@@ -102,7 +109,9 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         learns(1, MAC);
         learns(2, "02:aa:00:00:00:99");
         wait_for_audit(rig, &[(2, "wrong")]);
-        (rig.lab.delete_mac_binding(Network(2), "172.18.7.7")).unwrap();
+        rig.lab
+            .delete_mac_binding(Network(2), "172.18.7.7")
+            .unwrap();
         learns(2, MAC);
         wait_for_audit(rig, &[]);
 

@@ -23,7 +23,7 @@ fn rows(nodes: &Nodes) -> Vec<StaticBinding> {
 fn follow_advice(nodes: &Nodes, message: &str) {
     let (_, command) = message.split_once("ovn-nbctl ").unwrap();
     let command = command.split('`').next().unwrap();
-    nodes.rig.nbctl(&Vec::from_iter(command.split(' ')));
+    nodes.rig.nbctl(&command.split(' ').collect::<Vec<_>>());
 }
 
 /// The chart's default flags.
@@ -56,7 +56,11 @@ fn wait_until_idle(nodes: &Nodes) {
             && known["rows"] == rows(nodes).len()
             && known["waiting"] == false
             && known["in_flight"] == 0;
-        is_idle.then_some(()).ok_or(status.to_string())
+        if is_idle {
+            Ok(())
+        } else {
+            Err(status.to_string())
+        }
     });
 }
 
@@ -69,15 +73,21 @@ fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
 /// Rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write them.
 fn write_unmarked_rows(nodes: &Nodes) {
     for (port, ip, mac) in nodes.wanted() {
-        let (ip, mac) = (ip.to_string(), mac.to_string());
-        (nodes.rig.lab.insert_static_binding(&port, &ip, &mac)).unwrap();
+        let ip = ip.to_string();
+        let mac = mac.to_string();
+        nodes
+            .rig
+            .lab
+            .insert_static_binding(&port, &ip, &mac)
+            .unwrap();
     }
 }
 
 /// The routes and rows of a masquerade subnet that is not a default one.
 fn add_masquerade_subnet(nodes: &Nodes) {
     for network in nodes.rig.lab.networks() {
-        let (router, port) = (network.gateway_router(), network.external_port());
+        let router = network.gateway_router();
+        let port = network.external_port();
         let route = [
             "lr-route-add",
             &router,
@@ -86,7 +96,10 @@ fn add_masquerade_subnet(nodes: &Nodes) {
             &port,
         ];
         nodes.rig.nbctl(&route);
-        let row = (nodes.rig.lab).insert_static_binding(&port, "100.254.0.4", "0a:58:64:fe:00:04");
+        let row = nodes
+            .rig
+            .lab
+            .insert_static_binding(&port, "100.254.0.4", "0a:58:64:fe:00:04");
         row.unwrap();
     }
 }
@@ -195,11 +208,11 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
 fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
     let nodes = start();
     let other = (Network(1).external_port(), "172.18.9.9", OTHER_MAC);
-    (nodes
+    nodes
         .rig
         .lab
-        .insert_static_binding(&other.0, other.1, other.2))
-    .unwrap();
+        .insert_static_binding(&other.0, other.1, other.2)
+        .unwrap();
     let theirs = nodes.written();
     for by_cleanup in [false, true] {
         let mut agent = nodes.agent(&[]);
@@ -221,8 +234,12 @@ fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
 #[test]
 fn a_foreign_row_that_is_in_the_way_is_reported_and_stays() {
     let nodes = start();
-    let (port, ip) = (Network(2).external_port(), nodes.peers[0].ipv4());
-    let theirs = (nodes.rig.lab).insert_static_binding(&port, &ip.to_string(), OTHER_MAC);
+    let port = Network(2).external_port();
+    let ip = nodes.peers[0].ipv4();
+    let theirs = nodes
+        .rig
+        .lab
+        .insert_static_binding(&port, &ip.to_string(), OTHER_MAC);
     theirs.unwrap();
     let mut expected = nodes.wanted();
     expected.remove(&(port.clone(), ip.into(), nodes.peers[0].mac()));
@@ -251,7 +268,11 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
     let state = nodes.rig.lab.state_directory().join("state.json");
     eventually("the record to end", || {
         let text = fs::read_to_string(&state).unwrap();
-        (!text.contains("rtoe-")).then_some(()).ok_or(text)
+        if !text.contains("rtoe-") {
+            Ok(())
+        } else {
+            Err(text)
+        }
     });
     assert_eq!(nodes.written(), nodes.wanted());
     nodes.rig.lab.sync().unwrap();
@@ -274,7 +295,11 @@ fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
     nodes.wait_for_rows(&BTreeSet::new());
     eventually("the record to end", || {
         let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
-        (!text.contains("rtoe-")).then_some(()).ok_or(text)
+        if !text.contains("rtoe-") {
+            Ok(())
+        } else {
+            Err(text)
+        }
     });
     nodes.masquerade_rows_are_untouched();
 }

@@ -115,7 +115,7 @@ fn without_a_word_of_nodes_the_agent_steers_and_mirrors_and_deletes_no_row() {
             let source = &status["nodes"]["source"];
             let waits = source["synced"] == false && source["last_error"].is_string();
             let steers = status["settled"] == true && status["mirror"]["br-ex"]["synced"] == true;
-            (waits && steers).then_some(())
+            if waits && steers { Some(()) } else { None }
         });
     assert!(
         nodes
@@ -215,9 +215,11 @@ fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away
     nodes.rig.wait_for_status("warnings of both", |status| {
         let warnings = status["nodes"]["warnings"].to_string();
         let both = ["the chassis of this node", "172.18.255.255"];
-        both.iter()
-            .all(|part| warnings.contains(part))
-            .then_some(())
+        if both.iter().all(|part| warnings.contains(part)) {
+            Some(())
+        } else {
+            None
+        }
     });
     nodes.wait_for_static_rows();
     nodes.masquerade_rows_are_untouched();

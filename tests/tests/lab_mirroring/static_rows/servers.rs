@@ -42,7 +42,11 @@ fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirro
     nodes.manifests.put(&new).unwrap();
     nodes.rig.wait_for_status("the new node", |status| {
         let away = status["databases"]["OVN_Northbound"]["connected"] == false;
-        (away && status["nodes"]["source"]["nodes"]["known"] == 3).then_some(())
+        if away && status["nodes"]["source"]["nodes"]["known"] == 3 {
+            Some(())
+        } else {
+            None
+        }
     });
     for address in new.addresses() {
         nodes.rig.ping(Network(3), address);

@@ -40,7 +40,9 @@ impl Nodes {
                 let peer = rig.lab.add_peer_node(number).unwrap();
                 manifests.put(&peer).unwrap();
                 if number == 1 {
-                    (rig.lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())).unwrap();
+                    rig.lab
+                        .host_resolves(BRIDGE, peer.addresses(), peer.mac())
+                        .unwrap();
                 }
                 peer
             })

@@ -64,11 +64,11 @@ fn a_follower_that_becomes_the_source_keeps_its_rows_right_and_gets_no_new_one()
     let own = uplink_manifest(NODE, UPLINK_BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
     nodes.manifests.write(&format!("up.{NODE}"), &own).unwrap();
     publish(&nodes, &first, one);
-    (nodes
+    nodes
         .rig
         .lab
-        .host_resolves(UPLINK_BRIDGE, first.addresses(), one))
-    .unwrap();
+        .host_resolves(UPLINK_BRIDGE, first.addresses(), one)
+        .unwrap();
     let _agent = nodes.agent(&[]);
     // The first by name is the source.
     wait_for(&nodes, &said(&[3, 4], &[(&first, one)]));

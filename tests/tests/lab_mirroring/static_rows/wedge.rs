@@ -111,9 +111,11 @@ fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
             others.retain(|(at, ..)| *at != port);
             eventually("all rows but those of the new router", || {
                 let written = nodes.written();
-                (written == others)
-                    .then_some(())
-                    .ok_or(format!("{written:?}"))
+                if written == others {
+                    Ok(())
+                } else {
+                    Err(format!("{written:?}"))
+                }
             });
         } else {
             assert_eq!(rows_at(&nodes, id), former);
@@ -166,7 +168,11 @@ fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
             .wait_for_status("rows that are watched", |status| {
                 let rows_status = &status["nodes"]["static_rows"];
                 let known = rows_status["synced"] == true && rows_status["ours"] == rows;
-                (known && status["nodes"]["lock"] == "held").then_some(())
+                if known && status["nodes"]["lock"] == "held" {
+                    Some(())
+                } else {
+                    None
+                }
             });
         // Waits until northd has followed.
         nodes.rig.lab.remove_udn(gone).unwrap();

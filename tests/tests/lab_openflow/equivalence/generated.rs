@@ -41,7 +41,8 @@ fn expected(
     port: neighsteer::ids::OfPort,
     frame: &[u8],
 ) -> Option<Receivers> {
-    let ([vlan, inner], gateway) = (vlans_of(frame), bridge.group.gateway_vlan);
+    let [vlan, inner] = vlans_of(frame);
+    let gateway = bridge.group.gateway_vlan;
     let source = bridge.group.source.patch_port.clone();
     match decision {
         decision if decision.is_steered() => {
@@ -99,7 +100,8 @@ impl Count {
         port: neighsteer::ids::OfPort,
         case: &Case,
     ) {
-        let (frame, tag) = (&case.frame, case.outer_tag);
+        let frame = &case.frame;
+        let tag = case.outer_tag;
         let bytes = Bytes {
             frame,
             outer_tag: tag,

@@ -7,7 +7,8 @@ const COOKIE: &str = "cookie=0xdeff105";
 
 /// Flows in the syntax of ovs-ofctl.
 pub fn flows(group: &BridgeGroup) -> Vec<String> {
-    let (mac, uplink) = (group.bridge_mac, group.uplink.ofport);
+    let mac = group.bridge_mac;
+    let uplink = group.uplink.ofport;
     let default = group
         .source
         .network

@@ -66,7 +66,7 @@ fn after_a_clean_stop_no_follower_gets_a_kept_mac() {
             .any(|flow| flow.contains(&GATEWAY_MAC.to_string()))
     };
     eventually("a flow with the old MAC", || {
-        keeps().then_some(()).ok_or("none")
+        if keeps() { Ok(()) } else { Err("none") }
     });
 
     assert!(agent.terminate(TIMEOUT).unwrap().success());
@@ -75,10 +75,12 @@ fn after_a_clean_stop_no_follower_gets_a_kept_mac() {
 }
 
 fn static_bindings_stay_with_their_router(rig: &Rig) {
-    let (of_source, of_follower) = (absent_hosts(3), absent_hosts(4));
+    let of_source = absent_hosts(3);
+    let of_follower = absent_hosts(4);
     for (network, hosts) in [(Network::DEFAULT, of_source), (Network(1), of_follower)] {
         for host in hosts {
-            let (ip, mac) = (host.to_string(), MACS[1].to_string());
+            let ip = host.to_string();
+            let mac = MACS[1].to_string();
             rig.lab
                 .insert_static_binding(&network.external_port(), &ip, &mac)
                 .unwrap();
@@ -121,7 +123,7 @@ fn a_request_for_another_host_makes_no_row(rig: &Rig) {
     }
     eventually("the row from the last request", || {
         let rows = row_count(rig, Network(1), &[last.into()]);
-        (rows == 1).then_some(()).ok_or(rows)
+        if rows == 1 { Ok(()) } else { Err(rows) }
     });
     rig.lab.sync().unwrap();
     assert_eq!(row_count(rig, Network(1), &[known.into()]), 0);
@@ -142,7 +144,7 @@ fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
     eventually("the follower's rows", || {
         assert_eq!(datagrams(rig, hosts), [Sent::DatagramTo(MACS[1]); 2]);
         let rows = row_count(rig, Network(1), &hosts);
-        (rows == 2).then_some(()).ok_or(rows)
+        if rows == 2 { Ok(()) } else { Err(rows) }
     });
     for host in hosts {
         assert_eq!(
@@ -161,7 +163,11 @@ fn wait_until_sent(rig: &Rig, hosts: [IpAddr; 2], expected: Sent) {
             format_args!("{expected:?} for {host}"),
             || {
                 let sent = sent_on(rig, EXTERNAL_INTERFACE, Network(1), host);
-                (sent == expected).then_some(()).ok_or(format!("{sent:?}"))
+                if sent == expected {
+                    Ok(())
+                } else {
+                    Err(format!("{sent:?}"))
+                }
             },
         )
         .unwrap();

@@ -119,7 +119,11 @@ fn deleted_flows_come_back_but_not_before_those_of_ovn() {
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let assert_empty = |number: u8| {
         rig.wait_for_status("a lookup that is not active", |status| {
-            (status["shared_lookup"][BRIDGE]["state"].as_str()? != "active").then_some(())
+            if status["shared_lookup"][BRIDGE]["state"].as_str()? != "active" {
+                Some(())
+            } else {
+                None
+            }
         });
         // The agent has been at work since.
         let next_hop = format!("172.18.7.{number}");

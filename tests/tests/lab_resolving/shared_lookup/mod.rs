@@ -55,7 +55,8 @@ fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
 /// Gives one router rows for these addresses.
 fn learn(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
     for ip in addresses {
-        let (ip, mac) = (ip.to_string(), mac.to_string());
+        let ip = ip.to_string();
+        let mac = mac.to_string();
         rig.lab
             .insert_mac_binding(network, &ip, &mac, now_ms())
             .unwrap();

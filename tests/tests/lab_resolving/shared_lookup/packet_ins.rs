@@ -119,9 +119,11 @@ fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins()
     let send_more = |count: u64| {
         let wanted = sent.load(Ordering::Relaxed) + count;
         eventually("the stream to go on", || {
-            (sent.load(Ordering::Relaxed) >= wanted)
-                .then_some(())
-                .ok_or("too few packets")
+            if sent.load(Ordering::Relaxed) >= wanted {
+                Ok(())
+            } else {
+                Err("too few packets")
+            }
         });
     };
     let messages = |rig: &Rig| rig.lab.coverage("rconn_sent").unwrap();

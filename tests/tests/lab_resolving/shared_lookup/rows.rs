@@ -19,7 +19,11 @@ fn use_until(rig: &Rig, pairs: &[(Network, IpAddr)], has_rows: impl Fn() -> bool
     eventually("rows for the pairs in use", || {
         assert_no_retry(rig, pairs);
         thread::sleep(Duration::from_millis(500));
-        has_rows().then_some(()).ok_or_else(|| rig.status())
+        if has_rows() {
+            Ok(())
+        } else {
+            Err(rig.status())
+        }
     });
 }
 
@@ -84,7 +88,8 @@ fn after_a_boot_yesterdays_rows_are_neither_refreshed_nor_copied() {
     let gateway = IpAddr::from(GATEWAY_IPV4);
     let yesterday = now_ms() - 24 * 3_600_000;
     for (network, later) in [(0, 60_000), (1, 0), (2, 120_000)] {
-        let (ip, mac) = (gateway.to_string(), MACS[0].to_string());
+        let ip = gateway.to_string();
+        let mac = MACS[0].to_string();
         rig.lab
             .insert_mac_binding(Network(network), &ip, &mac, yesterday + later)
             .unwrap();

@@ -71,7 +71,11 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
     let (mut missing, ()) = beside(stream, || {
         wait_until(ESTABLISHED, "the streams' rows", || {
             let rows = row_count(rig, Network(1), hosts);
-            (rows == hosts.len()).then_some(()).ok_or(rows)
+            if rows == hosts.len() {
+                Ok(())
+            } else {
+                Err(rows)
+            }
         })
         .unwrap();
         rig.lab.sync().unwrap();
@@ -83,7 +87,7 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
     });
     let _some_are_lost = wait_until(Duration::from_secs(2), "the last echoes", || {
         missing -= echoes();
-        (missing == 0).then_some(()).ok_or(missing)
+        if missing == 0 { Ok(()) } else { Err(missing) }
     });
     missing
 }

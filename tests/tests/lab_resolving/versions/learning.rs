@@ -71,9 +71,11 @@ fn known(rig: &Rig, neighbour: Neighbour) -> [Option<String>; 2] {
 fn wait_until_known(rig: &Rig, neighbour: Neighbour, expected: &[Option<String>; 2]) {
     eventually(format!("{expected:?} of {neighbour:?}"), || {
         let known = known(rig, neighbour);
-        (known == *expected)
-            .then_some(())
-            .ok_or(format!("{known:?}"))
+        if known == *expected {
+            Ok(())
+        } else {
+            Err(format!("{known:?}"))
+        }
     });
 }
 

@@ -26,7 +26,11 @@ fn delete_followers_rows(rig: &Rig, address: IpAddr) {
     rig.wait_for_status("the agent to see all rows", |status| {
         let rows = rig.lab.all_mac_bindings().unwrap().into_iter();
         let external = rows.filter(|row| row.logical_port.starts_with("rtoe-"));
-        (status["mirror"]["br-ex"]["rows"] == external.count()).then_some(())
+        if status["mirror"]["br-ex"]["rows"] == external.count() {
+            Some(())
+        } else {
+            None
+        }
     });
     let conditions = json!([
         ["ip", "==", address.to_string()],
@@ -120,7 +124,11 @@ pub fn one_sign_of_the_source_restores_the_rows_of_all_followers(version: OvnVer
         writes["put_back"].as_u64()
     };
     rig.wait_for_status("six rows put back", |status| {
-        (put_back(status)? == 6).then_some(())
+        if put_back(status)? == 6 {
+            Some(())
+        } else {
+            None
+        }
     });
     // Put back a moment ago, they are not put back again before the cooldown is over: now it is the
     // source's sign of life that does it.

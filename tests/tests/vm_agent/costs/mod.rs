@@ -72,7 +72,11 @@ fn add_tunnel_peers(lab: &Lab) {
 fn start_agent(rig: &Rig) -> AgentProcess {
     let agent = crate::agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
     rig.wait_for_status("the mirror to know its rows", |status| {
-        (status["mirror"][BRIDGE]["synced"] == true).then_some(())
+        if status["mirror"][BRIDGE]["synced"] == true {
+            Some(())
+        } else {
+            None
+        }
     });
     agent
 }
@@ -100,7 +104,8 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
     let socket = lab
         .pod_netns(Network(1))
         .enter(|| UdpSocket::bind("0.0.0.0:0"));
-    let (socket, wire) = (socket.unwrap().unwrap(), lab.capture_outside().unwrap());
+    let socket = socket.unwrap().unwrap();
+    let wire = lab.capture_outside().unwrap();
     let before = counters::revalidations(lab);
     for host in 1..=ADDRESSES {
         let address = Ipv4Addr::new(172, 18, subnet, host);
@@ -124,13 +129,13 @@ fn broadcast_requests(lab: &Lab) -> u64 {
         let frames = (1..=SENDERS).cycle().take(count.try_into().unwrap());
         let before = counters::lookups(lab);
         lab.send_from_outside(
-            &Vec::from_iter(frames.map(request)),
+            &frames.map(request).collect::<Vec<_>>(),
             Duration::from_millis(10),
         )
         .unwrap();
         eventually("the requests to pass the datapath", || {
             let passed = counters::lookups(lab) - before;
-            (passed >= count).then_some(()).ok_or(passed)
+            if passed >= count { Ok(()) } else { Err(passed) }
         });
     };
     counters::purge(lab);

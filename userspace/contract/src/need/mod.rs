@@ -361,6 +361,8 @@ impl fmt::Display for Answer {
 impl<T: fmt::Display> fmt::Display for Need<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.summary)?;
-        (self.reasons.iter()).try_for_each(|reason| write!(f, "; {reason}"))
+        self.reasons
+            .iter()
+            .try_for_each(|reason| write!(f, "; {reason}"))
     }
 }

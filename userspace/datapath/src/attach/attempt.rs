@@ -122,7 +122,8 @@ impl Attempt<'_> {
 
     /// Converts the kernel's refusal to attach into an error that names the interface.
     pub(super) fn refused(&self, source: impl Into<BoxedError>) -> DatapathError {
-        let (interface, hook) = (self.options.interface.clone(), self.options.hook);
+        let interface = self.options.interface.clone();
+        let hook = self.options.hook;
         let source = source.into();
         match errno_of(&*source) {
             Some(Errno::EBUSY | Errno::EEXIST) if hook == Hook::Xdp => {

@@ -135,7 +135,8 @@ fn load_and_attach(
         pins: &pins,
         others,
         maps,
-        replacing: (mac_changes::MAPS.into_iter())
+        replacing: mac_changes::MAPS
+            .into_iter()
             .map(|name| (ebpf.take_map(name), pins.map(name)))
             .collect(),
         made: Vec::new(),

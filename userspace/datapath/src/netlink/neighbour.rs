@@ -83,7 +83,11 @@ fn in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> 
             _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
         };
         let mac = attribute(attributes, LINK_ADDRESS)?.try_into().ok()?;
-        (is_here && is_wanted).then_some((address, Mac(mac)))
+        if is_here && is_wanted {
+            Some((address, Mac(mac)))
+        } else {
+            None
+        }
     });
     Ok(neighbours.collect())
 }

@@ -103,7 +103,7 @@ fn identity(user: &AuthInfo, tls: &ClientConfig) -> Option<CertifiedKey> {
     };
     let chain = user.client_certificate_data.as_deref();
     let chain = load(chain, &user.client_certificate)?;
-    let chain = Vec::from_iter(CertificateDer::pem_slice_iter(&chain).flatten());
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(&chain).flatten().collect();
     let key = user.client_key_data.as_ref().map(|key| key.expose_secret());
     let key = PrivateKeyDer::from_pem_slice(&load(key, &user.client_key)?).ok()?;
     let key = tls.crypto_provider().key_provider.load_private_key(key);

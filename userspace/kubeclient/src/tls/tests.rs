@@ -30,7 +30,9 @@ fn chain(changes: &[Change]) -> Vec<Vec<u8>> {
     let mut issuer = None;
     let certificates = changes.iter().enumerate().map(|(level, change)| {
         let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
-        (params.distinguished_name).push(DnType::CommonName, level.to_string());
+        params
+            .distinguished_name
+            .push(DnType::CommonName, level.to_string());
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         let certificate = match &issuer {
@@ -49,8 +51,9 @@ fn refusal(chain: &[Vec<u8>], host: &str) -> Option<CertificateError> {
         roots: Some(chain[..1].to_vec()),
         algorithms: default_provider().signature_verification_algorithms,
     };
-    let mut sent = Vec::from_iter(chain.iter().cloned().map(CertificateDer::from));
-    let (server, host) = (sent.pop().unwrap(), host.try_into().unwrap());
+    let mut sent: Vec<_> = chain.iter().cloned().map(CertificateDer::from).collect();
+    let server = sent.pop().unwrap();
+    let host = host.try_into().unwrap();
     match verifier
         .verify_server_cert(&server, &sent, &host, &[], UnixTime::now())
         .err()?
@@ -95,7 +98,8 @@ fn a_wrong_name_is_refused() {
 
 #[test]
 fn an_unknown_authority_is_refused_even_with_the_name_of_a_trusted_one() {
-    let (other, served) = (chain(&[CA, CA, CA]), chain(&[CA, LEAF]));
+    let other = chain(&[CA, CA, CA]);
+    let served = chain(&[CA, LEAF]);
     let trusting = |level: usize| refusal(&[&other[level..=level], &served].concat(), HOST);
     assert_eq!(trusting(2), Some(CertificateError::UnknownIssuer));
     assert_eq!(trusting(0), Some(CertificateError::BadSignature));

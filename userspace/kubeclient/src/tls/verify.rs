@@ -40,9 +40,10 @@ impl Verifier {
     ) -> Result<(), Error> {
         let issuer =
             |der: &[u8]| Certificate::parse(der, Role::Issuer).filter(|issuer| issuer.may_sign);
-        let intermediates = Vec::from_iter(intermediates.iter().filter_map(|der| issuer(der)));
-        let sent = Vec::from_iter(intermediates.iter().chain([server]));
-        let (mut anchors, mut unusable) = (RootCertStore::empty(), None);
+        let intermediates: Vec<_> = intermediates.iter().filter_map(|der| issuer(der)).collect();
+        let sent: Vec<_> = intermediates.iter().chain([server]).collect();
+        let mut anchors = RootCertStore::empty();
+        let mut unusable = None;
         let roots = self.roots.iter().flatten();
         for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
             if sent.iter().any(|sent| sent.issuer == root.subject) {
@@ -59,13 +60,18 @@ impl Verifier {
             return Err(error);
         }
         let algorithms = self.algorithms.all.iter();
-        let algorithms = Vec::from_iter(algorithms.map(|&algorithm| OnOriginal {
-            algorithm,
-            sent: &sent,
-        }));
+        let algorithms: Vec<_> = algorithms
+            .map(|&algorithm| OnOriginal {
+                algorithm,
+                sent: &sent,
+            })
+            .collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             algorithms.iter().map(|algorithm| algorithm as _).collect();
-        let copies = Vec::from_iter(intermediates.iter().map(|issuer| issuer.copy.clone()));
+        let copies: Vec<_> = intermediates
+            .iter()
+            .map(|issuer| issuer.copy.clone())
+            .collect();
         let server = ParsedCertificate::try_from(&server.copy)?;
         verify_server_cert_signed_by_trust_anchor(&server, &anchors, &copies, now, &algorithms)
     }

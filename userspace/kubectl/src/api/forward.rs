@@ -30,7 +30,8 @@ impl Api {
         let request = format!("GET {route} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\n\r\n");
         let request = Message::binary([&[DATA], request.as_bytes()].concat());
         socket.send(request).await.map_err(connection_lost)?;
-        let (mut data, mut error) = (Vec::new(), Vec::new());
+        let mut data = Vec::new();
+        let mut error = Vec::new();
         while let Some(message) = socket.next().await {
             let Message::Binary(message) = message.map_err(connection_lost)? else {
                 continue;

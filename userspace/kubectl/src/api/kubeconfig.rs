@@ -61,7 +61,10 @@ pub(crate) fn read(access: &Access) -> Result<Kubeconfig, KubeconfigError> {
     }
     let paths: Vec<PathBuf> = match env::var_os("KUBECONFIG").filter(|paths| !paths.is_empty()) {
         Some(paths) => env::split_paths(&paths).collect(),
-        None => Vec::from_iter(env::home_dir().map(|home| home.join(".kube").join("config"))),
+        None => env::home_dir()
+            .map(|home| home.join(".kube").join("config"))
+            .into_iter()
+            .collect::<Vec<_>>(),
     };
     let files = paths.iter().map(|path| read_file(path)).filter(|file| {
         !matches!(file, Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == io::ErrorKind::NotFound)
@@ -159,7 +162,9 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
     if access.insecure_skip_tls_verify || access.certificate_authority.is_some() {
         cluster.insecure_skip_tls_verify = Some(access.insecure_skip_tls_verify);
         cluster.certificate_authority_data = None;
-        (cluster.certificate_authority).clone_from(&access.certificate_authority);
+        cluster
+            .certificate_authority
+            .clone_from(&access.certificate_authority);
     }
     if let Some(token) = &access.token {
         (user.token, user.token_file) = (Some(token.as_str().into()), None);

@@ -20,7 +20,10 @@ impl Api {
         protocols: &str,
     ) -> Result<WebSocketStream<TokioIo<Upgraded>>, Error> {
         // 16 random bytes in base64.
-        let key = String::from_iter((0..21).map(|_| fastrand::alphanumeric())) + "A==";
+        let key = (0..21)
+            .map(|_| fastrand::alphanumeric())
+            .collect::<String>()
+            + "A==";
         let headers = [
             ("connection", "Upgrade"),
             ("upgrade", "websocket"),

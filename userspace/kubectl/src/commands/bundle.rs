@@ -91,7 +91,7 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
     }
     // The file is deleted unless the archive arrives whole and in time.
     let mut file = NamedTempFile::new_in(folder).map_err(save_error)?;
-    let exec = (fleet.api).exec(
+    let exec = fleet.api.exec(
         &agent.container,
         &["bundle", "-"],
         &mut file,

@@ -65,7 +65,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let progress = &ProgressBar::new_spinner().with_style(style);
     progress.enable_steady_tick(Duration::from_millis(120));
     let mut collector = Collector::default();
-    let roots = &Vec::from_iter(args.from.iter().flat_map(|path| path.canonicalize()));
+    let roots = &args
+        .from
+        .iter()
+        .flat_map(|path| path.canonicalize())
+        .collect::<Vec<_>>();
     for (path, input) in inputs {
         let mut reading = Reading {
             collector: &mut collector,
@@ -84,14 +88,17 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     warn("warning: not searched", &found.unsearched, args);
     if found.nodes.is_empty() {
         let (report, _) = FilesReport::new(found);
-        (report.without_verdicts(true).iter()).for_each(|line| eprintln!("{line}"));
+        report
+            .without_verdicts(true)
+            .iter()
+            .for_each(|line| eprintln!("{line}"));
         let paths = names(args.from.iter().map(|path| path.display()), false);
         bail!(
             "no node can be judged: {paths} has no readable database of OVN and no bundle. Give a must-gather with \
              network_logs, a sosreport, or a node's ovnnb_db.db and ovnsb_db.db"
         );
     }
-    let chosen = Vec::from_iter(args.selection.nodes.iter().map(Text::new));
+    let chosen: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
     if !chosen.is_empty() {
         let missing = chosen.iter().filter(|node| !found.nodes.contains_key(node));
         let missing = names(missing, false);
@@ -101,7 +108,9 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         }
         found.nodes.retain(|node, _| chosen.contains(node));
         // A log of no known node may be that of a chosen one.
-        (found.logs).retain(|(node, ..)| node.as_ref().is_none_or(|node| chosen.contains(node)));
+        found
+            .logs
+            .retain(|(node, ..)| node.as_ref().is_none_or(|node| chosen.contains(node)));
         // A file that cannot be read does not name its node, but an archive with its databases may have had its log.
         if found.nodes.values().all(|node| node.gap().is_none()) {
             let sources = || found.nodes.values().flat_map(Node::sources);

@@ -44,7 +44,8 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
         [path] => return recorded::run(args, path),
         _ => bail!("--from takes one path: put the bundles into one folder, and name that folder"),
     }
-    let (selection, format) = (&args.selection, args.output);
+    let selection = &args.selection;
+    let format = args.output;
     if let Command::Pause { all_nodes }
     | Command::Resume {
         all_nodes: all_nodes @ true,
@@ -60,7 +61,10 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
     });
     // A short timeout for nodes is not meant for listing pods and nodes.
     let api = Api::new(&args.access, timeout.max(QUICK))?;
-    let named = (selection.agent_namespace.as_deref()).or(selection.namespace.as_deref());
+    let named = selection
+        .agent_namespace
+        .as_deref()
+        .or(selection.namespace.as_deref());
     let (pod, agents) = match (&args.command, named) {
         (Command::Why(why), _) => why::locate(&api, selection, &why.pod).await?,
         (_, named) => {
@@ -88,11 +92,10 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
 }
 
 async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Report, Coverage)> {
-    let arguments = Vec::from_iter(
-        ["incidents"]
-            .into_iter()
-            .chain(with_over.then_some("--all")),
-    );
+    let arguments: Vec<_> = ["incidents"]
+        .into_iter()
+        .chain(with_over.then_some("--all"))
+        .collect();
     let query = async |agent: &Agent| {
         let by_exec = async { Ok(fleet.json(agent, &arguments).await?.0) };
         least_right(fleet.get(agent, "/incidents"), by_exec).await

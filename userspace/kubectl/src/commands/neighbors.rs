@@ -45,7 +45,8 @@ pub(super) async fn run(
         least_right(by_port, by_exec).await
     };
     // A node that has another MAC for an address does not list it under this MAC. So the addresses come first.
-    let (mut addresses, mut first) = (BTreeSet::new(), Coverage::default());
+    let mut addresses = BTreeSet::new();
+    let mut first = Coverage::default();
     match wanted {
         Wanted::Address(address) => addresses.extend([address]),
         Wanted::Mac(_) => {
@@ -57,7 +58,7 @@ pub(super) async fn run(
         }
     }
     let mut addresses = addresses.into_iter();
-    let compared = Vec::from_iter(addresses.by_ref().take(MAX_ADDRESSES));
+    let compared: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
     let query = async |agent: &Agent| {
         let mut all = Vec::new();
         for &address in &compared {
@@ -68,8 +69,9 @@ pub(super) async fn run(
         Ok(all)
     };
     let mut merger = Merger::default();
-    let agents =
-        (fleet.agents_with_ovn()).filter(|agent| !first.unanswered.contains_key(&agent.node));
+    let agents = fleet
+        .agents_with_ovn()
+        .filter(|agent| !first.unanswered.contains_key(&agent.node));
     let merge = |agent: &Agent, entries| merger.add(&agent.node, entries);
     let mut coverage = fleet.each(agents, query, merge).await?;
     coverage.unanswered.extend(first.unanswered);

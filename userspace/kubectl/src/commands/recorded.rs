@@ -134,7 +134,8 @@ impl Recorded {
             };
             coverage.unanswered.insert(node.clone(), Text::new(reason));
         }
-        let (readable, now_ms) = (self.bundles.values().filter(is_readable), now_ms());
+        let readable = self.bundles.values().filter(is_readable);
+        let now_ms = now_ms();
         self.input.read_part(readable, part, |found, bytes| {
             let node = Text::new(&found.node);
             let bytes =
@@ -189,7 +190,7 @@ impl Recorded {
             Vec::new()
         });
         let mut addresses = addresses.into_iter();
-        let compared = Vec::from_iter(addresses.by_ref().take(MAX_ADDRESSES));
+        let compared: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
         let mut merger = neighbors::Merger::default();
         let coverage = self.each(PART, |node, mut entries: Vec<Neighbor>| {
             entries.retain(|entry| compared.contains(&entry.address));
@@ -245,7 +246,7 @@ impl Recorded {
     }
 
     fn why(&self, args: &Why, namespace: Option<&str>) -> anyhow::Result<(WhyReport, Coverage)> {
-        let [(node, found)] = *Vec::from_iter(&self.bundles) else {
+        let [(node, found)] = *self.bundles.iter().collect::<Vec<_>>() else {
             let nodes = names(self.bundles.keys(), true);
             bail!("there are bundles of {nodes}: name the pod's node with --node");
         };

@@ -17,7 +17,8 @@ pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage
     let query = async |agent: &Agent| {
         let status = least_right(by_port(fleet, agent), by_exec(fleet, agent)).await?;
         fleet.add_caveats(agent, caveats::of_status(&status));
-        let (pod, image) = (Text::new(&agent.container.pod), agent.image.clone());
+        let pod = Text::new(&agent.container.pod);
+        let image = agent.image.clone();
         Ok(NodeStatus::new(status, pod, image))
     };
     let mut report = StatusReport::default();
@@ -41,7 +42,8 @@ async fn by_port(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
 async fn by_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
     let (mut status, code): (Status, _) = fleet.json(agent, &["status"]).await?;
     if status.problems.is_none() {
-        let (mut text, mut code) = (Vec::new(), code);
+        let mut text = Vec::new();
+        let mut code = code;
         if code != 0 {
             let (printed, exit) = fleet.output(agent, &["status"]).await?;
             (text, code) = (printed, exit.code);

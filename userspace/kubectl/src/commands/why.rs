@@ -31,7 +31,8 @@ pub(super) async fn locate(
         Some((kind @ ("pod" | "pods"), name)) if !exists(api, kind, name).await => name,
         _ => pod,
     };
-    let (own, named) = (api.default_namespace(), selection.namespace.as_deref());
+    let own = api.default_namespace();
+    let named = selection.namespace.as_deref();
     let in_pod = pod.split_once('/').map(|(namespace, _)| namespace);
     let namespaces = match (selection.agent_namespace.as_deref(), named, in_pod) {
         (Some(of_agents), ..) => vec![of_agents],
@@ -99,7 +100,7 @@ pub(super) async fn run(
     let candidates = fleet
         .agents_with_ovn()
         .filter(|other| other.node != node && other.is_ready);
-    let candidates = Vec::from_iter(candidates);
+    let candidates: Vec<_> = candidates.into_iter().collect();
     let step = (candidates.len() / args.others.max(1)).max(1);
     let sample = candidates.into_iter().step_by(step).take(args.others);
     // The name comes from a node, and must not be read as a flag on another one.

@@ -68,7 +68,8 @@ fn is_needed(part: &str) -> bool {
 
 /// The bundle's folder and the part's name, if `path` is named like a part that a verdict needs.
 pub(super) fn part(path: &Path) -> Option<(&Path, String)> {
-    let (folder, name) = (path.parent()?, path.file_name()?.to_str()?);
+    let folder = path.parent()?;
+    let name = path.file_name()?.to_str()?;
     if name == MANIFEST {
         return Some((folder, name.to_owned()));
     }
@@ -86,7 +87,8 @@ impl Parts {
         }
         if let Some(bridge) = bridge(&part) {
             let is_steered = text::is_steered(content).ok().flatten();
-            (self.steered).extend(is_steered.map(|is_steered| (bridge.to_owned(), is_steered)));
+            self.steered
+                .extend(is_steered.map(|is_steered| (bridge.to_owned(), is_steered)));
         } else if part == STATUS {
             self.status = serde_json::from_reader(content).unwrap_or_default();
         } else {
@@ -140,7 +142,9 @@ impl Parts {
             format <= FORMAT,
             "it is a bundle of format {format}: use a newer plugin"
         );
-        let ids = (self.rows.rows("Open_vSwitch"))
+        let ids = self
+            .rows
+            .rows("Open_vSwitch")
             .find_map(|(_, row)| row.string_map("external_ids").ok());
         let mut ids = ids.unwrap_or_default();
         let chassis = ids.remove(SYSTEM_ID_KEY);

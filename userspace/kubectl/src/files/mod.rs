@@ -98,7 +98,8 @@ impl Collector {
             let is_steered = text::is_steered(content).ok().flatten();
             let dump =
                 is_steered.map(|is_steered| (path.to_owned(), bridge.to_owned(), is_steered));
-            (self.dumps).extend(dump.filter(|_| self.dumps.len() < MAX_ITEMS));
+            self.dumps
+                .extend(dump.filter(|_| self.dumps.len() < MAX_ITEMS));
         } else if is_named_like_archive(path) {
             let reason = if head.is_empty() {
                 "it is empty; copy it again"
@@ -114,7 +115,9 @@ impl Collector {
             let logs = hosts
                 .into_iter()
                 .map(|(host, logged)| (host, path.to_owned(), logged));
-            (self.found.logs).extend(logs.take(MAX_ITEMS.saturating_sub(self.found.logs.len())));
+            self.found
+                .logs
+                .extend(logs.take(MAX_ITEMS.saturating_sub(self.found.logs.len())));
         }
     }
 
@@ -219,11 +222,14 @@ impl Collector {
             !nodes.is_empty(),
             "it has no gateway router of OVN-Kubernetes"
         );
-        (nodes.into_iter()).try_for_each(|(name, node)| self.add_node(&name, node))
+        nodes
+            .into_iter()
+            .try_for_each(|(name, node)| self.add_node(&name, node))
     }
 
     fn add_node(&mut self, name: &str, node: Node) -> anyhow::Result<()> {
-        let (nodes, name) = (&mut self.found.nodes, Text::new(name));
+        let nodes = &mut self.found.nodes;
+        let name = Text::new(name);
         let has_room = nodes.len() < MAX_ITEMS || nodes.contains_key(&name);
         ensure!(has_room, "the files have more than {MAX_ITEMS} nodes");
         nodes.entry(name).or_default().merge(node);

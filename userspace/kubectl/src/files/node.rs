@@ -78,7 +78,8 @@ impl Node {
         }
         // A lost last record may have added or deleted one router.
         let tolerated = usize::from(north.is_cut_off || south.is_cut_off);
-        let (northern, southern) = (routers.stems(), bindings.routers.stems());
+        let northern = routers.stems();
+        let southern = bindings.routers.stems();
         if northern.symmetric_difference(&southern).count() <= tolerated {
             return None;
         }

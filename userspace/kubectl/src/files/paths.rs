@@ -69,7 +69,11 @@ pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {
     let command = path.file_name()?.to_str()?.strip_prefix("ovs-ofctl_")?;
     let (_, bridge) = command.split_once("dump-flows_")?;
     // The flows of OVN are many, and say nothing of steering.
-    (bridge != neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE).then_some(bridge)
+    if bridge != neighsteer_ovn::constants::DEFAULT_INTEGRATION_BRIDGE {
+        Some(bridge)
+    } else {
+        None
+    }
 }
 
 /// Whether a file is named like a backup, or like the temporary file of a compaction.
@@ -115,7 +119,7 @@ pub(super) fn is_named_like_attachment(path: &Path) -> bool {
 
 /// Whether `path` is what the central databases have left on a node that now has its own, `current`.
 pub(super) fn is_replaced_by(path: &Path, current: &Path) -> bool {
-    (current.ancestors()).any(|folder| {
+    current.ancestors().any(|folder| {
         folder.ends_with("var/lib/ovn-ic") && path.starts_with(folder.with_file_name("ovn"))
     })
 }

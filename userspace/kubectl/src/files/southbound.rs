@@ -80,9 +80,11 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
         }
     }
     let mappings = rows("Chassis").filter_map(|row| {
-        (row.string("name").ok()).zip(value(row, "other_config", "ovn-bridge-mappings"))
+        row.string("name")
+            .ok()
+            .zip(value(row, "other_config", "ovn-bridge-mappings"))
     });
-    let mappings = Arc::new(BTreeMap::from_iter(mappings));
+    let mappings = Arc::new(mappings.into_iter().collect::<BTreeMap<_, _>>());
     let mut addresses = addresses(snapshot, names);
     for node in addresses.keys() {
         // A bundle has no datapaths of routers with a name.
@@ -119,11 +121,13 @@ fn addresses(
 ) -> BTreeMap<String, Vec<(IpAddr, Vec<Binding>)>> {
     let rows = |table| snapshot.rows(table).map(|(_, row)| row);
     let key = |row: &Row| -> Option<(Arc<str>, IpAddr)> {
-        (row.string("logical_port").ok()).zip(row.string("ip").ok()?.parse().ok())
+        row.string("logical_port")
+            .ok()
+            .zip(row.string("ip").ok()?.parse().ok())
     };
     let overrides = |row: &&Row| row.boolean("override_dynamic_mac") == Ok(true);
     let overridden = rows("Static_MAC_Binding").filter(overrides).filter_map(key);
-    let overridden = BTreeSet::from_iter(overridden);
+    let overridden: BTreeSet<_> = overridden.into_iter().collect();
     let mut addresses = BTreeMap::<_, Vec<_>>::new();
     for row in rows("MAC_Binding") {
         let key = key(row).filter(|key| key.0.contains("rtoe-GR_") && !overridden.contains(key));

@@ -30,8 +30,15 @@ pub(crate) struct Logged {
 
 /// Calls `take` with each line that contains `text`.
 fn each_line_with(file: impl Read, text: &str, mut take: impl FnMut(&str)) -> io::Result<()> {
-    let (mut file, finder, mut line) = (BufReader::new(file), Finder::new(text), Vec::new());
-    while (file.by_ref().take(MAX_LINE_BYTES)).read_until(b'\n', &mut line)? > 0 {
+    let mut file = BufReader::new(file);
+    let finder = Finder::new(text);
+    let mut line = Vec::new();
+    while file
+        .by_ref()
+        .take(MAX_LINE_BYTES)
+        .read_until(b'\n', &mut line)?
+        > 0
+    {
         // UTF-16 without a byte order mark.
         if line.iter().take(4).any(|byte| *byte == 0) {
             line.retain(|byte| *byte != 0);

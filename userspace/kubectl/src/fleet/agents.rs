@@ -36,7 +36,8 @@ pub(crate) struct Agent {
 
 impl Agent {
     fn of(pod: &Pod, namespace: &str) -> Self {
-        let (name, status) = (&pod.metadata.name, &pod.status);
+        let name = &pod.metadata.name;
+        let status = &pod.status;
         let containers = &pod.spec.containers;
         let container = containers
             .iter()
@@ -71,8 +72,14 @@ impl Agent {
             image: container
                 .map(|container| container.image.clone())
                 .unwrap_or_default(),
-            is_dpu_host: (pod.metadata.labels.get("mode")).is_some_and(|mode| mode == "dpu-host"),
-            is_ready: (status.conditions.iter())
+            is_dpu_host: pod
+                .metadata
+                .labels
+                .get("mode")
+                .is_some_and(|mode| mode == "dpu-host"),
+            is_ready: status
+                .conditions
+                .iter()
                 .any(|condition| condition.kind == "Ready" && condition.status == "True"),
             port: http_port(&pod.metadata.annotations.settings),
             obstacle: obstacle.map(Error::other),
@@ -117,7 +124,7 @@ pub(crate) async fn find(
     selection: &Selection,
     namespaces: &[impl AsRef<str>],
 ) -> anyhow::Result<Vec<Agent>> {
-    let namespaces = Vec::from_iter(namespaces.iter().map(AsRef::as_ref));
+    let namespaces: Vec<_> = namespaces.iter().map(AsRef::as_ref).collect();
     let mut forbidden = None;
     for namespace in &namespaces {
         let mut agents = BTreeMap::<Text, Agent>::new();
@@ -128,7 +135,10 @@ pub(crate) async fn find(
         };
         let listed = api.list(query, |pod: Pod| {
             let agent = Agent::of(&pod, namespace);
-            if (agents.get(&agent.node)).is_none_or(|known| known.rank() < agent.rank()) {
+            if agents
+                .get(&agent.node)
+                .is_none_or(|known| known.rank() < agent.rank())
+            {
                 agents.insert(agent.node.clone(), agent);
             }
         });
@@ -171,7 +181,7 @@ pub(super) async fn selected(
     selection: &Selection,
     agents: &[Agent],
 ) -> anyhow::Result<Option<BTreeSet<Text>>> {
-    let named = BTreeSet::from_iter(selection.nodes.iter().map(Text::new));
+    let named: BTreeSet<_> = selection.nodes.iter().map(Text::new).collect();
     let has_agent = |node: &Text| {
         agents
             .binary_search_by(|agent| agent.node.cmp(node))

@@ -21,7 +21,9 @@ impl Fleet {
         arguments: &[&str],
     ) -> Result<(Vec<u8>, Exit), Error> {
         let mut stdout = Vec::new();
-        let exit = (self.api).exec(&agent.container, arguments, &mut stdout, MAX_ANSWER_MIB);
+        let exit = self
+            .api
+            .exec(&agent.container, arguments, &mut stdout, MAX_ANSWER_MIB);
         let exit = exit.await?;
         self.add_caveats(agent, exit.caveats());
         Ok((stdout, exit))
@@ -53,7 +55,9 @@ impl Fleet {
             io::copy(&mut reader, &mut io::sink()).map(|_| parsed)
         });
         let arguments = [arguments, &JSON].concat();
-        let exit = (self.api).exec(&agent.container, &arguments, &mut writer, max_mib);
+        let exit = self
+            .api
+            .exec(&agent.container, &arguments, &mut writer, max_mib);
         let exit = exit.await?;
         drop(writer);
         self.add_caveats(agent, exit.caveats());
@@ -71,7 +75,9 @@ impl Fleet {
         if let Some(refusal) = self.forward_refusal.get() {
             return Err(refusal.clone());
         }
-        let answer = (self.api).forward((&agent.container, port), route, MAX_ANSWER_MIB);
+        let answer = self
+            .api
+            .forward((&agent.container, port), route, MAX_ANSWER_MIB);
         match answer.await {
             Ok((200, body)) => serde_json::from_slice(&body).map_err(invalid),
             Ok((404, _)) => Err(Error::other(

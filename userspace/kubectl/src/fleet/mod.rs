@@ -48,7 +48,7 @@ impl Fleet {
         let selected = agents::selected(&api, selection, &agents).await?;
         let nodes = selected.as_ref().map_or(agents.len(), BTreeSet::len);
         let rounds = u32::try_from(nodes.div_ceil(selection.parallel.into())).unwrap_or(1);
-        let timeout = (selection.timeout).unwrap_or(node_timeout * rounds.max(4));
+        let timeout = selection.timeout.unwrap_or(node_timeout * rounds.max(4));
         Ok(Self {
             selected,
             api,
@@ -109,7 +109,8 @@ impl Fleet {
         if let Some(obstacle) = &agent.obstacle {
             return Err(obstacle.clone());
         }
-        let (now, deadline) = (Instant::now(), self.deadline);
+        let now = Instant::now();
+        let deadline = self.deadline;
         let end = deadline.min(now + self.node_timeout);
         let late = if end == deadline {
             Error::other("no answer before the deadline: raise --timeout or --parallel")
@@ -130,7 +131,7 @@ impl Fleet {
         query: impl AsyncFn(&Agent) -> Result<T, Error>,
         mut merge: impl FnMut(&Agent, T),
     ) -> Result<Coverage, Error> {
-        let mut agents = Vec::from_iter(agents);
+        let mut agents: Vec<_> = agents.into_iter().collect();
         // Dead nodes must not use up the time of the others.
         agents.sort_by_key(|agent| !agent.is_ready);
         // The bar is drawn only on a terminal.

@@ -46,7 +46,9 @@ impl From<Audit> for Bridge {
             findings_left_out: audit.findings.left_out,
             need: audit.verdict.and_then(|verdict| verdict.need),
             // An older agent has only a finding's name in its JSON.
-            findings: (audit.descriptions).map_or_else(|| names.collect(), |texts| texts.kept),
+            findings: audit
+                .descriptions
+                .map_or_else(|| names.collect(), |texts| texts.kept),
         }
     }
 }

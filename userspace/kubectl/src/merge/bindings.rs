@@ -64,7 +64,7 @@ impl Report for BindingsReport {
         });
         let mut lines = table(&header, if is_wide { header.len() } else { 9 }, rows);
         let faulty = self.nodes.iter().filter(|(_, answer)| answer.has_fault);
-        let faulty = Vec::from_iter(faulty.map(|(node, _)| node));
+        let faulty: Vec<_> = faulty.map(|(node, _)| node).collect();
         let faulty = (!faulty.is_empty()).then(|| names(faulty, is_wide));
         let heading =
             "nodes whose rows differ; `neighsteer bindings` in the agent's pod lists the rows:";

@@ -34,7 +34,8 @@ pub(crate) struct Saved {
 impl Report for BundleReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let megabytes = self.nodes.values().map(|saved| saved.bytes).sum::<u64>() as f64 / 1e6;
-        let (nodes, folder) = (count(self.nodes.len(), "node"), &self.folder);
+        let nodes = count(self.nodes.len(), "node");
+        let folder = &self.folder;
         let mut lines = vec![format!("saved {nodes} in {folder} ({megabytes:.1} MB)")];
         let nodes = self.nodes.iter();
         let notes =
@@ -57,13 +58,15 @@ pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
         "it is larger than {} MiB when unpacked",
         MAX_UNPACKED_BYTES >> 20
     );
-    let (mut entries, mut bytes) = (0, 0_u64);
+    let mut entries = 0;
+    let mut bytes = 0_u64;
     let mut tar = tar::Archive::new(&mut unpacked);
     // Some programs go on after the end marker.
     tar.set_ignore_zeros(true);
     for entry in tar.entries()?.raw(true) {
         let mut entry = entry?;
-        let (kind, mut path) = (entry.header().entry_type(), entry.path_bytes().into_owned());
+        let kind = entry.header().entry_type();
+        let mut path = entry.path_bytes().into_owned();
         if kind.is_gnu_longname() && entry.size() <= MAX_EXTENSION {
             path.clear();
             entry.read_to_end(&mut path)?;

@@ -18,7 +18,8 @@ pub(crate) fn of_status(status: &Status) -> Vec<Text> {
         caveats.push(older.to_owned());
     }
     for group in status.groups.iter() {
-        let (bridge, reason) = (&group.bridge, group.not_counted.as_ref());
+        let bridge = &group.bridge;
+        let reason = group.not_counted.as_ref();
         caveats.extend(reason.map(|why| format!("frames of {bridge} are not counted: {why}")));
     }
     for (bridge, mirror) in &status.mirror {
@@ -41,12 +42,15 @@ pub(crate) fn of_status(status: &Status) -> Vec<Text> {
 /// A caveat for each bridge on which the agent cannot find all incidents.
 pub(crate) fn of_incidents(incidents: &Incidents) -> Vec<Text> {
     let reasons = incidents.not_seen.iter();
-    Vec::from_iter(reasons.map(|(bridge, reason)| Text::new(format!("{bridge}: {reason}"))))
+    reasons
+        .map(|(bridge, reason)| Text::new(format!("{bridge}: {reason}")))
+        .collect()
 }
 
 /// A caveat if the agent has not read the rows of all gateway routers.
 pub(crate) fn of_neighbor(neighbor: &Neighbor) -> Option<Text> {
-    let (bridge, routers) = (&neighbor.bridge, neighbor.routers_not_read);
+    let bridge = &neighbor.bridge;
+    let routers = neighbor.routers_not_read;
     let text = format!(
         "{bridge}: gateway routers whose rows are not read, and not compared here: {routers}"
     );

@@ -93,9 +93,12 @@ impl Bridge {
         let resubmits = frames.clone().map(|frame| frame.lookups).max();
         // Each further router costs what one costs on average now. That includes the fixed part, so the room is not
         // overstated.
-        let fan_outs = (frames.clone()).filter(|frame| frame.routers > u32::from(audit.steered));
+        let fan_outs = frames
+            .clone()
+            .filter(|frame| frame.routers > u32::from(audit.steered));
         let room = fan_outs.filter_map(|frame| {
-            let (used, routers) = (u64::from(frame.lookups), u64::from(frame.routers));
+            let used = u64::from(frame.lookups);
+            let routers = u64::from(frame.routers);
             (LIMIT.saturating_sub(used) * routers).checked_div(used)
         });
         let (limit, room) = match room.min() {
@@ -182,7 +185,11 @@ impl NodeCheck {
                     "{neighbours} would not be mirrored: see --mirror-neighbours"
                 ));
             }
-            (bridge.mirror.iter().flat_map(|mode| &mode.warning)).for_each(|warning| warn(warning));
+            bridge
+                .mirror
+                .iter()
+                .flat_map(|mode| &mode.warning)
+                .for_each(|warning| warn(warning));
         }
         if run.left_out.0 > 0 {
             let objects = count(run.left_out.0, "object");
@@ -190,7 +197,10 @@ impl NodeCheck {
                 "{objects} would be left out: see `neighsteer topology`"
             ));
         }
-        (run.nodes.iter().flat_map(|nodes| &nodes.warnings.kept)).for_each(|warning| warn(warning));
+        run.nodes
+            .iter()
+            .flat_map(|nodes| &nodes.warnings.kept)
+            .for_each(|warning| warn(warning));
     }
 
     /// The warnings that the table and the verdicts do not already give.
@@ -245,7 +255,8 @@ impl CheckReport {
             let has = |check: &&NodeCheck| check.bridges.iter().any(|it| it.answer() == answer);
             self.nodes.values().filter(has).count()
         };
-        let (yes, soon) = (number(Some(Answer::Yes)), number(Some(Answer::Soon)));
+        let yes = number(Some(Answer::Yes));
+        let soon = number(Some(Answer::Soon));
         let older = match number(None) {
             0 => String::new(),
             older => format!("; {older} not judged, with an agent that does not know OVN's meter"),
@@ -269,7 +280,8 @@ impl Report for CheckReport {
                 .filter(|check| check.has_bridge(limit))
                 .count()
         };
-        let (over, near) = (number(Limit::Over), number(Limit::Near));
+        let over = number(Limit::Over);
+        let near = number(Limit::Near);
         let all = count(coverage.answered, "node");
         lines.push(format!("\n{}", self.need_line(&all)));
         lines.push(format!(
@@ -282,10 +294,14 @@ impl Report for CheckReport {
                 .filter_map(move |bridge| Some((node, &bridge.bridge, bridge.need.as_ref()?)))
         });
         lines.extend(verdicts::lines(bridges, is_wide));
-        let errors = (self.nodes.iter())
+        let errors = self
+            .nodes
+            .iter()
             .flat_map(|(node, check)| check.errors.iter().map(move |error| (node, error)));
         lines.extend(short_section("errors:", grouped(errors, is_wide), is_wide));
-        let warnings = (self.nodes.iter())
+        let warnings = self
+            .nodes
+            .iter()
             .flat_map(|(node, check)| check.other_warnings().map(move |warning| (node, warning)));
         lines.extend(short_section(
             "warnings:",

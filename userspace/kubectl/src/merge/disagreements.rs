@@ -50,13 +50,16 @@ impl Disagreement {
                 networks.insert(Text::new(&port.network));
             }
         }
-        let mut macs = Vec::from_iter(macs.into_iter().map(|(mac, (at_ms, networks))| Holders {
-            mac,
-            at_ms,
-            networks: networks.into_iter().collect(),
-        }));
+        let mut macs: Vec<_> = macs
+            .into_iter()
+            .map(|(mac, (at_ms, networks))| Holders {
+                mac,
+                at_ms,
+                networks: networks.into_iter().collect(),
+            })
+            .collect();
         macs.sort_by_key(|holders| Reverse((holders.at_ms, holders.networks.len())));
-        (macs.len() > 1).then_some(macs)
+        if macs.len() > 1 { Some(macs) } else { None }
     }
 
     /// The sentence without the networks, which is the same for all nodes that have missed one failover.

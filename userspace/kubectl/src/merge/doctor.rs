@@ -22,7 +22,7 @@ impl DoctorReport {
             let checks = checks.iter().filter(|check| check.verdict == verdict);
             checks.map(move |check| (node, Text::new(check.to_string())))
         });
-        let texts = Vec::from_iter(texts);
+        let texts: Vec<_> = texts.into_iter().collect();
         grouped(texts.iter().map(|(node, text)| (*node, text)), is_wide).collect()
     }
 }

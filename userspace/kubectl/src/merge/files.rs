@@ -78,7 +78,9 @@ impl Bridge {
 fn bridge_name<'a>(mappings: Option<&'a Arc<str>>, physical: &'a str) -> &'a str {
     let pairs = mappings.into_iter().flat_map(|pairs| pairs.split(','));
     let mut pairs = pairs.filter_map(|pair| pair.trim().split_once(':'));
-    (pairs.find(|(network, _)| *network == physical)).map_or(physical, |(_, bridge)| bridge)
+    pairs
+        .find(|(network, _)| *network == physical)
+        .map_or(physical, |(_, bridge)| bridge)
 }
 
 impl NodeReport {
@@ -101,7 +103,10 @@ impl NodeReport {
         });
         let mut bridges = BTreeMap::<_, Vec<&Port>>::new();
         for (physical, ports) in &routers.ports {
-            (bridges.entry(bridge_name(mappings, physical)).or_default()).extend(ports);
+            bridges
+                .entry(bridge_name(mappings, physical))
+                .or_default()
+                .extend(ports);
         }
         if gap.is_some() {
             // The northbound file may be the incomplete one.
@@ -119,7 +124,8 @@ impl NodeReport {
             }
         }
         for (name, ports) in bridges {
-            let (bridge, is_steered) = (Text::new(name), node.steered.get(name).copied());
+            let bridge = Text::new(name);
+            let is_steered = node.steered.get(name).copied();
             if is_steered.is_none() {
                 report.cannot_show(format!(
                     "whether {bridge} is steered already: there is no dump of its flows"
@@ -164,7 +170,9 @@ impl NodeReport {
             load.observed.resubmit_limit |= logs.iter().any(|(_, logged)| logged.neighbour > 0);
             report.bridges.push(Bridge::new(bridge, &load));
         }
-        (report.disagreements).sort_by_key(|found| (!found.is_next_hop, found.address));
+        report
+            .disagreements
+            .sort_by_key(|found| (!found.is_next_hop, found.address));
         let sentences = report
             .disagreements
             .iter()
@@ -236,24 +244,24 @@ impl NodeReport {
         let is_expected =
             self.has(Answer::Yes) || self.has(Answer::Soon) || self.has(Answer::NoCure);
         let [neighbour, other] = log_sentences(path, logged);
-        self.errors.extend(neighbour.map(|sentence| match is_expected {
-            true => sentence,
-            false => Text::new(format!(
+        self.errors.extend(neighbour.map(|sentence| if is_expected { sentence } else { Text::new(format!(
                 "{sentence}; the estimate does not explain that: the lines may be older than the verdict, or \
                  about requests for the node's address"
-            )),
-        }));
+            )) }));
         self.warnings.extend(other);
     }
 
     fn has(&self, answer: Answer) -> bool {
-        (self.bridges.iter()).any(|bridge| bridge.need.answer == answer)
+        self.bridges
+            .iter()
+            .any(|bridge| bridge.need.answer == answer)
     }
 }
 
 /// A sentence for the lines about ARP or NDP, and one for those about other frames.
 fn log_sentences(path: &Path, logged: &Logged) -> [Option<Text>; 2] {
-    let (path, last) = (path.display(), &logged.last);
+    let path = path.display();
+    let last = &logged.last;
     [
         (logged.neighbour, "ARP or NDP"),
         (logged.other, "other frames"),
@@ -376,8 +384,14 @@ impl FilesReport {
         is_wide: bool,
         texts: impl Fn(&NodeReport) -> Vec<Text>,
     ) -> Vec<String> {
-        let nodes = Vec::from_iter(self.nodes.iter().map(|(name, node)| (name, texts(node))));
-        let texts = (nodes.iter()).flat_map(|(name, texts)| texts.iter().map(|text| (*name, text)));
+        let nodes: Vec<_> = self
+            .nodes
+            .iter()
+            .map(|(name, node)| (name, texts(node)))
+            .collect();
+        let texts = nodes
+            .iter()
+            .flat_map(|(name, texts)| texts.iter().map(|text| (*name, text)));
         short_section(heading, grouped(texts, is_wide), is_wide)
     }
 }
@@ -386,7 +400,8 @@ impl Report for FilesReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let mut lines = table(&COLUMNS, COLUMNS.len(), self.rows().into_iter());
         let number = |answer| self.nodes.values().filter(|node| node.has(answer)).count();
-        let (now, soon) = (number(Answer::Yes), number(Answer::Soon));
+        let now = number(Answer::Yes);
+        let soon = number(Answer::Soon);
         let all = count(self.nodes.len(), "node");
         let is_unknown = |node: &&NodeReport| node.bridges.is_empty() || node.has(Answer::Unknown);
         let unknown = match self.nodes.values().filter(is_unknown).count() {

@@ -86,7 +86,8 @@ impl Merged {
         let bridge = bridge.unwrap_or_default();
         let mut lines = vec![format!("{scope}: {bridge}{what} ({cause}, {state})")];
         if self.nodes.len() > 1 {
-            let (nodes, node) = (names(&self.nodes, is_wide), &self.reported_by);
+            let nodes = names(&self.nodes, is_wide);
+            let node = &self.reported_by;
             lines.push(format!("  nodes:  {nodes}; the text is from {node}"));
         }
         lines.push(format!("  effect: {}", self.effect));
@@ -170,13 +171,13 @@ impl Incidents {
     fn finish(mut self) -> Vec<Merged> {
         // An old MAC is part of a duplicate address only if some node reports one.
         let duplicates = self.0.keys().filter(|key| *key.0 == *DISPUTED);
-        for key in Vec::from_iter(duplicates.cloned()) {
+        for key in duplicates.cloned().collect::<Vec<_>>() {
             let old_mac = (Text::new(OLD_MAC), key.1.clone(), key.2.clone());
             if let Some(merged) = self.0.remove(&old_mac) {
                 self.insert(key, merged);
             }
         }
-        let mut all = Vec::from_iter(self.0.into_values());
+        let mut all: Vec<_> = self.0.into_values().collect();
         all.sort_by_key(|merged| (Reverse(merged.nodes.len()), merged.nodes.first().cloned()));
         all
     }

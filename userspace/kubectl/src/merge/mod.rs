@@ -95,7 +95,7 @@ fn grouped<'a>(
     for (node, text) in texts {
         groups.entry(text).or_default().push(node);
     }
-    let mut groups = Vec::from_iter(groups);
+    let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
     let groups = groups.into_iter();
     groups.map(move |(text, nodes)| format!("{}: {text}", names(nodes, is_wide)))
@@ -133,7 +133,7 @@ fn table(header: &[&str], columns: usize, rows: impl Iterator<Item = Vec<String>
     let mut table = Table::new();
     table.load_style(NOTHING);
     table.add_row(header.iter().take(columns));
-    table.add_rows(rows.map(|row| Vec::from_iter(row.into_iter().take(columns))));
+    table.add_rows(rows.map(|row| row.into_iter().take(columns).collect::<Vec<_>>()));
     for column in table.column_iter_mut() {
         column.set_padding((0, 3));
     }

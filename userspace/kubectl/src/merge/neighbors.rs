@@ -116,7 +116,7 @@ impl Difference {
             other(view.host).map(|mac| format!("the host's kernel has {mac}")),
             other(seen).map(|mac| format!("the last frame came from {mac}")),
         ];
-        let what = Vec::from_iter(parts.into_iter().flatten()).join("; ");
+        let what = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
         (!what.is_empty()).then(|| Self {
             what: Text::new(what),
             affects_routers,
@@ -147,9 +147,10 @@ impl Merged {
         let mac = latest.map(|(_, claim)| claim.mac).or_else(most_common);
         let groups = views.values().map(|view| &view.record.shared_by);
         let groups = groups.filter(|macs| mac.is_some_and(|mac| macs.contains(&mac)));
-        let shared_by = BTreeSet::from_iter(groups.flat_map(|macs| macs.iter().copied()));
+        let shared_by: BTreeSet<_> = groups.flat_map(|macs| macs.iter().copied()).collect();
 
-        let (mut agreeing, mut differing) = (Vec::new(), BTreeMap::new());
+        let mut agreeing = Vec::new();
+        let mut differing = BTreeMap::new();
         for (node, view) in views {
             let has_mac = !view.claims.is_empty() || view.source.or(view.host).is_some();
             match mac.and_then(|mac| Difference::of(view, mac, &shared_by)) {
@@ -160,7 +161,7 @@ impl Merged {
         }
         let disputes = views.values().filter(|view| view.is_disputed);
         let claimants = disputes.flat_map(|view| view.claims.iter().map(|claim| claim.mac));
-        let claimants = BTreeSet::from_iter(claimants).into_iter();
+        let claimants = claimants.into_iter().collect::<BTreeSet<_>>().into_iter();
         let owners_of = |mac| owners.get(Wanted::Mac(mac));
         Self {
             address,
@@ -169,13 +170,15 @@ impl Merged {
             mac,
             last_seen_ms: latest.map(|(_, claim)| claim.last_ms),
             last_seen_by: latest.map(|(node, _)| node.clone()),
-            is_next_hop: (views.values()).any(|view| view.role == Some(Role::NextHop)),
+            is_next_hop: views.values().any(|view| view.role == Some(Role::NextHop)),
             belongs_to: owners.get(Wanted::Address(address)),
             mac_belongs_to: mac.map(owners_of).unwrap_or_default(),
-            claimed_by: Vec::from_iter(claimants.map(|mac| Claimant {
-                mac,
-                belongs_to: owners_of(mac),
-            })),
+            claimed_by: claimants
+                .map(|mac| Claimant {
+                    mac,
+                    belongs_to: owners_of(mac),
+                })
+                .collect(),
             shared_by,
             agreeing,
             differing,
@@ -223,7 +226,8 @@ impl Merged {
             add("shared by:", names(&self.shared_by, is_wide));
         }
         if !self.agreeing.is_empty() {
-            let (number, nodes) = (self.agreeing.len(), names(&self.agreeing, is_wide));
+            let number = self.agreeing.len();
+            let nodes = names(&self.agreeing, is_wide);
             let all = count(answered, "node");
             add("same MAC:", format!("{number} of {all}: {nodes}"));
         }
@@ -252,9 +256,9 @@ pub(crate) struct NeighborsReport {
 impl Report for NeighborsReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
         let neighbors = self.neighbors.iter();
-        let mut lines = Vec::from_iter(
-            neighbors.flat_map(|neighbor| neighbor.lines(coverage.answered, self.now_ms, is_wide)),
-        );
+        let mut lines: Vec<_> = neighbors
+            .flat_map(|neighbor| neighbor.lines(coverage.answered, self.now_ms, is_wide))
+            .collect();
         if lines.is_empty() {
             let all = count(coverage.answered, "node");
             lines.push(format!("{} is unknown on {all}", self.wanted));
@@ -266,7 +270,8 @@ impl Report for NeighborsReport {
             }
         }
         if !self.more_addresses.is_empty() {
-            let (mac, more) = (self.wanted, names(&self.more_addresses, is_wide));
+            let mac = self.wanted;
+            let more = names(&self.more_addresses, is_wide);
             lines.push(format!(
                 "{mac} also has {more}: give an address to compare it"
             ));

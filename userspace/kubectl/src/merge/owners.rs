@@ -61,7 +61,8 @@ impl Owners {
     }
 
     pub(crate) fn add_node(&mut self, node: &Node) {
-        let (name, annotations) = (&node.metadata.name, &node.metadata.annotations);
+        let name = &node.metadata.name;
+        let annotations = &node.metadata.annotations;
         let gateways: BTreeMap<String, Gateway> =
             serde_json::from_str(&annotations.gateway).unwrap_or_default();
         let cidrs: Vec<String> = serde_json::from_str(&annotations.host_cidrs).unwrap_or_default();
@@ -95,8 +96,12 @@ impl Owners {
 
     pub(crate) fn add_service(&mut self, service: &Service) {
         let name = format!("{}/{}", service.metadata.namespace, service.metadata.name);
-        let (spec, ingress) = (&service.spec, &service.status.load_balancer.ingress);
-        let addresses = (spec.cluster_ips.iter().map(|ip| (ip, "cluster IP")))
+        let spec = &service.spec;
+        let ingress = &service.status.load_balancer.ingress;
+        let addresses = spec
+            .cluster_ips
+            .iter()
+            .map(|ip| (ip, "cluster IP"))
             .chain(spec.external_ips.iter().map(|ip| (ip, "external IP")))
             .chain(ingress.iter().map(|ingress| (&ingress.ip, "load balancer")));
         for (wanted, detail) in addresses.filter_map(|(ip, detail)| Some((address(ip)?, detail))) {
@@ -108,7 +113,8 @@ impl Owners {
         if let Some(owners) = self.0.get_mut(&wanted)
             && owners.iter().filter(|owner| owner.kind == kind).count() < MAX_OWNERS
         {
-            let (name, detail) = (Text::new(name), detail.map(Text::new));
+            let name = Text::new(name);
+            let detail = detail.map(Text::new);
             owners.insert(Owner { kind, name, detail });
         }
     }

@@ -37,7 +37,7 @@ fn describe(answer: &Pause) -> String {
 impl Report for PauseReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let texts = self.nodes.values().map(describe).map(Text::new);
-        let texts = Vec::from_iter(texts);
+        let texts: Vec<_> = texts.into_iter().collect();
         grouped(self.nodes.keys().zip(&texts), is_wide).collect()
     }
 

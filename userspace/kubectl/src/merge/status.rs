@@ -38,7 +38,9 @@ impl NodeStatus {
         let problems = status.problems.iter().flat_map(|first| &first.kept);
         let problems = problems.filter(|problem| !problem.is_incident);
         Self {
-            problems: (problems.map(|problem| Text::new(problem.to_string()))).collect(),
+            problems: problems
+                .map(|problem| Text::new(problem.to_string()))
+                .collect(),
             are_problems_known: status.problems.is_some(),
             networks: status.groups.iter().map(|group| group.networks()).sum(),
             state: state(&status),

@@ -39,7 +39,9 @@ fn one_fault_is_one_incident_in_any_order_of_the_answers() {
     assert_eq!(open, merged(nodes.iter().enumerate().rev()));
     let groups = open.as_array().unwrap().iter();
     assert_eq!(
-        Value::from_iter(groups.map(|group| json!([group["cause"], group["nodes"]]))),
+        groups
+            .map(|group| json!([group["cause"], group["nodes"]]))
+            .collect::<Value>(),
         json!([
             ["node-address-taken", ["0", "1", "2"]],
             ["scan", ["3", "4"]],
@@ -51,7 +53,8 @@ fn one_fault_is_one_incident_in_any_order_of_the_answers() {
 
 #[test]
 fn another_mac_is_a_finding_only_if_a_gateway_router_has_it() {
-    let (new, old) = ("52:00:00:00:00:01", "52:00:00:00:00:02");
+    let new = "52:00:00:00:00:01";
+    let old = "52:00:00:00:00:02";
     let view = |seen: &str, last_ms: i64| {
         json!({
             "bridge": "br-ex", "vlan": 0, "address": "10.0.0.9", "claims": [{"mac": seen, "last_ms": last_ms}],

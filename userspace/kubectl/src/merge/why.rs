@@ -50,7 +50,7 @@ pub(crate) struct Path {
 
 impl From<Why> for Path {
     fn from(why: Why) -> Self {
-        let steps = Vec::from_iter(why.steps.0.into_iter().map(Step::from));
+        let steps: Vec<_> = why.steps.0.into_iter().map(Step::from).collect();
         let verdict = steps.iter().map(|step| step.outcome.max(Outcome::Ok)).max();
         Self {
             network: why.network,
@@ -129,7 +129,8 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
     let part = path
         .failed_part()
         .filter(|part| !["route", "incident"].contains(part))?;
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for other in others.values() {
         let is_passed = match part {
             "wire" => other.is_answered(),
@@ -207,7 +208,7 @@ impl Report for WhyReport {
             let text = format!("{} from the network {network}: {found}", mark(path.verdict));
             (node, Text::new(text))
         });
-        let others = Vec::from_iter(others);
+        let others: Vec<_> = others.into_iter().collect();
         let others = grouped(others.iter().map(|(node, text)| (*node, text)), is_wide);
         lines.extend(section("other nodes:", others));
         lines.extend(self.conclusion.clone());
@@ -221,7 +222,11 @@ impl Report for WhyReport {
     /// The exit code that `neighsteer why` has on the pod's node. The other nodes do not count.
     fn exit_code(&self, _: &Coverage) -> u8 {
         let is_declined = |step: &Step| self.is_passive && *step.part == *"wire";
-        let mut unknown = (self.path.steps.iter()).filter(|step| step.outcome == Outcome::Unknown);
+        let mut unknown = self
+            .path
+            .steps
+            .iter()
+            .filter(|step| step.outcome == Outcome::Unknown);
         if self.has_findings() {
             1
         } else if self.path.steps.is_empty() || unknown.any(|step| !is_declined(step)) {

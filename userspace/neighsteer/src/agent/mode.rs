@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn the_gate_is_refused_on_a_dpus_host_alone() {
-        let (on, off) = (Gates::new(true, true).unwrap(), Gates::default());
+        let on = Gates::new(true, true).unwrap();
+        let off = Gates::default();
         for mode in NodeMode::value_variants() {
             assert_eq!(mode.check(off), Ok(()), "{mode}");
             let refused = *mode == NodeMode::DpuHost;

@@ -527,6 +527,6 @@ mod tests {
         file.record("br-ex", changed()).unwrap();
         let next = StateFile::open(&state).unwrap();
         assert!(next.paused());
-        assert_eq!(Vec::from_iter(next.state().bridges.keys()), ["br-ex"]);
+        assert_eq!(next.state().bridges.keys().collect::<Vec<_>>(), ["br-ex"]);
     }
 }

@@ -27,7 +27,7 @@ impl WriteRate {
         let full_at = self.full_at.map_or(now, |at| at.max(now)) + self.interval;
         self.full_at = Some(full_at);
         let delay = (full_at - now).saturating_sub(self.interval * self.burst);
-        (!delay.is_zero()).then_some(delay)
+        if !delay.is_zero() { Some(delay) } else { None }
     }
 }
 
@@ -38,7 +38,8 @@ mod tests {
     #[test]
     fn after_a_burst_each_write_waits_one_interval_and_a_pause_restores_the_burst() {
         let interval = Duration::from_millis(25);
-        let (mut rate, mut now) = (WriteRate::new(interval, 3), Instant::now());
+        let mut rate = WriteRate::new(interval, 3);
+        let mut now = Instant::now();
         for _ in 0..2 {
             assert_eq!([(); 3].map(|()| rate.delay(now)), [None; 3]);
             for _ in 0..10_000 {

@@ -254,11 +254,14 @@ pub(crate) mod monitor {
             rows: &Rows,
             is_steered: impl Fn(&str) -> bool,
         ) {
-            self.start_reads(topology, rows, |bridge| match is_steered(bridge) {
-                true => AgentMode::Steering {
-                    limits_scans: false,
-                },
-                false => AgentMode::Observing,
+            self.start_reads(topology, rows, |bridge| {
+                if is_steered(bridge) {
+                    AgentMode::Steering {
+                        limits_scans: false,
+                    }
+                } else {
+                    AgentMode::Observing
+                }
             });
         }
 

@@ -281,7 +281,8 @@ impl Session {
                 }
             }
         };
-        let (bridge, operation) = (self.bridge.clone(), self.operation);
+        let bridge = self.bridge.clone();
+        let operation = self.operation;
         done.map_err(|source| {
             if is_hang_up(&source) {
                 SwitchError::Closed { bridge, operation }

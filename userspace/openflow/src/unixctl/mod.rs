@@ -312,7 +312,8 @@ impl UnixCtlSession {
         vlan: u16,
         mac: Mac,
     ) -> Result<(), UnixCtlError> {
-        let (vlan, mac) = (vlan.to_string(), mac.to_string());
+        let vlan = vlan.to_string();
+        let mac = mac.to_string();
         self.call("fdb/add", &[bridge, port, &vlan, &mac])
             .await
             .map(drop)
@@ -323,7 +324,8 @@ impl UnixCtlSession {
     /// # Errors
     /// As [`UnixCtlSession::call`]; also if there is no such entry.
     pub async fn fdb_del(&mut self, bridge: &str, vlan: u16, mac: Mac) -> Result<(), UnixCtlError> {
-        let (vlan, mac) = (vlan.to_string(), mac.to_string());
+        let vlan = vlan.to_string();
+        let mac = mac.to_string();
         self.call("fdb/del", &[bridge, &vlan, &mac]).await.map(drop)
     }
 

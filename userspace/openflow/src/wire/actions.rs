@@ -236,7 +236,8 @@ fn whole_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError> {
 pub(super) fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
     let text = match kind {
         OUTPUT => {
-            let (to, max_len) = (body.u32()?, body.u16()?);
+            let to = body.u32()?;
+            let max_len = body.u16()?;
             match (to, port(to), reserved(to)) {
                 (NORMAL, ..) => return Ok(Action::Normal),
                 (FLOOD, ..) => return Ok(Action::Flood),
@@ -280,7 +281,9 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
     }
     let mut fields = body.clone();
     let head = (body.rest().len(), fields.u32().ok()?, fields.u16().ok()?);
-    let (first, second, third) = (fields.u16().ok()?, fields.u16().ok()?, fields.u8().ok()?);
+    let first = fields.u16().ok()?;
+    let second = fields.u16().ok()?;
+    let third = fields.u8().ok()?;
     match head {
         (12, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
         (12, NICIRA, CONTROLLER) if third == BY_ACTION => Some(Action::Controller {
@@ -307,7 +310,8 @@ pub(super) fn tlv<'a>(
     what: &'static str,
     reader: &mut Reader<'a>,
 ) -> Result<(u16, Reader<'a>), WireError> {
-    let (kind, length) = (reader.u16()?, reader.u16()?);
+    let kind = reader.u16()?;
+    let length = reader.u16()?;
     if length == 0 || !length.is_multiple_of(8) {
         return Err(WireError { what });
     }

@@ -11,7 +11,8 @@ const EXPERIMENTER: u16 = 0xffff;
 /// The name of the error in the body of an ERROR message, such as `OFPBAC_BAD_OUT_PORT`, or its
 /// numbers if the name is unknown.
 pub(super) fn name(version: Version, mut body: Reader<'_>) -> Result<String, WireError> {
-    let (kind, code) = (body.u16()?, body.u16()?);
+    let kind = body.u16()?;
+    let code = body.u16()?;
     if kind == EXPERIMENTER && version == Version::V1_3 {
         let experimenter = body.u32()?;
         let name = match experimenter {

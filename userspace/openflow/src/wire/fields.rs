@@ -159,7 +159,8 @@ pub(super) fn read_match(reader: &mut Reader<'_>) -> Result<Match, WireError> {
 
 /// Reads the fields of a match, and its padding.
 pub(super) fn read_fields<'a>(reader: &mut Reader<'a>) -> Result<Vec<Field<'a>>, WireError> {
-    let (kind, length) = (reader.u16()?, reader.u16()?);
+    let kind = reader.u16()?;
+    let length = reader.u16()?;
     let body = reader.inner("a match", length, 4)?;
     if kind != MATCH_OXM {
         return Err(body.error());
@@ -207,7 +208,11 @@ fn matching(fields: &[Field<'_>]) -> Match {
             ETH_SRC => field.set(&mut matches.dl_src, |bytes| Some(Mac(bytes))),
             VLAN_VID => field.set(&mut matches.dl_vlan, |bytes| {
                 let vid = u16::from_be_bytes(bytes);
-                (vid & VLAN_PRESENT != 0).then_some(vid & !VLAN_PRESENT)
+                if vid & VLAN_PRESENT != 0 {
+                    Some(vid & !VLAN_PRESENT)
+                } else {
+                    None
+                }
             }),
             ARP_OP => field.set(&mut matches.arp_op, |bytes| Some(u16::from_be_bytes(bytes))),
             ARP_SPA => field.set(&mut matches.arp_spa, |bytes: [u8; 4]| Some(bytes.into())),
@@ -260,7 +265,8 @@ impl<'a> Field<'a> {
         if self.vlan_vid() == Some(0) {
             return ("vlan_tci".to_owned(), "0x0000/0x1fff".to_owned());
         }
-        let (class, number) = (self.header >> 16, self.header >> 9 & 0x7f);
+        let class = self.header >> 16;
+        let number = self.header >> 9 & 0x7f;
         let (name, format) = match (class, number) {
             (0x8000, 0) => ("in_port", Format::Port),
             (0x8000, 2) => ("metadata", Format::Hex),

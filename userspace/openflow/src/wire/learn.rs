@@ -95,7 +95,9 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
                 hard_timeout,
             };
             let mut forms = [None, Some(0), Some(1)].into_iter();
-            return (forms.any(|half| specs == lease_specs(half))).then(|| lease.into());
+            return forms
+                .any(|half| specs == lease_specs(half))
+                .then(|| lease.into());
         }
     };
     Some(Action::Learn(LearnReply {

@@ -48,7 +48,11 @@ pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
     let meter = fields.u32().ok()?;
     let mut written = Vec::new();
     put_controller(id, max_len, meter, &mut written);
-    (written == body.rest()).then_some(Action::MeteredController { id, max_len, meter })
+    if written == body.rest() {
+        Some(Action::MeteredController { id, max_len, meter })
+    } else {
+        None
+    }
 }
 
 /// Appends the flags, ID and band of a packet-in meter. A meter-mod and a meter config reply share
@@ -81,7 +85,8 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireEr
     let length = reader.u16()?;
     let config = reader.inner("a meter entry", length, 2)?;
     let mut fields = config.clone();
-    let (flags, number) = (fields.u16()?, fields.u32()?);
+    let flags = fields.u16()?;
+    let number = fields.u32()?;
     let rate = fields.skip(4).and_then(|()| fields.u32()).ok();
     let mut written = Vec::new();
     put_config(number, PACKET_IN_RATE, &mut written);

@@ -61,7 +61,7 @@ impl Replies {
 
     /// Forgets all frames but the last reply, because the address has moved again. An earlier MAC may be dead by now.
     pub(super) fn keep_last_reply(&mut self) {
-        self.repliers = Vec::from_iter(self.last_replier);
+        self.repliers = self.last_replier.into_iter().collect::<Vec<_>>();
         self.announcer = None;
     }
 

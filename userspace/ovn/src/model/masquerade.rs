@@ -43,12 +43,17 @@ impl Masquerade {
     /// and its next hop is the prefix's address plus 4.
     #[must_use]
     pub fn of_route(prefix: &str, next_hop: &str) -> Option<Prefix> {
-        let (subnet, next_hop): (Prefix, IpAddr) = (prefix.parse().ok()?, next_hop.parse().ok()?);
+        let subnet: Prefix = prefix.parse().ok()?;
+        let next_hop: IpAddr = next_hop.parse().ok()?;
         let fourth = match subnet.address {
             IpAddr::V4(ip) => IpAddr::V4(ip.to_bits().checked_add(4)?.into()),
             IpAddr::V6(ip) => IpAddr::V6(ip.to_bits().checked_add(4)?.into()),
         };
-        (next_hop == fourth && subnet.length > 0).then_some(subnet)
+        if next_hop == fourth && subnet.length > 0 {
+            Some(subnet)
+        } else {
+            None
+        }
     }
 
     /// Whether an address is in a masquerade subnet, and above that subnet's configured address.

@@ -33,7 +33,8 @@ impl Prefix {
     /// Whether an address is in the network.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
-        let ((own, width), (other, _)) = (bits(self.address), bits(address));
+        let (own, width) = bits(self.address);
+        let (other, _) = bits(address);
         self.address.is_ipv4() == address.is_ipv4() && (own ^ other) & !self.host_mask(width) == 0
     }
 
@@ -87,7 +88,11 @@ impl FromStr for Prefix {
             let address = address.parse().ok()?;
             let (_, width) = bits(address);
             let length = length.map_or(Some(width), |length| length.parse().ok())?;
-            (length <= width).then_some(Self { address, length })
+            if length <= width {
+                Some(Self { address, length })
+            } else {
+                None
+            }
         };
         read().ok_or_else(|| ParsePrefixError(text.to_owned()))
     }

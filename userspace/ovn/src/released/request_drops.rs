@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn lasting_drops_count_for_a_minute_and_one_burst_does_not() {
-        let (shared, other) = ("arp-resolve-rate-limiter", "arp-rate-limiter");
+        let shared = "arp-resolve-rate-limiter";
+        let other = "arp-rate-limiter";
         let mut meter = RequestDrops::default();
         let readings = [shared, other, shared, shared, other];
         let found = readings.map(|name| meter.read([name], Millis(1)));

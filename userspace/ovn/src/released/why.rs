@@ -188,7 +188,8 @@ impl Step {
 /// Checks the path to the neighbour, and stops after the first check that fails.
 #[must_use]
 pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
-    let (group, gateway) = (facts.group, Gateway::of(facts.group));
+    let group = facts.group;
+    let gateway = Gateway::of(facts.group);
     let replies = facts.wire.macs.iter().map(|&mac| Received {
         vlan: gateway.vlan(),
         source: mac,
@@ -210,7 +211,7 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
     let ports = facts
         .leaves
         .then(|| Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
-    let ports = Vec::from_iter(ports);
+    let ports: Vec<_> = ports.into_iter().collect();
     let bindings = [facts.learnt_mac, facts.source_mac];
     let evidence = Evidence {
         group,

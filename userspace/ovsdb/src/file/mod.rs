@@ -146,10 +146,13 @@ impl<R: Read> DatabaseFile<R> {
         let layouts = layouts(self.schema.get().as_bytes(), &self.name, request)?;
         let mut tables: Vec<BTreeMap<_, Stored>> =
             layouts.iter().map(|_| BTreeMap::new()).collect();
-        let (mut contents, mut interner) = (Contents::default(), Interner::default());
+        let mut contents = Contents::default();
+        let mut interner = Interner::default();
         loop {
             let wanted = Wanted(&layouts);
-            let record = (self.records).next(MAX_RECORD_BYTES, |json| wanted.deserialize(json));
+            let record = self
+                .records
+                .next(MAX_RECORD_BYTES, |json| wanted.deserialize(json));
             let transaction = match record {
                 Ok(Some(transaction)) => transaction,
                 Ok(None) => break,

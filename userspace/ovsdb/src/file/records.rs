@@ -81,7 +81,11 @@ impl<R: Read> Records<R> {
         let parsed = parse(&mut json);
         let has_value = parsed.is_ok();
         let parsed = parsed.and_then(|value| json.end().map(|()| value));
-        if let Some(kind) = (parsed.as_ref().err()).and_then(serde_json::Error::io_error_kind) {
+        if let Some(kind) = parsed
+            .as_ref()
+            .err()
+            .and_then(serde_json::Error::io_error_kind)
+        {
             return Err(FileError::Io(kind));
         }
         io::copy(&mut body, &mut io::sink())?;
@@ -96,7 +100,7 @@ impl<R: Read> Records<R> {
         // A message after a cut may be longer than the bytes that are lost.
         let may_be_cut = !has_value || parsed.is_err() && !body.has_line_break;
         let hash = body.hash.finalize();
-        let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+        let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         if may_be_cut && hash != checksum {
             return Err(self.cut_off_or_damaged());
         }
@@ -190,7 +194,11 @@ impl<R: Read> Read for AsWritten<R> {
             if !read.contains(&b'\r') && !read.contains(&0) {
                 return Ok(length);
             }
-            let kept = Vec::from_iter(read.iter().copied().filter(|byte| !b"\r\0".contains(byte)));
+            let kept: Vec<_> = read
+                .iter()
+                .copied()
+                .filter(|byte| !b"\r\0".contains(byte))
+                .collect();
             if !kept.is_empty() {
                 return kept.as_slice().read(buffer);
             }

@@ -14,7 +14,7 @@ type State = BTreeMap<u8, Values>;
 fn record(json: &Value) -> String {
     let body = format!("{json}\n");
     let hash = Sha1::digest(&body);
-    let hash = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+    let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("OVSDB JSON {} {hash}\n{body}", body.len())
 }
 
@@ -38,7 +38,9 @@ fn datums((one, set, map): Values) -> [Datum; 3] {
 /// The record that ovsdb-server writes for the step from `old` to `new`.
 fn transaction(old: &State, new: &State, is_diff: bool) -> String {
     let deleted = old.keys().filter(|key| !new.contains_key(key));
-    let mut rows = BTreeMap::from_iter(deleted.map(|key| (uuid(*key).to_string(), Value::Null)));
+    let mut rows: BTreeMap<_, _> = deleted
+        .map(|key| (uuid(*key).to_string(), Value::Null))
+        .collect();
     for (key, values) in new {
         let before = old.get(key).cloned().unwrap_or_default();
         let mut written = values.clone();
@@ -46,12 +48,17 @@ fn transaction(old: &State, new: &State, is_diff: bool) -> String {
             written.1 = &before.1 ^ &values.1;
             written.2 = before.2.clone();
             written.2.extend(&values.2);
-            (written.2).retain(|key, _| before.2.get(key) != values.2.get(key));
+            written
+                .2
+                .retain(|key, _| before.2.get(key) != values.2.get(key));
         }
         let columns = ["one", "set", "map"].into_iter().zip(datums(written));
         let columns = columns.zip(datums(before).into_iter().zip(datums(values.clone())));
         let changed = columns.filter_map(|(column, (old, new))| (old != new).then_some(column));
-        rows.insert(uuid(*key).to_string(), json!(BTreeMap::from_iter(changed)));
+        rows.insert(
+            uuid(*key).to_string(),
+            json!(changed.into_iter().collect::<BTreeMap<_, _>>()),
+        );
     }
     record(&json!({"T": rows, "U": {"x": [1, "}"]}, "_is_diff": is_diff, "_date": 7}))
 }
@@ -64,7 +71,9 @@ fn read(file: &[u8]) -> Result<Contents, FileError> {
 fn has(contents: &Contents, state: &State) -> bool {
     let rows = contents.snapshot.rows("T");
     let rows = rows.map(|(uuid, row)| (uuid, row.values().to_vec()));
-    rows.eq((state.iter()).map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec())))
+    rows.eq(state
+        .iter()
+        .map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec())))
 }
 
 /// A file with a transaction for each state, and the position at which each transaction ends.
@@ -77,7 +86,9 @@ fn history() -> impl Strategy<Value = (String, Vec<(usize, State)>)> {
     );
     let state = collection::btree_map(0..4_u8, values, 0..4);
     collection::vec((state, any::<bool>()), 1..6).prop_map(|steps| {
-        let (mut file, mut ends, mut old) = (schema(), Vec::new(), State::new());
+        let mut file = schema();
+        let mut ends = Vec::new();
+        let mut old = State::new();
         for (new, is_diff) in steps {
             file += &transaction(&old, &new, is_diff);
             ends.push((file.len(), new.clone()));
@@ -124,7 +135,7 @@ proptest! {
     fn a_terminal_or_powershell_changes_no_row((file, ends) in history()) {
         let crlf = file.replace('\n', "\r\n");
         let marked = format!("\u{feff}{crlf}\r\n");
-        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
         let messages = format!("Starting pod ...\n{file}\nRemoving debug pod ...\n\x1a");
         for bytes in [crlf.as_bytes(), marked.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
             prop_assert!(is_database(&bytes[..32]));

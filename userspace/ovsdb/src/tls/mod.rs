@@ -70,7 +70,8 @@ fn config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
         .with_custom_certificate_verifier(Arc::new(AuthorityVerifier(verifier)))
         .with_client_auth_cert(chain, key)
         .map_err(|source| {
-            let (key, certificate) = (paths.private_key.display(), paths.certificate.display());
+            let key = paths.private_key.display();
+            let certificate = paths.certificate.display();
             let problem =
                 format!("key {key} and certificate {certificate} cannot be used together");
             TlsError::unusable(problem, Some(source.into()))

@@ -89,7 +89,8 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
     const IP: u32 = 7;
     let fields = children(*children(AnyRef::from_der(certificate).ok()?)?.first()?)?;
     // webpki has accepted the certificate, so it has version 3 and no unique identifiers.
-    let (subject, extensions) = (*fields.get(5)?, fields.get(7).copied());
+    let subject = *fields.get(5)?;
+    let extensions = fields.get(7).copied();
     let names = extensions.map_or(Some(Vec::new()), alternative_names)?;
     if names.is_empty() {
         let name =

@@ -92,7 +92,9 @@ impl Framer {
     /// The length of the message at the front of `input`, if all of it is there.
     fn find_end(&mut self, input: &[u8]) -> Option<usize> {
         // A hot loop over every received byte: locals stay in registers, unlike fields.
-        let (mut depth, mut in_string, mut escaped) = (self.depth, self.in_string, self.escaped);
+        let mut depth = self.depth;
+        let mut in_string = self.in_string;
+        let mut escaped = self.escaped;
         let mut rest = input.get(self.scanned..).unwrap_or_default().iter();
         while let Some(&byte) = rest.next() {
             if in_string {

@@ -298,7 +298,8 @@ impl Publisher {
         } else {
             tracing::warn!(%kind, error, "object left out");
         }
-        (self.status).send_modify(|status| status.last_error = Some(error));
+        self.status
+            .send_modify(|status| status.last_error = Some(error));
     }
 
     /// Marks a kind as up to date. `absent` says why the source does not have this kind, if so.

@@ -34,7 +34,7 @@ proptest! {
             _ => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         };
         let nodes = parse(&bytes).unwrap().nodes;
-        prop_assert_eq!(Vec::from_iter(nodes.iter().map(|(name, _)| name.to_string())), names);
+        prop_assert_eq!(nodes.iter().map(|(name, _)| name.to_string()).collect::<Vec<_>>(), names);
     }
 
     #[test]

@@ -193,7 +193,8 @@ fn fingerprint(of: &Metadata) -> Fingerprint {
 /// Lists the manifest files at `path` and, separately, the directory's other entries, without hidden ones. If `path` is
 /// a file, it is a manifest whatever its name. Follows symlinks.
 fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<PathBuf>)> {
-    let (mut files, mut skipped) = (BTreeMap::new(), BTreeSet::new());
+    let mut files = BTreeMap::new();
+    let mut skipped = BTreeSet::new();
     let metadata = fs::metadata(path)?;
     if metadata.is_file() {
         files.insert(path.to_owned(), fingerprint(&metadata));

@@ -317,9 +317,13 @@ impl<'a, T: Object> Follower<'a, T> {
     /// Records a failure in the feed's status. Logs one warning for each outage, and none for a 429 or 503 until the
     /// outage has lasted for [`Timeouts::busy`].
     fn log_failure(&mut self, failure: &Failure) {
-        let (kind, mut error) = (T::KIND, failure.to_string());
+        let kind = T::KIND;
+        let mut error = failure.to_string();
         let lasted = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;
-        self.outage = (self.outage.take()).filter(|outage| !outage.followed.is_some_and(lasted));
+        self.outage = self
+            .outage
+            .take()
+            .filter(|outage| !outage.followed.is_some_and(lasted));
         let outage = self.outage.get_or_insert_with(|| Outage {
             since: Instant::now(),
             warned: false,

@@ -60,7 +60,8 @@ fn round(lab: &Lab, kind: Kind, samples: &mut Samples) -> anyhow::Result<()> {
     // A pod's first packet also resolves its own gateway, which is not what is measured.
     lab.ping(pod, GATEWAY_IPV4.into(), TIMEOUT)?;
     mirror.settle()?;
-    let (churn, start) = (lab.churn(RATE)?, Instant::now());
+    let churn = lab.churn(RATE)?;
+    let start = Instant::now();
     for _ in 0..PINGS {
         // No ping waits behind the rows of the previous one.
         lab.sync()?;

@@ -25,7 +25,8 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             ["logical_port", "ip"],
         ))
         .table(TableRequest::new("Datapath_Binding", ["external_ids"]));
-    let (mut tool, mut reader) = (Vec::new(), Vec::new());
+    let mut tool = Vec::new();
+    let mut reader = Vec::new();
     for _ in 0..plan.rounds {
         let mut query = lab.tool("ovsdb-tool");
         query.arg("query").arg(copy.path());

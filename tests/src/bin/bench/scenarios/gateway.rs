@@ -71,8 +71,9 @@ fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
         .iter()
         .flatten()
         .map(|time| time.as_secs_f64() * 1e3);
-    let mut times = Vec::from_iter(times);
-    let (rounds, late) = (samples.len(), samples.len() - times.len());
+    let mut times: Vec<_> = times.into_iter().collect();
+    let rounds = samples.len();
+    let late = samples.len() - times.len();
     if late > times.len() {
         times.clear();
     }
@@ -172,7 +173,8 @@ fn steady_since(
     hold: Duration,
     timeout: Duration,
 ) -> anyhow::Result<Option<Instant>> {
-    let (start, mut since) = (Instant::now(), None::<Instant>);
+    let start = Instant::now();
+    let mut since = None::<Instant>;
     // Up to the end of the IPv4 header.
     let mut frame = [0; 34];
     loop {
@@ -194,7 +196,8 @@ fn steady_since(
 /// Gives every router the gateway's row, as on a node whose networks all have traffic. The source is last: a mirror
 /// would race with the other inserts.
 fn insert_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
-    let (gateway, mac) = (GATEWAY_IPV4.to_string(), mac.to_string());
+    let gateway = GATEWAY_IPV4.to_string();
+    let mac = mac.to_string();
     for network in lab.networks().rev() {
         match lab.insert_mac_binding(network, &gateway, &mac, u64::try_from(now())?) {
             // The router has resolved the gateway itself.
@@ -206,7 +209,8 @@ fn insert_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
 }
 
 fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
-    let (routers, mac) = (lab.networks().count(), mac.to_string());
+    let routers = lab.networks().count();
+    let mac = mac.to_string();
     wait_until(
         SETUP_TIMEOUT,
         "all routers to have the gateway's MAC",

@@ -149,7 +149,8 @@ impl Round<'_> {
         self.mirror.settle()?;
         self.count_rows("pairs in use")?;
 
-        let (mut all_seconds, mut all_megabytes) = (0.0, 0.0);
+        let mut all_seconds = 0.0;
+        let mut all_megabytes = 0.0;
         for ((name, daemon), before) in DAEMONS.into_iter().zip(before) {
             let seconds = lab.cpu(daemon)?.saturating_sub(before?).as_secs_f64();
             let megabytes = node::resident_mb(lab.pid(daemon)?)?;

@@ -109,7 +109,7 @@ fn node_list(nodes: u16) -> Value {
             ipv6,
         )
     });
-    json!({"apiVersion": "v1", "kind": "List", "items": Vec::from_iter(items)})
+    json!({"apiVersion": "v1", "kind": "List", "items": items.into_iter().collect::<Vec<_>>()})
 }
 
 /// Waits until the agent is idle and has this many static bindings.

@@ -89,7 +89,8 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
         // The mirrors take turns, because a machine's speed drifts.
         for round in 1..=rounds {
             for kind in KINDS {
-                let (mirror, load) = (kind.name(), load.name());
+                let mirror = kind.name();
+                let load = load.name();
                 say(format_args!("{mirror}, load: {load}, round {round}"));
                 pings.round(kind, count)?;
             }
@@ -109,7 +110,8 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 .flatten()
                 .map(|time| time.as_secs_f64() * 1e3);
             let figure = Figure::new(&chart, variant, udns, "ms", times.collect());
-            let (sent, lost) = (samples.len(), samples.len() - figure.rounds);
+            let sent = samples.len();
+            let lost = samples.len() - figure.rounds;
             let retried = samples
                 .iter()
                 .flatten()
@@ -117,8 +119,9 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 .count();
             let notes = [(lost, "lost"), (retried, "took a second or more")].into_iter();
             let notes = notes.filter(|(count, _)| *count > 0);
-            let note =
-                Vec::from_iter(notes.map(|(count, what)| format!("{count} of {sent} {what}")));
+            let note: Vec<_> = notes
+                .map(|(count, what)| format!("{count} of {sent} {what}"))
+                .collect();
             figures.push(figure.note((!note.is_empty()).then(|| note.join(", "))));
         }
     }
@@ -292,7 +295,7 @@ fn send_replies(
     neighbour: impl Fn(u8) -> (Mac, Ipv4Addr),
     pace: Duration,
 ) -> anyhow::Result<()> {
-    let replies = Vec::from_iter((1..=NEIGHBOURS).map(neighbour).map(reply));
+    let replies: Vec<_> = (1..=NEIGHBOURS).map(neighbour).map(reply).collect();
     Ok(lab.send_from_outside(&replies, pace)?)
 }
 

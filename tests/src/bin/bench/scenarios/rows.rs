@@ -66,7 +66,7 @@ fn sample(
     }
     // One cooldown, so that the window has the steady rate of refreshes.
     thread::sleep(Duration::from_secs(u64::from(AGE_S) / 2) / plan.speedup);
-    let cpu_before = Vec::from_iter(processes.iter().map(|(_, pid)| cpu_time(*pid)));
+    let cpu_before: Vec<_> = processes.iter().map(|(_, pid)| cpu_time(*pid)).collect();
     let written_before = mirror.written()?;
     thread::sleep(plan.window);
     let written = f64::from(u32::try_from(mirror.written()? - written_before)?);
@@ -97,7 +97,8 @@ fn load(lab: &Lab, plan: &Plan, neighbours: u8, stop: &Receiver<()>) -> anyhow::
     let active = active_udns(lab.state().udns);
     // The networks send in turn: of requests that come at once, OVN's meter lets only 25 pass.
     let send_interval = SEND_INTERVAL / (u32::from(active) + 1);
-    let (mut refresh_at, mut number) = (Instant::now(), 0);
+    let mut refresh_at = Instant::now();
+    let mut number = 0;
     for network in (0..=active).cycle() {
         send_to_all(lab, Network(network), neighbours)?;
         if stop.recv_timeout(send_interval) != Err(RecvTimeoutError::Timeout) {

@@ -114,7 +114,11 @@ fn times(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     wait_until(TIMEOUT, "a counted frame", || {
         let counters = counters(&uplink, pins).map_err(|error| error.to_string())?;
         let is_counted = counters.iter().any(|counter| counter.packets > 0);
-        is_counted.then_some(()).ok_or_else(|| "none".to_owned())
+        if is_counted {
+            Ok(())
+        } else {
+            Err("none".to_owned())
+        }
     })?;
     let counted = start.elapsed();
     wait_until_steered(lab, &mut agent)?;

@@ -39,11 +39,13 @@ pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> a
 /// A network's transit switch, with a remote port for each node.
 fn transit_switch(network: Network, nodes: u16) -> Vec<Value> {
     let prefix = network.prefix();
-    let mut operations = Vec::from_iter((0..nodes).map(|node| {
+    let mut operations: Vec<_> = (0..nodes).map(|node| {
         json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": format!("port{node}"),
             "row": {"name": format!("{prefix}tstor-node{node}"), "type": "remote"}})
-    }));
-    let ports = Vec::from_iter((0..nodes).map(|node| json!(["named-uuid", format!("port{node}")])));
+    }).collect();
+    let ports: Vec<_> = (0..nodes)
+        .map(|node| json!(["named-uuid", format!("port{node}")]))
+        .collect();
     let name = format!("{prefix}transit_switch");
     operations.push(json!({"op": "insert", "table": "Logical_Switch", "row": {
         "name": name, "ports": ["set", ports], "other_config": ["map", [["interconn-ts", name]]],

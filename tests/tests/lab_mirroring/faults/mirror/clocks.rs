@@ -59,7 +59,8 @@ async fn a_clock_that_steps_there_and_back_rewrites_only_the_rows_that_change() 
     let written = mirror.status().counters.writes.total();
     for (step, ms) in [MINUTE, -MINUTE - HOUR, HOUR].into_iter().enumerate() {
         mirror.step_clock(ms);
-        let (mac, began) = (format!("02:00:00:00:00:7{step}"), now());
+        let mac = format!("02:00:00:00:00:7{step}");
+        let began = now();
         mirror.write(&[relearn("10.0.0.1", &mac)]).await;
         let rows = mirror.converge().await;
         let changed = of_followers(&rows, FOLLOWERS, "10.0.0.1");

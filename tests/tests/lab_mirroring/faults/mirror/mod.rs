@@ -84,7 +84,8 @@ impl<S> MirrorOnServer<S> {
         let writer = Mirror::writer(remotes[0].clone()).await;
         let datapaths = southbound::datapaths(&writer, followers + 1).await.unwrap();
         let group = group(&datapaths, AGE).unwrap();
-        let (shift, settings) = (Arc::default(), settings());
+        let shift = Arc::default();
+        let settings = settings();
         let mirror = Mirror {
             mirroring: mirroring(None, remotes.clone(), &group, &shift, settings).await,
             datapaths,

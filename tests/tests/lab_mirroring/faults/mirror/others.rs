@@ -64,7 +64,8 @@ async fn a_row_that_another_client_writes_first_is_no_harm() {
     const FOLLOWERS: usize = 10;
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     // Others fill the same rows at the same time: right ones, and wrong ones.
-    let (writer, datapaths) = (mirror.writer.clone(), mirror.datapaths.clone());
+    let writer = mirror.writer.clone();
+    let datapaths = mirror.datapaths.clone();
     let race = tokio::spawn(async move {
         for (number, datapath) in datapaths.iter().enumerate().skip(1) {
             for ip in ["10.0.0.1", "10.0.0.2"] {

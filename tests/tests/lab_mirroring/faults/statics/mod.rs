@@ -311,7 +311,8 @@ impl Subject for Statics {
     }
 
     fn left_to_do(&self, rows: &[StaticRow]) -> Vec<RowOperation> {
-        let (wanted, masquerade) = (self.wanted(), &self.settings.masquerade);
+        let wanted = self.wanted();
+        let masquerade = &self.settings.masquerade;
         recompute(rows, &self.targets, Some(&wanted), self.mode, masquerade)
     }
 

@@ -21,7 +21,8 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
     agent.plan();
     // The static bindings get no update before the transaction is built.
     agent.until_due().await;
-    let (port, ip) = (&agent.gateways[2].port, node_ip(2).to_string());
+    let port = &agent.gateways[2].port;
+    let ip = node_ip(2).to_string();
     let theirs = northbound::insert(port, &ip, STRANGE_MAC, false);
     let results = agent.write(&[theirs]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {

@@ -159,7 +159,9 @@ impl AgentStatus {
 
     /// The status of an agent on a node with OVS and OVN.
     pub(crate) fn of(parts: Parts<'_>) -> Self {
-        let (config, topology, mirrors) = (parts.config, parts.model.topology(), parts.mirrors);
+        let config = parts.config;
+        let topology = parts.model.topology();
+        let mirrors = parts.mirrors;
         let settled = parts.desired.iter().all(|(bridge, desired)| {
             let status = parts.steering.get(bridge);
             status.is_some_and(|steering| {
@@ -173,19 +175,24 @@ impl AgentStatus {
         };
         Self {
             node: node_name(config, Some(parts.model), parts.nodes),
-            ovn_version: (parts.northd_version)
+            ovn_version: parts
+                .northd_version
                 .and_then(|version| version.trim().split('-').next())
                 .map(str::to_owned),
             paused: parts.paused,
             settled,
             steering_gate: config.gates.steering(),
             databases: parts.databases.clone(),
-            groups: (topology.groups.iter())
+            groups: topology
+                .groups
+                .iter()
                 .map(|group| GroupStatus::new(group, why_tc_cannot_drop(group, config)))
                 .collect(),
             skipped: topology.skipped.clone(),
             datapath: parts.datapath,
-            steering: (parts.steering.values())
+            steering: parts
+                .steering
+                .values()
                 .filter(|steering| !steering.is_idle() || has_routers(&steering.bridge))
                 .cloned()
                 .collect(),
@@ -324,16 +331,25 @@ impl GroupStatus {
             no_drop,
             bridge: group.bridge.to_string(),
             bridge_mac: group.bridge_mac,
-            mac_trouble: (group.mac_trouble())
+            mac_trouble: group
+                .mac_trouble()
                 .map(|(found, advice)| format!("{found}; to do: {advice}")),
-            host: (group.host.representor()).map_or("LOCAL".to_owned(), ToString::to_string),
-            external_ingress_ports: (group.ingress_ports())
+            host: group
+                .host
+                .representor()
+                .map_or("LOCAL".to_owned(), ToString::to_string),
+            external_ingress_ports: group
+                .ingress_ports()
                 .map(|port| port.name.to_string())
                 .collect(),
-            uplink_path: (group.uplink_path.as_ref()).map(|_| group.describe_uplink()),
-            not_counted: (group.uplink_path.as_ref()).and_then(|path| path.not_counted.clone()),
+            uplink_path: group.uplink_path.as_ref().map(|_| group.describe_uplink()),
+            not_counted: group
+                .uplink_path
+                .as_ref()
+                .and_then(|path| path.not_counted.clone()),
             source: group.source.name.to_string(),
-            networks: (group.routers())
+            networks: group
+                .routers()
                 .map(|router| {
                     (
                         router.name.to_string(),
@@ -391,9 +407,12 @@ mod tests {
     fn the_plugin_reads_each_of_its_fields_from_the_status() {
         fn assert_within(part: &Value, whole: &Value) {
             match part {
-                Value::Object(fields) => (fields.iter())
+                Value::Object(fields) => fields
+                    .iter()
                     .for_each(|(name, field)| assert_within(field, whole.get(name).expect(name))),
-                Value::Array(items) => (items.iter().enumerate())
+                Value::Array(items) => items
+                    .iter()
+                    .enumerate()
                     .for_each(|(index, item)| assert_within(item, &whole[index])),
                 // A list of which the plugin keeps only the length.
                 _ if let Some(items) = whole.as_array() => assert_eq!(*part, items.len()),

@@ -135,7 +135,8 @@ mod tests {
         });
         let entry = neighbor(Listed::deserialize(&listed).unwrap(), 0, Default::default());
         let mut json = to_value(entry).unwrap();
-        (json.as_object_mut().unwrap())
+        json.as_object_mut()
+            .unwrap()
             .retain(|name, _| name != "record" && name != "routers_not_read");
         assert_eq!(json, listed);
 

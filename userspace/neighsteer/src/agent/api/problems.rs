@@ -91,7 +91,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
 }
 
 fn of_bridge(steering: &BridgeSteering) -> Vec<Problem> {
-    let (bridge, mut problems) = (&steering.bridge, Vec::new());
+    let bridge = &steering.bridge;
+    let mut problems = Vec::new();
     if !steering.converged {
         let found = format!("bridge {bridge} has not converged");
         problems.push(Problem::caused(&found, steering.last_error.as_ref()));

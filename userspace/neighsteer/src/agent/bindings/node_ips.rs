@@ -124,7 +124,8 @@ impl NodeBindings {
         let feed = nodes.source.clone().map(sources::start).transpose()?;
         let client = databases.northbound.client.clone();
         let lock = lock_name("static", &databases.chassis);
-        let (settings, state) = (nodes.settings.clone(), state.clone());
+        let settings = nodes.settings.clone();
+        let state = state.clone();
         Ok(Self {
             has_inherited: !inherited.ports.is_empty(),
             probes: Probes::new(config, clock.clone()),
@@ -154,8 +155,9 @@ impl NodeBindings {
         if recorded.is_empty() || self.rows.inherited.ends_record || !self.survey.is_empty() {
             return;
         }
-        let (connection, local_routers) = (connection.clone(), model.local_routers().to_vec());
-        let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
+        let connection = connection.clone();
+        let local_routers = model.local_routers().to_vec();
+        let bridges: Vec<_> = model.bridges_with_routers().into_iter().cloned().collect();
         let masquerade = self.config.settings.masquerade.clone();
         let unknown = self.rows.inherited.unknown_gates.clone();
         self.survey.spawn(async move {
@@ -224,7 +226,8 @@ impl NodeBindings {
     /// All our other rows are deleted without `steering`, without a source of nodes, or with `Strategy::Asked`.
     pub fn plan(&mut self, model: &Model, steering: bool, active: impl Fn(&str) -> bool) {
         self.follow_name(model);
-        let (rows, topology) = (model.rows(), model.topology());
+        let rows = model.rows();
+        let topology = model.topology();
         let remembered = self.rows.remembered();
         let mut targets = targets(model.local_routers(), rows, topology, &remembered);
         for target in &mut targets {
@@ -259,11 +262,19 @@ impl NodeBindings {
         // An earlier run's rows first let an address have rows, and in the next pass give it their
         // MAC. Both must happen before any row is written.
         loop {
-            self.confirmed =
-                (self.wanted.as_ref()).map(|wanted| self.confirmations.plan(wanted, has_rows));
-            let wanted = (self.confirmed.as_ref()).map(|wanted| self.probes.plan(wanted, has_rows));
+            self.confirmed = self
+                .wanted
+                .as_ref()
+                .map(|wanted| self.confirmations.plan(wanted, has_rows));
+            let wanted = self
+                .confirmed
+                .as_ref()
+                .map(|wanted| self.probes.plan(wanted, has_rows));
             self.rows.plan(targets.clone(), wanted.as_ref(), mode);
-            if !(self.rows).pass_macs_to(&mut self.confirmations, &mut self.probes.failovers) {
+            if !self
+                .rows
+                .pass_macs_to(&mut self.confirmations, &mut self.probes.failovers)
+            {
                 break;
             }
         }
@@ -276,23 +287,23 @@ impl NodeBindings {
         group: &BridgeGroup,
         resolved: impl Fn(IpAddr) -> [Option<Mac>; 2],
     ) {
-        let (gateway, failovers) = (
-            Gateway::of(group),
-            Vec::from_iter(self.probes.failovers.active()),
-        );
+        let gateway = Gateway::of(group);
+        let failovers: Vec<_> = self.probes.failovers.active().collect();
         // With BGP and no overlay every node is a next hop, whose MAC is no fabric's for that.
         let nodes = self.of_bridge(&group.bridge);
         let is_node = |hop: &IpAddr| nodes.is_some_and(|nodes| nodes.bindings.contains_key(hop));
-        let gateways = Vec::from_iter(gateway.next_hops().filter(|hop| !is_node(hop)));
+        let gateways: Vec<_> = gateway.next_hops().filter(|hop| !is_node(hop)).collect();
         self.has_new_confirmations |=
-            (self.confirmations).observe(&group.bridge, gateways.into_iter(), &failovers, resolved);
+            self.confirmations
+                .observe(&group.bridge, gateways.into_iter(), &failovers, resolved);
     }
 
     fn choose(&mut self, targets: &[Target], version: Option<&str>) {
         let Some(wanted) = &self.wanted else { return };
         let count = rows_wanted(targets, wanted);
         let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
-        let (configured, max_rows) = (self.config.bindings, self.config.static_rows);
+        let configured = self.config.bindings;
+        let max_rows = self.config.static_rows;
         let (next, why) = strategy(configured, version, count, max_rows, current);
         if current != Some(next) {
             tracing::info!(strategy = %next, %why, "chose how followers resolve node IPs");

@@ -195,8 +195,9 @@ impl Writer {
     async fn run(mut self) {
         let mut failures = 0;
         while self.wanted.has_changed().is_ok() {
-            let table =
-                (self.switch).rewrite_table(&self.bridge, redirect::COOKIE, redirect::TABLE);
+            let table = self
+                .switch
+                .rewrite_table(&self.bridge, redirect::COOKIE, redirect::TABLE);
             let error = match table.await {
                 Ok(table) => {
                     failures = 0;

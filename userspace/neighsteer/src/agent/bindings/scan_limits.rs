@@ -58,7 +58,8 @@ impl Scans {
     /// Starts the task that writes scan limits to the northbound database. It first removes those of an earlier run,
     /// and sends no transaction if there are none.
     pub(crate) fn start(config: &AgentConfig, chassis: &str) -> Self {
-        let (wanted, written) = (watch::Sender::default(), watch::Sender::default());
+        let wanted = watch::Sender::default();
+        let written = watch::Sender::default();
         let mut scans = Self {
             scanners: Scanners::default(),
             seconds: interval(Duration::from_secs(1)),
@@ -71,10 +72,12 @@ impl Scans {
             masquerade: config.nodes.settings.masquerade.clone(),
             sending: JoinSet::new(),
         };
-        (scans.seconds).set_missed_tick_behavior(MissedTickBehavior::Delay);
+        scans
+            .seconds
+            .set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wanted = scans.wanted.subscribe();
         let is_writing = Arc::clone(&scans.is_writing);
-        (scans.task).spawn(keep(
+        scans.task.spawn(keep(
             config.clone(),
             chassis.to_owned(),
             wanted,
@@ -119,7 +122,8 @@ impl Scans {
                 continue;
             }
             let requests = next_hop_requests(group, &self.masquerade);
-            let (switch, bridge) = (self.switch.clone(), group.bridge.to_string());
+            let switch = self.switch.clone();
+            let bridge = group.bridge.to_string();
             let source = group.source.ofport;
             self.sending.spawn(async move {
                 // The next tick tries again, and `status` reports a bridge that does not answer.

@@ -86,14 +86,16 @@ impl Followed {
 
     fn open_vswitch(connection: &Connection) -> Self {
         let database = Database::OpenVSwitch;
-        let (remotes, tls) = (connection.ovs.clone(), connection.tls.as_ref());
+        let remotes = connection.ovs.clone();
+        let tls = connection.tls.as_ref();
         Self::start(database, remotes, request(database, ""), tls, false)
     }
 
     /// Switches to other servers, and logs the change. Does nothing if they are the same.
     fn move_to(&mut self, remotes: Vec<Remote>) {
         if remotes != self.remotes {
-            let (database, from) = (self.database.name(), self.remotes());
+            let database = self.database.name();
+            let from = self.remotes();
             self.remotes.clone_from(&remotes);
             tracing::warn!(database, %from, to = %self.remotes(), "a database's remote has changed");
             self.client.set_remotes(remotes);
@@ -105,7 +107,8 @@ impl Followed {
     /// # Errors
     /// If the connection's task has ended.
     pub async fn next(&mut self) -> anyhow::Result<Event> {
-        let (database, event) = (self.database.name(), self.monitor.next().await);
+        let database = self.database.name();
+        let event = self.monitor.next().await;
         event.with_context(|| format!("the task that monitors database {database} has ended"))
     }
 
@@ -117,13 +120,16 @@ impl Followed {
         max_wait: Duration,
         is_awaited: bool,
     ) -> anyhow::Result<Batch> {
-        let (database, remotes) = (self.database.name(), self.remotes());
+        let database = self.database.name();
+        let remotes = self.remotes();
         let mut last = None;
         // Each round tries the n remotes in random order, so 2n - 1 attempts in a row include all
         // of them.
-        let (mut fatal_errors, enough) = (0, 2 * self.remotes.len() - 1);
+        let mut fatal_errors = 0;
+        let enough = 2 * self.remotes.len() - 1;
         // Some remotes are only places where the socket may be: a failure counts once each has been tried.
-        let (mut failures, places) = (0_usize, self.remotes.len());
+        let mut failures = 0_usize;
+        let places = self.remotes.len();
         let waited = timeout(max_wait, async {
             while fatal_errors < enough {
                 match self.next().await? {
@@ -291,7 +297,8 @@ impl Databases {
         let no_rows = |table: TableRequest| table.filter(MonitorCondition::AnyOf(Vec::new()));
 
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
-        let (database, at) = (Database::Northbound, connection.northbound.clone());
+        let database = Database::Northbound;
+        let at = connection.northbound.clone();
         let tables = Routing::monitored(request(database, &chassis)).table(no_rows(statics));
         let mut northbound = Followed::start(database, at, tables, tls, writes_static_rows);
 

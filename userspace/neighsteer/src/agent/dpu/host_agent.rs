@@ -55,7 +55,11 @@ fn default_interface(routes: &str) -> Option<&str> {
         let flags = u32::from_str_radix(flags, 16).ok()?;
         let is_default = destination == "00000000" && mask == "00000000" && flags & UP != 0;
         let metric: u32 = metric.parse().ok()?;
-        is_default.then_some((metric, interface))
+        if is_default {
+            Some((metric, interface))
+        } else {
+            None
+        }
     };
     let defaults = routes.lines().skip(1).filter_map(default);
     defaults

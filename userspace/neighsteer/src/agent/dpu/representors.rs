@@ -59,7 +59,8 @@ impl LinkChanges {
         let indexes: BTreeSet<&u32> = before.keys().chain(after.keys()).collect();
         for index in indexes {
             let name = |links: &LinkTable| links.get(index).map(|link| Arc::clone(&link.name));
-            let (from, to) = (name(before), name(after));
+            let from = name(before);
+            let to = name(after);
             if from != to {
                 changes.names.extend(from.iter().chain(&to).cloned());
                 changes.renamed.extend(from.zip(to));
@@ -100,7 +101,8 @@ pub async fn read_and_rebuild(
 /// The interfaces that may be an uplink or lead to the host. Pods' interfaces are on bridges
 /// without a bridge mapping and are left out, so that pod churn delays no group.
 fn external_interfaces(rows: &Rows) -> BTreeSet<Arc<str>> {
-    (rows.bridges.values())
+    rows.bridges
+        .values()
         .filter(|bridge| is_mapped(rows, &bridge.name))
         .flat_map(|bridge| &bridge.ports)
         .filter_map(|port| rows.ports.get(port))

@@ -33,7 +33,7 @@ impl Driver {
                 let known = groups.filter_map(|group| {
                     Some((&group.bridge, self.nodes.as_ref()?.node_ips(&group.bridge)))
                 });
-                serde_json::to_value(BTreeMap::from_iter(known))?
+                serde_json::to_value(known.into_iter().collect::<BTreeMap<_, _>>())?
             }
             Command::Neighbours => {
                 let known = Known {
@@ -44,7 +44,7 @@ impl Driver {
                 let entries = self.neighbours.entries(known).into_iter();
                 let neighbors = entries
                     .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record));
-                serde_json::to_value(Vec::from_iter(neighbors))?
+                serde_json::to_value(neighbors.into_iter().collect::<Vec<_>>())?
             }
             Command::Incidents => {
                 let incidents = &self.neighbours.incidents;

@@ -74,7 +74,10 @@ impl Driver {
         if database == Database::Southbound {
             self.cover_datapaths();
         }
-        let is_renamed = (self.nodes.as_mut()).is_some_and(|nodes| nodes.follow_name(&self.model));
+        let is_renamed = self
+            .nodes
+            .as_mut()
+            .is_some_and(|nodes| nodes.follow_name(&self.model));
         if representors::rebuild(&mut self.model, self.host.as_mut()) {
             self.groups_changed();
         } else if self.nodes.is_some() || self.mirrors.is_some() {

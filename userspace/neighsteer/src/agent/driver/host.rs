@@ -64,7 +64,8 @@ impl Driver {
 
     /// Reconciles after a change of the nodes, their probes or a survey. On a DPU, first updates the host's address.
     pub(super) fn nodes_changed(&mut self) {
-        let (nodes, topology) = (self.nodes.as_ref(), self.model.topology());
+        let nodes = self.nodes.as_ref();
+        let topology = self.model.topology();
         if let Some(host) = &mut self.host
             && host.set_address(nodes.and_then(|nodes| nodes.dpu_host_address(topology)))
             && rebuild(&mut self.model, Some(host))

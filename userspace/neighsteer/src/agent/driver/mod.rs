@@ -108,7 +108,10 @@ impl Driver {
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mirrors_due = self.mirrors.as_ref().and_then(Mirrors::next_deadline);
-            let rows_due = (self.nodes.as_ref()).and_then(|nodes| nodes.rows.next_deadline());
+            let rows_due = self
+                .nodes
+                .as_ref()
+                .and_then(|nodes| nodes.rows.next_deadline());
             let due = [mirrors_due, rows_due].into_iter().flatten().min();
             tokio::select! {
                 biased;
@@ -185,7 +188,7 @@ impl Driver {
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.pump();
         }
-        if (self.nodes.as_mut()).is_some_and(NodeBindings::follow_rows) {
+        if self.nodes.as_mut().is_some_and(NodeBindings::follow_rows) {
             self.reconcile();
         }
         if let Some(nodes) = &mut self.nodes {

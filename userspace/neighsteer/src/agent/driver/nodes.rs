@@ -38,8 +38,10 @@ impl Driver {
     pub(super) fn check_node_macs(&mut self) {
         let Some(nodes) = &mut self.nodes else { return };
         for group in &self.model.topology().groups {
-            let mirror =
-                (self.mirrors.as_ref()).and_then(|mirrors| mirrors.of_bridge(&group.bridge));
+            let mirror = self
+                .mirrors
+                .as_ref()
+                .and_then(|mirrors| mirrors.of_bridge(&group.bridge));
             nodes.observe(group, |ip| {
                 let mut rows = mirror
                     .into_iter()
@@ -52,7 +54,7 @@ impl Driver {
             });
         }
         let failovers = &mut nodes.probes.failovers;
-        for (bridge, ip) in Vec::from_iter(failovers.addresses().cloned()) {
+        for (bridge, ip) in failovers.addresses().cloned().collect::<Vec<_>>() {
             let group = self.model.topology().group(&bridge).into_iter();
             for (mac, at) in group.flat_map(|group| self.neighbours.claims(group, ip)) {
                 failovers.claim(&bridge, ip, mac, at);
@@ -79,7 +81,8 @@ pub(super) fn members(
 /// Looks for the static bindings of earlier runs, including those at deleted ports. A failed read is logged, and gives an
 /// empty result.
 pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &StateFile) -> Inherited {
-    let (connection, recorded) = (&config.connection, state.static_ports());
+    let connection = &config.connection;
+    let recorded = state.static_ports();
     let found = if recorded.is_empty() {
         let ports = marked_ports(connection, model).await;
         ports.map(|ports| Inherited {
@@ -87,10 +90,8 @@ pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &State
             ..Inherited::default()
         })
     } else {
-        let (gates, masquerade) = (
-            gates(connection, model).await,
-            &config.nodes.settings.masquerade,
-        );
+        let gates = gates(connection, model).await;
+        let masquerade = &config.nodes.settings.masquerade;
         let survey = Survey::read(
             connection,
             model.local_routers(),

@@ -18,7 +18,7 @@ impl Driver {
             ResolverEvent::Report(bridge, report) => {
                 self.mirror_report(&bridge, &report);
                 self.healers.note_replies(&bridge, report.replies());
-                let mirror = (self.mirrors.as_ref()).and_then(|all| all.of_bridge(&bridge));
+                let mirror = self.mirrors.as_ref().and_then(|all| all.of_bridge(&bridge));
                 let mut announcements = report.announcements();
                 announcements.retain(|frame| mirror.is_none_or(|mirror| !mirror.rejects(frame)));
                 if !announcements.is_empty() {
@@ -35,10 +35,12 @@ impl Driver {
 
     fn mirror_report(&mut self, bridge: &str, report: &Report) -> Option<()> {
         let mirrors = self.mirrors.as_mut()?;
-        let (group, now) = (self.model.topology().group(bridge)?, mirrors.now());
+        let group = self.model.topology().group(bridge)?;
+        let now = mirrors.now();
         let scanners = self.config.limit_scans.then_some(&mut self.scans.scanners);
         for (ip, mac) in report.apply(group, mirrors.of_bridge_mut(bridge)?, scanners, now) {
-            (self.resolvers).row_event(Some(bridge), RowEvent::Known(ip, mac));
+            self.resolvers
+                .row_event(Some(bridge), RowEvent::Known(ip, mac));
         }
         Some(())
     }
@@ -64,7 +66,7 @@ impl Driver {
         let deleted = deleted.filter(|change| change.new.is_none() && &*change.table == TABLE);
         let rows =
             deleted.filter_map(|change| BindingRow::parse(change.uuid, change.old.as_ref()?).ok());
-        for ip in BTreeSet::from_iter(rows.map(|row| row.ip)) {
+        for ip in rows.map(|row| row.ip).collect::<BTreeSet<_>>() {
             self.resolvers.row_event(None, RowEvent::Deleted(ip));
         }
     }
@@ -72,7 +74,8 @@ impl Driver {
     /// Passes the resolvers the sources' new bindings that followers wait for, and updates the resolvers' leases.
     pub(super) fn update_resolvers(&mut self) {
         for (bridge, ip, mac) in self.mirrors.iter_mut().flat_map(Mirrors::take_resolved) {
-            (self.resolvers).row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
+            self.resolvers
+                .row_event(Some(&bridge), RowEvent::Learnt(ip, mac));
         }
         self.resolvers.set_managers(&self.managers.borrow());
         let steering = self.steering.borrow();

@@ -161,7 +161,7 @@ pub(crate) async fn run_with(
         None
     };
     let neighbours = Neighbours::new(&config, clock.clone());
-    let reporter = (config.nodes.source.as_ref()).map(sources::reporter);
+    let reporter = config.nodes.source.as_ref().map(sources::reporter);
     let reporter = reporter.transpose()?.flatten();
     let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();
     let start_nodes = || NodeBindings::start(&config, &databases, &state, clock, inherited);

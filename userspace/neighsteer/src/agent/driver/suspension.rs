@@ -109,7 +109,10 @@ impl Driver {
     /// Updates the suspended bridges for these duties. Returns whether a bridge has joined or left them.
     pub(super) fn find_obstacles(&mut self, duties: &Duties) -> bool {
         let grace = self.config.gates.mirror_grace();
-        let southbound = (self.mirrors.as_ref()).and_then(|mirrors| mirrors.health.obstacle(grace));
+        let southbound = self
+            .mirrors
+            .as_ref()
+            .and_then(|mirrors| mirrors.health.obstacle(grace));
         let mut suspended = Suspended::new();
         for group in &self.model.topology().groups {
             if duties.expects_steering(&group.bridge)
@@ -150,8 +153,11 @@ impl Driver {
             .get(&group.bridge)?
             .routers_outside(group);
         let left_out = self.health_checks.left_out.get(&group.bridge);
-        (!outside.is_subset(left_out.unwrap_or(&BTreeSet::new())))
-            .then_some(Obstacle::UnknownRouter(lost))
+        if !outside.is_subset(left_out.unwrap_or(&BTreeSet::new())) {
+            Some(Obstacle::UnknownRouter(lost))
+        } else {
+            None
+        }
     }
 
     /// A disconnected database without which the agent does not see new routers.

@@ -21,10 +21,14 @@ pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&
     }
     let in_tc = config.validate == Validate::Drop && config.hook == Some(Hook::Tc);
     let is_netdev = !group.has_kernel_datapath();
-    (in_tc && is_netdev).then_some(
-        "its datapath (netdev) takes frames before tc, so invalid frames are counted as dropped but still \
+    if in_tc && is_netdev {
+        Some(
+            "its datapath (netdev) takes frames before tc, so invalid frames are counted as dropped but still \
          reach the bridge; use --datapath xdp",
-    )
+        )
+    } else {
+        None
+    }
 }
 
 /// Logs a warning for each bridge for which tc cannot drop invalid frames. Called only at start;

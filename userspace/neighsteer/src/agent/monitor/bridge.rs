@@ -127,7 +127,8 @@ impl Bridge {
         if reading.interfaces.is_empty() {
             self.neighbors = NeighborTable::default();
         }
-        let (mut counted, mut senders) = (BTreeMap::new(), Vec::new());
+        let mut counted = BTreeMap::new();
+        let mut senders = Vec::new();
         for (interface, mut new) in reading.interfaces {
             events.take(
                 &group.bridge,
@@ -148,7 +149,9 @@ impl Bridge {
         let of_host = self
             .host_traffic
             .remove(group, &self.own.interfaces, &mut senders);
-        let (mut incoming, mut leaving, mut frames) = (Vec::new(), Vec::new(), 0);
+        let mut incoming = Vec::new();
+        let mut leaving = Vec::new();
+        let mut frames = 0;
         let mut behind_uplink = Vec::new();
         for (interface, senders) in senders {
             let is_uplink = group.counted_interfaces().any(|name| *name == interface);
@@ -173,7 +176,9 @@ impl Bridge {
         let (merged, more_frames) = self.uplink.read(group, behind_uplink);
         let senders = incoming.into_iter().chain(merged).chain(leaving);
         // Without the uplink's senders, every request would look unanswered.
-        let is_complete = (group.counted_interfaces()).all(|name| counted.contains_key(name));
+        let is_complete = group
+            .counted_interfaces()
+            .all(|name| counted.contains_key(name));
         let requested = reading.requests.filter(|_| is_complete);
         let requested = requested.map(|counts| UplinkCounts::requests(group, counts));
         self.neighbors.read_requests(requested.as_deref());
@@ -199,8 +204,9 @@ impl Bridge {
             }
             None => self.requests = None,
         }
-        self.attempts =
-            (self.destinations).evidence(&self.gateway, self.requests.as_ref(), read_at);
+        self.attempts = self
+            .destinations
+            .evidence(&self.gateway, self.requests.as_ref(), read_at);
         self.counted = counted;
     }
 

@@ -138,7 +138,8 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             [only] => destinations(only, bpffs),
             _ => None,
         };
-        let (mut interfaces, mut uplink_error) = (Vec::new(), None);
+        let mut interfaces = Vec::new();
+        let mut uplink_error = None;
         for name in uplink.iter().chain(&others) {
             match read(name) {
                 Ok(counted) => interfaces.push((Arc::clone(name), counted)),
@@ -204,7 +205,8 @@ fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
     let read = datapath::destinations(uplink, bpffs)
         .inspect_err(|error| tracing::debug!(interface = uplink, %error, "attempts not read"));
     let destinations = read.ok()?.into_iter().map(|read| {
-        let (all, expected) = (read.attempts, read.expected);
+        let all = read.attempts;
+        let expected = read.expected;
         let answered_by = (all.answered_by != [0; 6]).then_some(Mac(all.answered_by));
         Destination {
             all: Attempts {

@@ -27,7 +27,9 @@ pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
     });
     let directories = beside.chain([connection.ovs_run_directory.clone()]);
     // In a pod, one directory may have two names.
-    BTreeSet::from_iter(directories.map(|path| path.canonicalize().unwrap_or(path)))
+    directories
+        .map(|path| path.canonicalize().unwrap_or(path))
+        .collect()
 }
 
 /// A client for one daemon, which finds the socket again after a restart.

@@ -17,7 +17,8 @@ impl Neighbours {
     /// Applies the counters, and updates the incidents. Returns those that started or ended, within the log's rate
     /// limit.
     pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
-        let (read_at, now) = (at(reading.now_ns), self.clock.now());
+        let read_at = at(reading.now_ns);
+        let now = self.clock.now();
         self.note_stall(now.at);
         let inventory = known.nodes.and_then(NodeBindings::inventory);
         let own_name = known.nodes.and_then(|nodes| nodes.own_name(known.topology));
@@ -29,9 +30,11 @@ impl Neighbours {
                 continue;
             };
             let is_unread = of_bridge.requests.is_none() || !self.sees_egress;
-            bridge.blind_spot = (is_unread.then_some(BlindSpot::NoProgram))
+            bridge.blind_spot = is_unread
+                .then_some(BlindSpot::NoProgram)
                 .or_else(|| BlindSpot::of(known.topology, group));
-            (of_bridge.requests)
+            of_bridge
+                .requests
                 .take_if(|_| bridge.blind_spot.is_some_and(BlindSpot::hides_replies));
             let bindings = bindings(group, known, self.southbound.as_ref());
             let unchecked = &mut self.node_checks.unchecked;
@@ -57,7 +60,8 @@ impl Neighbours {
             .filter_map(|table| self.overflows.since_last(table).finding())
             .collect();
 
-        let (mut former, mut unrepaired) = (std::mem::take(&mut self.unrepaired), BTreeMap::new());
+        let mut former = std::mem::take(&mut self.unrepaired);
+        let mut unrepaired = BTreeMap::new();
         findings.extend(self.inspections(known).flat_map(|mut inspection| {
             // A MAC that the wire has never confirmed is no old one: a fabric may answer for all nodes.
             let bridge = &inspection.evidence.group.bridge;
@@ -83,7 +87,7 @@ impl Neighbours {
         self.unrepaired = unrepaired;
         findings.retain(|finding| !self.may_heal(finding));
         let mut meters = std::mem::take(&mut self.meters);
-        findings.extend(meters.assess(&Vec::from_iter(self.inspections(known)), &findings));
+        findings.extend(meters.assess(&self.inspections(known).collect::<Vec<_>>(), &findings));
         self.meters = meters;
         findings.extend(self.binding_growth(known));
         // An inspection does not know that static bindings have followed a node.
@@ -102,11 +106,15 @@ impl Neighbours {
                 .any(|failover| is_same(failover, &found.diagnosis))
         });
         findings.extend(failovers.into_iter().map(Finding::from));
-        (self.node_checks.history).explain(&mut findings, &self.incidents, now);
+        self.node_checks
+            .history
+            .explain(&mut findings, &self.incidents, now);
         for group in &known.topology.groups {
             if let Some(bridge) = self.bridges.get(&group.bridge) {
                 let sees_requests = bridge.requests.is_some();
-                (bridge.carrier).explain(group, &mut findings, sees_requests, read_at);
+                bridge
+                    .carrier
+                    .explain(group, &mut findings, sees_requests, read_at);
             }
         }
         self.node_checks.needs.observe(&findings, &self.meters);

@@ -70,7 +70,9 @@ pub(super) async fn check_flows(
         }
         if let Some(resubmits) = traces.resubmits(&subject) {
             results.resubmits.insert(Arc::clone(bridge), resubmits);
-            (results.loads).insert(Arc::clone(bridge), load(&subject, &traces));
+            results
+                .loads
+                .insert(Arc::clone(bridge), load(&subject, &traces));
         }
         let missed = traces.beyond_limit(&subject.group);
         results.missed.insert(Arc::clone(bridge), missed);
@@ -86,7 +88,8 @@ async fn check_bridge(
     allowance: Allowance,
     costs: &mut Costs,
 ) -> anyhow::Result<Vec<Fault>> {
-    let (group, bridge) = (&subject.group, &subject.group.bridge);
+    let group = &subject.group;
+    let bridge = &subject.group.bridge;
     let (blocked, ports, foreign, flows) = tokio::join!(
         switch.blocked_ports(bridge),
         switch.ports(bridge),
@@ -95,12 +98,15 @@ async fn check_bridge(
         dump(switch, bridge, common_matches(group), &mut costs.flows),
     );
     subject.blocked = blocked?;
-    let (ports, foreign, mut flows) = (ports?, foreign?, flows?);
+    let ports = ports?;
+    let foreign = foreign?;
+    let mut flows = flows?;
     costs.flows += Cost::of_dump(2 * ports.len() + foreign.len());
     flows.extend(foreign);
     traces.note_bridge(&flows, &ports);
 
-    let (mut resubmits, mut cost) = (0, &mut costs.flows);
+    let mut resubmits = 0;
+    let mut cost = &mut costs.flows;
     if let Some(round) = allowance.round {
         (resubmits, cost) = (ROUND_RESUBMITS, costs.round.get_or_insert_default());
         flows.extend(dump(switch, bridge, follower_matches(group, round), cost).await?);
@@ -120,7 +126,8 @@ async fn check_bridge(
         traces.are_outdated = false;
     }
 
-    let (mut faults, mut flags) = (port_faults(subject, &flows), None);
+    let mut faults = port_faults(subject, &flows);
+    let mut flags = None;
     let has_flags = ports.iter().any(|port| port.no_flood);
     if has_flags && faults.is_empty() && !traces.lost(group).is_empty() {
         let all = switch.dump_flows(bridge, None).await?;
@@ -142,7 +149,8 @@ pub(super) async fn dump(
     let mut dumps = JoinSet::new();
     cost.turns += all.len().saturating_sub(1);
     for matches in all {
-        let (switch, bridge) = (switch.clone(), Arc::clone(bridge));
+        let switch = switch.clone();
+        let bridge = Arc::clone(bridge);
         dumps.spawn(async move { switch.dump_flows_matching(&bridge, &matches).await });
     }
     let mut flows = Vec::new();

@@ -151,7 +151,9 @@ impl Events {
 /// The frame in hex as it was on the wire, with the VLAN tag that the kernel took off.
 fn hex(event: &Event) -> String {
     let (addresses, rest) = event.bytes.split_at(event.bytes.len().min(12));
-    let tag = (event.outer_tag).map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
+    let tag = event
+        .outer_tag
+        .map(|tag| [tag.tpid.to_be_bytes(), tag.tci.to_be_bytes()].concat());
     let bytes = addresses.iter().chain(tag.iter().flatten()).chain(rest);
     bytes.map(|byte| format!("{byte:02x}")).collect()
 }

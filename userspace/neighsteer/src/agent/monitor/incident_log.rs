@@ -43,21 +43,28 @@ impl IncidentLog {
 /// Formats an incident as one line, with its effect, advice and link.
 fn sentence(incident: &Incident) -> String {
     let issue = &incident.issue;
-    let (what, effect, advice) = (&issue.what, &issue.effect, &issue.advice);
+    let what = &issue.what;
+    let effect = &issue.effect;
+    let advice = &issue.advice;
     let runbook = incident.cause().runbook();
     on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
 }
 
 /// What to say of an incident whose end need not be a repair. The evidence of a dispute also expires.
 fn open_end(incident: &Incident) -> Option<&'static str> {
-    (incident.cause() == Cause::AddressDisputed).then_some(
-        "no conflict is seen any more, but quiet hosts show none; `neighsteer why` checks how many hosts answer",
-    )
+    if incident.cause() == Cause::AddressDisputed {
+        Some(
+            "no conflict is seen any more, but quiet hosts show none; `neighsteer why` checks how many hosts answer",
+        )
+    } else {
+        None
+    }
 }
 
 /// The Kubernetes event on the Node `node` for an incident's start (a warning) or end.
 pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
-    let (issue, is_warning) = (&incident.issue, !incident.is_over);
+    let issue = &incident.issue;
+    let is_warning = !incident.is_over;
     let cause = incident.cause().to_string();
     // As Kubernetes writes reasons: AddressDisputed.
     let words = cause.split('-').map(|word| {
@@ -80,7 +87,8 @@ pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
 
 fn write(incident: &Incident) {
     let issue = &incident.issue;
-    let (bridge, cause) = (issue.bridge.as_deref(), incident.cause().to_string());
+    let bridge = issue.bridge.as_deref();
+    let cause = incident.cause().to_string();
     if incident.is_over {
         let subject = &*issue.subject;
         let seconds = (incident.last_ms - incident.since_ms) / 1_000;

@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_column_is_read_in_hex_below_its_title() {
         let text = "entries  allocs table_fulls\n0000001f  0000038c 0000000a\n0000001f 0 2\n";
-        let values = |text, title| Vec::from_iter(column(text, title));
+        let values = |text, title| column(text, title).collect::<Vec<_>>();
         assert_eq!(values(text, "entries"), [31, 31]);
         assert_eq!(values(text, "table_fulls"), [10, 2]);
         assert!(values(text, "hits").is_empty() && values("entries\n", "entries").is_empty());

@@ -229,7 +229,9 @@ impl NodeChecks {
             traces.are_outdated |= has_changed;
             (Subject::new(group, rows), traces)
         });
-        let (bridges, switch, clock) = (bridges.collect(), self.switch.clone(), self.clock.clone());
+        let bridges = bridges.collect();
+        let switch = self.switch.clone();
+        let clock = self.clock.clone();
         self.flows.spawn(async move {
             let results = check_flows(&switch, bridges, allowance).await;
             (results, [now, clock.now().at])

@@ -110,7 +110,8 @@ impl Poller {
             interfaces.links.extend(group.uplink_interfaces().cloned());
             (Arc::clone(&group.bridge), interfaces)
         });
-        let (interfaces, bpffs) = (interfaces.collect(), self.bpffs.clone());
+        let interfaces = interfaces.collect();
+        let bpffs = self.bpffs.clone();
         self.counters
             .spawn_blocking(move || PollResult::Reading(read_all(interfaces, &bpffs)));
     }
@@ -128,10 +129,12 @@ impl Poller {
         if !self.switch.is_empty() {
             return;
         }
-        let (integration, dropped) = (integration_bridge(rows), dropped.cloned());
+        let integration = integration_bridge(rows);
+        let dropped = dropped.cloned();
         let run_directory = self.ovs_run_directory.clone();
         let scopes = self.service_scopes.subscribe();
-        let (may_list, may_read_meters) = (is_allowed(Read::Fdb), is_allowed(Read::Meters));
+        let may_list = is_allowed(Read::Fdb);
+        let may_read_meters = is_allowed(Read::Meters);
         let mut fdb = std::mem::take(&mut self.fdb);
         self.switch_began = now;
         self.switch.spawn(async move {

@@ -100,7 +100,7 @@ pub(crate) async fn measure_frames(
             frame: kind,
             lookups: translation.lookups,
             over_limit: translation.over_limit,
-            routers: BTreeSet::from_iter(routers).len(),
+            routers: routers.into_iter().collect::<BTreeSet<_>>().len(),
             source: deliveries.iter().any(|delivery| delivery.is_source),
         });
     }
@@ -120,7 +120,8 @@ pub(crate) async fn trace_probes(
     control: &mut impl Tracing,
 ) -> anyhow::Result<Cost> {
     let mut cost = Cost::default();
-    let (group, datapath) = (&subject.group, DatapathPorts::default());
+    let group = &subject.group;
+    let datapath = DatapathPorts::default();
     let lost = traces.lost(group);
     let mut probes = subject.probes(flows, &lost);
     traces.retain(&probes.iter().map(|(probe, ..)| *probe).collect());
@@ -146,7 +147,8 @@ pub(crate) async fn trace_probes(
     }
     for reply in traces.follower_replies(subject) {
         for (kind, fields) in &reply.frames {
-            let (bridge, flow) = (&reply.bridge, flow(reply.port.into(), fields));
+            let bridge = &reply.bridge;
+            let flow = flow(reply.port.into(), fields);
             let text = control.trace_text(bridge, &flow).await;
             let text =
                 text.with_context(|| format!("cannot trace the frame on bridge {bridge}"))?;
@@ -167,8 +169,10 @@ pub(crate) async fn trace_node_requests(
     traces: &mut Traces,
     control: &mut impl Tracing,
 ) -> anyhow::Result<Cost> {
-    let (group, datapath) = (&subject.group, DatapathPorts::default());
-    let (mut cost, mut requests) = (Cost::default(), Vec::new());
+    let group = &subject.group;
+    let datapath = DatapathPorts::default();
+    let mut cost = Cost::default();
+    let mut requests = Vec::new();
     for fields in node_requests(group) {
         let uplink = group.uplink.ofport.into();
         let translated = translate(group, &subject.names, uplink, &fields, &datapath, control);

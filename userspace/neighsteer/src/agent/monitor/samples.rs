@@ -57,8 +57,9 @@ impl Neighbours {
             // Duplicate address detection sends from the unspecified address.
             let seen = neighbors.neighbours().map(|(at, _)| at);
             let seen = seen.filter(|at| !at.address.is_unspecified());
-            let neighbours =
-                (seen.filter(|at| at.vlan != gateway.vlan() || !is_own(at.address))).count();
+            let neighbours = seen
+                .filter(|at| at.vlan != gateway.vlan() || !is_own(at.address))
+                .count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
             samples.add(
                 metrics::FRAME_RATE,

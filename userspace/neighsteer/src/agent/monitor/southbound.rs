@@ -77,7 +77,11 @@ impl Southbound {
 
     /// The rows of the monitored routers, which may not be all; `None` while the database is disconnected.
     pub(super) fn table(&self) -> Option<&BindingTable> {
-        self.is_connected.then_some(&self.table)
+        if self.is_connected {
+            Some(&self.table)
+        } else {
+            None
+        }
     }
 
     /// The number of rows that each port had when [`MAX_ROWS`] was exceeded; empty after the backoff.

@@ -89,9 +89,10 @@ impl NodeLock {
 /// The lock file of a switch, by the inode of its run directory: a pod may see it under another path.
 fn switch_name(ovs_run_directory: &Path) -> Option<String> {
     let metadata = fs::metadata(ovs_run_directory).ok()?;
-    let (device, inode) = (metadata.dev(), metadata.ino());
+    let device = metadata.dev();
+    let inode = metadata.ino();
     let name = format!("switch-{device}-{inode}.lock");
-    metadata.is_dir().then_some(name)
+    if metadata.is_dir() { Some(name) } else { None }
 }
 
 /// The path of a switch's lock file in `SWITCH_LOCKS`, named after the device and inode of `ovs_run_directory`;

@@ -49,7 +49,8 @@ impl TaskThread {
         self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = anyhow::Error> {
-        let (name, task) = (self.name, self.runtime.spawn(task));
+        let name = self.name;
+        let task = self.runtime.spawn(task);
         async move {
             tokio::select! {
                 ended = task => anyhow!("the {name} task has ended: {ended:?}"),

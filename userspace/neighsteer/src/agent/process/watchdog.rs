@@ -74,7 +74,8 @@ fn wait_for_silence(mut check: impl FnMut() -> bool) {
 fn log_hang() {
     // These files describe the process's first thread, which runs the tasks.
     let read = |path| fs::read_to_string(path).unwrap_or_default();
-    let (status, wchan) = (read("/proc/self/status"), read("/proc/self/wchan"));
+    let status = read("/proc/self/status");
+    let wchan = read("/proc/self/wchan");
     let state = status.lines().find_map(|line| line.strip_prefix("State:"));
     let activity = *activity();
     tracing::error!(

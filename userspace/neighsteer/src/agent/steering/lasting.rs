@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn flows_count_as_lasting_again_a_minute_after_the_last_loss() {
-        let (mut losses, start) = (Losses::default(), Instant::now());
+        let mut losses = Losses::default();
+        let start = Instant::now();
         let history = [(0, 0), (1, 23), (50, 46), (109, 46), (110, 46)];
         let verdicts = history.map(|(second, flows_lost)| {
             let status = BridgeSteering {

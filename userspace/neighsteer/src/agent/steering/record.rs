@@ -105,7 +105,8 @@ impl BridgeSteering {
                 return;
             }
         };
-        let (flows, no_flood) = (&changes.flows, &changes.no_flood);
+        let flows = &changes.flows;
+        let no_flood = &changes.no_flood;
         let fdb_changed = changes.fdb().count();
         if !changes.is_empty() {
             tracing::info!(

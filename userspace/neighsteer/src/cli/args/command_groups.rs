@@ -19,7 +19,8 @@ const HELP: &str = "Print the help of a command";
 /// Replaces the one list of commands in the help of the root `command`.
 pub(super) fn apply(command: Command) -> Command {
     let styles = command.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");
@@ -51,12 +52,13 @@ mod tests {
         let help = command.render_long_help().to_string();
         let (commands, _) = help.split_once("\nOptions:\n").unwrap();
         let lines = commands.lines();
-        let listed =
-            Vec::from_iter(lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
+        let listed: Vec<_> = lines
+            .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+            .collect();
         assert_eq!(listed[..3], ["status", "incidents", "why"]);
         let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
-        let visible = BTreeSet::from_iter(visible.map(Command::get_name));
+        let visible: BTreeSet<_> = visible.map(Command::get_name).collect();
         assert_eq!(listed.len(), visible.len());
-        assert_eq!(BTreeSet::from_iter(listed), visible);
+        assert_eq!(listed.into_iter().collect::<BTreeSet<_>>(), visible);
     }
 }

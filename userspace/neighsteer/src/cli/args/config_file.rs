@@ -189,7 +189,10 @@ pub(super) fn in_one_line(error: &clap::Error) -> String {
         .trim_start_matches("error: ")
         .split('\n')
         .map(str::trim);
-    Vec::from_iter(lines.take_while(|line| !line.is_empty())).join(" ")
+    lines
+        .take_while(|line| !line.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]

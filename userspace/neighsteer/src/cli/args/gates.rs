@@ -35,7 +35,11 @@ impl GateArgs {
 pub(crate) fn set_by_steer(matches: &ArgMatches, id: &str) -> Option<bool> {
     let steers = *matches.get_one::<bool>(STEER)?;
     let is_gate = id == STEERING || (steers && id == SEGMENTATION);
-    (is_gate && matches.value_source(STEER) >= matches.value_source(id)).then_some(steers)
+    if is_gate && matches.value_source(STEER) >= matches.value_source(id) {
+        Some(steers)
+    } else {
+        None
+    }
 }
 
 /// Whether the agent steers, which is also the default of `--heal`.

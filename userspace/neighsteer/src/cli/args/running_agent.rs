@@ -50,7 +50,8 @@ pub(crate) fn given(
     let gate = |id| gates::set_by_steer(matches, id).unwrap_or_else(|| matches.get_flag(id));
     let flags = command.find_subcommand("agent")?.get_arguments();
     let values = flags.filter(|flag| !flag.is_hide_set()).filter_map(|flag| {
-        let (id, name) = (flag.get_id().as_str(), flag.get_long()?);
+        let id = flag.get_id().as_str();
+        let name = flag.get_long()?;
         let raw = matches.try_get_raw(id).ok()??;
         let values = match id {
             // These override each other by their sources, which are lost on the way.
@@ -89,7 +90,8 @@ pub(super) fn over(
     }
     let agent = command.find_subcommand("agent")?;
     let (settings, is_complete) = query(&state_directory(agent, own)?)?;
-    let (mut file, mut values) = (file.clone(), BTreeMap::new());
+    let mut file = file.clone();
+    let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     // `attach` changes the node, so it takes only the settings that describe the machine.
     let is_taken = |setting: &str| {

@@ -46,9 +46,13 @@ fn shorten(command: Command) -> Command {
         BpffsArgs::augment_args(StateArgs::augment_args(ConnectionArgs::augment_args(rare)))
     };
     let shorten_flag = |flag: Arg| {
-        let is_common = (flag.get_long()).is_some_and(|name| COMMON_SETTINGS.contains(&name));
+        let is_common = flag
+            .get_long()
+            .is_some_and(|name| COMMON_SETTINGS.contains(&name));
         let is_rare = flag.get_id() == "log"
-            || (rare.get_arguments()).any(|other| other.get_id() == flag.get_id());
+            || rare
+                .get_arguments()
+                .any(|other| other.get_id() == flag.get_id());
         let flag = flag.hide_env(true);
         if has_settings && is_common {
             // Each heading would have one or two flags.
@@ -75,7 +79,7 @@ mod tests {
     use crate::cli::Cli;
 
     fn help(line: &str) -> String {
-        let arguments = Vec::from_iter(line.split_whitespace().map(OsString::from));
+        let arguments: Vec<_> = line.split_whitespace().map(OsString::from).collect();
         let command = apply(Cli::command().term_width(80), &arguments);
         let help = command.try_get_matches_from(arguments).unwrap_err();
         help.to_string()
@@ -93,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_rare_setting_is_in_the_long_help_only() {
-        let (short, long) = (help("neighsteer agent -h"), help("neighsteer agent --help"));
+        let short = help("neighsteer agent -h");
+        let long = help("neighsteer agent --help");
         for name in COMMON_SETTINGS.iter().chain(&["dry-run"]) {
             assert!(short.contains(&format!("  --{name}")), "{name}");
         }

@@ -50,7 +50,8 @@ fn duration(
     let text = text.trim();
     let count = text.parse().ok().or_else(|| {
         let duration = Duration::try_from(text.parse::<SignedDuration>().ok()?).ok()?;
-        let (nanos, unit) = (duration.as_nanos(), unit.as_nanos());
+        let nanos = duration.as_nanos();
+        let unit = unit.as_nanos();
         u64::try_from(nanos / unit)
             .ok()
             .filter(|_| nanos % unit == 0)

@@ -52,8 +52,11 @@ impl Bundle {
         let content = content.and_then(|bytes| {
             let fits = (used + bytes.len()) as u64 + RESERVE_BYTES <= MAX_UNPACKED_BYTES;
             let limit = MAX_UNPACKED_BYTES >> 20;
-            fits.then_some(bytes)
-                .ok_or_else(|| format!("the bundle would have more than {limit} MiB"))
+            if fits {
+                Ok(bytes)
+            } else {
+                Err(format!("the bundle would have more than {limit} MiB"))
+            }
         });
         match content {
             Ok(bytes) => {
@@ -100,7 +103,8 @@ impl Bundle {
         let [found] = &*search.bundles else {
             for found in &search.bundles {
                 let time = Timestamp::from_millisecond(found.at_ms).unwrap_or_default();
-                let (node, path) = (&found.node, found.path.to_string_lossy());
+                let node = &found.node;
+                let path = found.path.to_string_lossy();
                 // A path with a NUL cannot be quoted, nor given as an argument.
                 let path = shlex::try_quote(&path).unwrap_or_default();
                 let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
@@ -153,7 +157,11 @@ impl Bundle {
 
     /// When a part was read, in ms since the epoch; the start of the recording if the bundle lacks the part.
     pub(crate) fn read_at_ms(&self, name: &str) -> i64 {
-        *(self.manifest.parts.get(name)).unwrap_or(&self.manifest.at_ms)
+        *self
+            .manifest
+            .parts
+            .get(name)
+            .unwrap_or(&self.manifest.at_ms)
     }
 
     /// Parses a part. The error says why the bundle lacks it, or that it is damaged.

@@ -122,10 +122,12 @@ pub(crate) fn json(value: &impl Serialize) -> io::Result<Vec<u8>> {
 
 pub(crate) fn encode_flows(flows: &[InstalledFlow]) -> Vec<u8> {
     let line = |installed: &InstalledFlow| {
-        let (packets, bytes, flow) = (installed.packets, installed.bytes, &installed.flow);
+        let packets = installed.packets;
+        let bytes = installed.bytes;
+        let flow = &installed.flow;
         format!("n_packets={packets}, n_bytes={bytes}, {flow}\n")
     };
-    String::from_iter(flows.iter().map(line)).into_bytes()
+    flows.iter().map(line).collect::<String>().into_bytes()
 }
 
 pub(crate) fn encode_ports(ports: Vec<PortDescription>) -> io::Result<Vec<u8>> {
@@ -134,7 +136,7 @@ pub(crate) fn encode_ports(ports: Vec<PortDescription>) -> io::Result<Vec<u8>> {
         name: port.name,
         no_flood: port.no_flood,
     });
-    json(&Vec::from_iter(ports))
+    json(&ports.into_iter().collect::<Vec<_>>())
 }
 
 pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {

@@ -108,7 +108,8 @@ fn a_bundle_is_read_after_gunzip_or_packed_from_inside_its_folder() {
     let manifest = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let files = [(MANIFEST, manifest.as_bytes()), (parts::STATUS, b"7")];
     let inside = archive::pack(".", 0, files).unwrap();
-    let (usual, mut plain) = (archive::pack("folder", 0, files).unwrap(), Vec::new());
+    let usual = archive::pack("folder", 0, files).unwrap();
+    let mut plain = Vec::new();
     flate2::read::GzDecoder::new(&*usual)
         .read_to_end(&mut plain)
         .unwrap();

@@ -79,10 +79,8 @@ pub(crate) async fn live_subject(
     group: &BridgeGroup,
     rows: &Rows,
 ) -> Subject {
-    let (mut subject, switch) = (
-        Subject::new(group, rows),
-        Switch::new(&connection.ovs_run_directory),
-    );
+    let mut subject = Subject::new(group, rows);
+    let switch = Switch::new(&connection.ovs_run_directory);
     // The commands report a bridge that does not answer when they read its flows.
     subject.blocked = switch
         .blocked_ports(&group.bridge)

@@ -60,7 +60,8 @@ impl FromArgs {
             return Ok(None);
         };
         let bundle = Bundle::open(path)?;
-        let (name, time) = (&bundle.manifest.node, bundle.time());
+        let name = &bundle.manifest.node;
+        let time = bundle.time();
         if let Some(node) = &mut output.node {
             node.given = Some(name.clone());
         }

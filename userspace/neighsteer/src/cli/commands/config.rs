@@ -82,7 +82,8 @@ fn all(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Setting>> {
 }
 
 fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setting> {
-    let (id, name) = (arg.get_id().as_str(), arg.get_long()?);
+    let id = arg.get_id().as_str();
+    let name = arg.get_long()?;
     if arg.is_hide_set() || ["config", "dry_run", "help", "log", "output", "version"].contains(&id)
     {
         return None;
@@ -95,7 +96,12 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
             from: "steer".to_owned(),
         });
     }
-    let values = values.map(|values| Vec::from_iter(values.map(OsStr::to_string_lossy)).join(","));
+    let values = values.map(|values| {
+        values
+            .map(OsStr::to_string_lossy)
+            .collect::<Vec<_>>()
+            .join(",")
+    });
     // Values with several spellings are shown as parsed.
     let value = typed::<bool>(given, id)
         .or_else(|| typed::<u64>(given, id))

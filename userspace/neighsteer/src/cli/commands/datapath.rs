@@ -136,7 +136,9 @@ pub(crate) fn attach(args: &AttachArgs, output: &mut Output<'_>) -> anyhow::Resu
             (false, true) => "; kept the counters of an earlier program",
             (false, false) => "",
         };
-        let (name, mode, id) = (&attached.interface, attached.mode, attached.program_id);
+        let name = &attached.interface;
+        let mode = attached.mode;
+        let id = attached.program_id;
         writeln!(output, "attached to {name}: {mode}, program {id}{earlier}")
     })?;
     Ok(Finding::Clean)
@@ -188,7 +190,8 @@ pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Re
             "nothing is attached to {interface}"
         );
     }
-    let (mut readable, mut failed) = (Vec::new(), None);
+    let mut readable = Vec::new();
+    let mut failed = None;
     for attachment in attachments {
         match read_stats(attachment, bpffs) {
             Ok(stats) => readable.push(stats),
@@ -265,7 +268,11 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         });
         let header = "direction|kind|decision|packets|bytes|last seen";
         output.table(header, rows, 3..6)?;
-        if (stats.counters.iter()).any(|counter| counter.decision != Decision::Undecided) {
+        if stats
+            .counters
+            .iter()
+            .any(|counter| counter.decision != Decision::Undecided)
+        {
             writeln!(output, "{DECISION_NOTE}")?;
         }
     }

@@ -109,7 +109,9 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     if let Some(repair) = &event.repair {
         return (bytes, format!("{at} on {} repair: {repair}", event.bridge));
     }
-    let (interface, kind, decision) = (&event.interface, event.kind, event.decision);
+    let interface = &event.interface;
+    let kind = event.kind;
+    let decision = event.decision;
     let way = match event.direction {
         "egress" => "out by",
         _ => "in by",

@@ -73,7 +73,8 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
 }
 
 fn print(incident: &Incident, now_ms: i64, output: &mut Output<'_>) -> io::Result<()> {
-    let (issue, began) = (&incident.issue, age_ms(now_ms, incident.since_ms));
+    let issue = &incident.issue;
+    let began = age_ms(now_ms, incident.since_ms);
     let state = match incident.changed_ms {
         _ if incident.is_over => format!("ended {}", age_ms(now_ms, incident.last_ms)),
         Some(changed_ms) => format!("began {began}, changed {}", age_ms(now_ms, changed_ms)),

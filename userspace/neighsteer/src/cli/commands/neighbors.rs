@@ -150,7 +150,12 @@ impl Seen {
     fn of(neighbour: &Neighbor) -> ([String; 3], Self) {
         let last = neighbour.claims.first().map(|claim| claim.mac);
         // Routers that share load reply in turn, which is no move.
-        let shared = Vec::from_iter(neighbour.record.shared_by.iter().map(Mac::to_string));
+        let shared: Vec<_> = neighbour
+            .record
+            .shared_by
+            .iter()
+            .map(Mac::to_string)
+            .collect();
         let is_shared = last.is_some_and(|mac| neighbour.record.shared_by.contains(&mac));
         let seen = Self {
             mac: is_shared
@@ -282,7 +287,8 @@ mod tests {
             mac: Some(mac.to_owned()),
             is_disputed,
         };
-        let (a, b) = (seen("a", false), seen("b", false));
+        let a = seen("a", false);
+        let b = seen("b", false);
         for (before, now, expected) in [
             (None, &a, Some("is new, at a")),
             (Some(&a), &a, None),

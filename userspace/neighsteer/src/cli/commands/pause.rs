@@ -99,7 +99,10 @@ fn report(answer: &PauseAnswer, status: &AgentStatus) -> Report {
         static_bindings_left: nodes.map_or(0, |nodes| nodes.static_rows.ours),
         scan_limits_left: if answer.paused {
             // A limit that is being written is not listed yet.
-            (status.limited_routers.len()).max(status.scan_limits_pending.into())
+            status
+                .limited_routers
+                .len()
+                .max(status.scan_limits_pending.into())
         } else {
             0
         },
@@ -141,7 +144,10 @@ impl Report {
             (self.pause.scan_limits_left, "scan limit"),
         ];
         let left = left.into_iter().filter(|(number, _)| *number > 0);
-        let left = Vec::from_iter(left.map(|(number, noun)| count(number, noun))).join(" and ");
+        let left = left
+            .map(|(number, noun)| count(number, noun))
+            .collect::<Vec<_>>()
+            .join(" and ");
         if self.is_suspended {
             return format!("{state}, but the agent is {}", self.activity);
         }

@@ -82,7 +82,7 @@ fn visible_arguments(command: &clap::Command) -> impl Iterator<Item = &Arg> {
 /// A section for each command. A flag that several commands share has one row, which the other commands link to.
 fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
     let mut text = String::new();
-    let mut owners = BTreeMap::from_iter(settings(cli).map(|flag| (row(flag), SETTINGS)));
+    let mut owners: BTreeMap<_, _> = settings(cli).map(|flag| (row(flag), SETTINGS)).collect();
     let subcommands = cli.get_subcommands();
     let visible = subcommands.filter(|sub| !sub.is_hide_set() && sub.get_name() != "help");
     for command in std::iter::once(cli).chain(visible) {
@@ -91,7 +91,8 @@ fn commands(cli: &clap::Command) -> Result<String, fmt::Error> {
         let usage = command.clone().render_usage();
         let about = about.cloned().unwrap_or_default();
         writeln!(text, "\n## {name}\n\n{about}\n\n```text\n{usage}\n```")?;
-        let (mut rows, mut shared) = (String::new(), BTreeMap::<&str, Vec<String>>::new());
+        let mut rows = String::new();
+        let mut shared = BTreeMap::<&str, Vec<String>>::new();
         for arg in visible_arguments(command) {
             let row = row(arg);
             let owner = *owners.entry(row.clone()).or_insert(name);
@@ -154,7 +155,9 @@ fn metrics_table() -> Result<String, fmt::Error> {
         "\n## All metrics\n\n| Metric | Labels | Meaning |\n| --- | --- | --- |\n".to_owned();
     for metric in metrics::METRICS {
         let suffix = if metric.is_counter { "_total" } else { "" };
-        let (name, labels, help) = (metric.name, code(&metric.labels.join("`, `")), metric.help);
+        let name = metric.name;
+        let labels = code(&metric.labels.join("`, `"));
+        let help = metric.help;
         writeln!(text, "| `{name}{suffix}` | {labels} | {help} |")?;
     }
     Ok(text)

@@ -133,7 +133,7 @@ fn shown<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> 
 /// Breaks a text into lines of at most `width` characters, between words if possible.
 fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ').map(|word| Vec::from_iter(word.chars())) {
+    for word in text.split(' ').map(|word| word.chars().collect::<Vec<_>>()) {
         match lines.last_mut() {
             Some(line) if line.chars().count() + word.len() < width => {
                 line.extend([' '].into_iter().chain(word))
@@ -149,7 +149,7 @@ fn height(lines: &[String]) -> u16 {
 }
 
 fn paragraph(lines: Vec<String>) -> Paragraph<'static> {
-    Paragraph::new(Vec::from_iter(lines.into_iter().map(Line::from)))
+    Paragraph::new(lines.into_iter().map(Line::from).collect::<Vec<_>>())
 }
 
 fn has_incident(neighbour: &Neighbor, open: &[Incident]) -> bool {
@@ -200,7 +200,8 @@ impl View {
     /// The frames a second that this node sends, rounded; `None` until there are two samples, or if none are counted.
     fn sent_rate(&self, bridge: &str) -> Option<u64> {
         let samples = self.sent.get(bridge)?;
-        let ((from, before), (to, total)) = (samples.front()?, samples.back()?);
+        let (from, before) = samples.front()?;
+        let (to, total) = samples.back()?;
         let ms = to.abs_diff(*from);
         (total.saturating_sub(*before) * 1_000 + ms / 2)
             .checked_div(ms)
@@ -213,7 +214,7 @@ impl View {
             .incidents
             .iter()
             .map(|incident| format!("! {}", on_one_line(&incident.issue.what)));
-        let mut lines = Vec::from_iter(texts.flat_map(|text| wrapped(&text, width)));
+        let mut lines: Vec<_> = texts.flat_map(|text| wrapped(&text, width)).collect();
         if lines.is_empty() {
             lines.push("none".to_owned());
         } else if lines.len() > INCIDENT_LINES {
@@ -225,10 +226,8 @@ impl View {
 
     fn draw(&mut self, frame: &mut Frame<'_>) {
         let width = usize::from(frame.area().width);
-        let (heading, incidents) = (
-            wrapped(&self.head(), width),
-            self.incident_lines(width.saturating_sub(2)),
-        );
+        let heading = wrapped(&self.head(), width);
+        let incidents = self.incident_lines(width.saturating_sub(2));
         let [head, rates, incidents_area, table_area] = Layout::vertical([
             Constraint::Length(height(&heading)),
             Constraint::Length(4),
@@ -260,7 +259,11 @@ impl View {
         let block = Block::bordered().title(format!("Incidents: {}", self.status.incidents.len()));
         frame.render_widget(paragraph(incidents).block(block), incidents_area);
 
-        let rows = Vec::from_iter(self.neighbours.iter().map(|neighbour| self.row(neighbour)));
+        let rows: Vec<_> = self
+            .neighbours
+            .iter()
+            .map(|neighbour| self.row(neighbour))
+            .collect();
         let longest = rows.iter().map(|[address, ..]| address.len()).max();
         let longest = u16::try_from(longest.unwrap_or_default()).unwrap_or(u16::MAX);
         let widths = widths(longest, table_area.width.saturating_sub(2));

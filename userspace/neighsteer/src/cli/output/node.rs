@@ -88,7 +88,8 @@ pub(super) fn add<'a>(
     } else {
         vec![serde_json::from_str(&json)?]
     };
-    let (mut named, mut rest) = (String::new(), &*json);
+    let mut named = String::new();
+    let mut rest = &*json;
     for value in values.iter().map(|raw| raw.get()) {
         let Some((before, after)) = rest.split_once(value) else {
             break;

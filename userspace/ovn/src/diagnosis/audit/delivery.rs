@@ -155,7 +155,8 @@ pub fn disagreements(
     translation: &Translation,
     deliveries: &[Delivery],
 ) -> Vec<Disagreement> {
-    let (group, decision) = (frame.group, frame.decision);
+    let group = frame.group;
+    let decision = frame.decision;
     let mut ingress = group.ingress_ports();
     if !ingress.any(|port| frame.in_port == Port::Number(port.ofport)) {
         return Vec::new();

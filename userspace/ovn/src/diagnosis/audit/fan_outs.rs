@@ -102,7 +102,9 @@ fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region
         flow.actions.iter().filter(is_output).nth(1).is_some()
     };
     let flows = observed.flows.iter().map(|installed| &installed.flow);
-    let named = (flows.filter(outputs_to_several)).filter_map(|flow| flow.matches.in_port);
+    let named = flows
+        .filter(outputs_to_several)
+        .filter_map(|flow| flow.matches.in_port);
     let routers = group.routers().take(2).map(|router| router.ofport);
     let all = observed.ports.iter().map(|port| port.ofport);
     let rest = routers.chain(all.filter(|ofport| !names.patches.contains(ofport)));

@@ -279,7 +279,11 @@ fn brief(flow: &Flow) -> String {
     let runs = runs.map(|run| match run {
         [Action::Other(text)] => action_name(text, flow.table),
         [_, _, _, ..] => format!("output:({} ports)", run.len()),
-        _ => Vec::from_iter(run.iter().map(ToString::to_string)).join(","),
+        _ => run
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(","),
     });
     let actions = runs
         .reduce(|all, run| format!("{all},{run}"))

@@ -166,14 +166,20 @@ pub fn resolver_lease(observed: &Observed) -> Option<bool> {
 #[must_use]
 pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
     let mut probes = Vec::new();
-    let address = |is_v4| (group.node_addresses.iter()).find(|address| address.is_ipv4() == is_v4);
+    let address = |is_v4| {
+        group
+            .node_addresses
+            .iter()
+            .find(|address| address.is_ipv4() == is_v4)
+    };
     if let Some(&node) = address(true) {
         let ip = neighbour_of(node);
         probes.push((TrafficKind::UnicastArp, Message::ArpReply, ip, node));
         probes.push((TrafficKind::BroadcastArp, Message::ArpRequest, ip, ip));
     }
     if let Some(&node) = address(false) {
-        let (ip, message) = (neighbour_of(node), Message::NeighborAdvertisement);
+        let ip = neighbour_of(node);
+        let message = Message::NeighborAdvertisement;
         probes.push((TrafficKind::UnicastNa, message, ip, node));
         probes.push((TrafficKind::MulticastNa, message, ip, ALL_NODES.into()));
     }

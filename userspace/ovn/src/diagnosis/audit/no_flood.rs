@@ -44,11 +44,12 @@ impl FollowerNoFlood {
         if flows.iter().any(|installed| is_steering(&installed.flow)) {
             return None;
         }
-        let followers = BTreeSet::from_iter(group.followers.iter().map(|router| router.ofport));
+        let followers: BTreeSet<_> = group.followers.iter().map(|router| router.ofport).collect();
         let flagged = ports
             .iter()
             .filter(|port| port.no_flood && followers.contains(&port.ofport));
-        let (mut ofports, mut traffic) = (BTreeSet::new(), BTreeSet::new());
+        let mut ofports = BTreeSet::new();
+        let mut traffic = BTreeSet::new();
         for (kind, has_family) in [
             (TrafficKind::UnicastNa, group.ipv6),
             (TrafficKind::BroadcastArp, group.ipv4),
@@ -108,7 +109,9 @@ fn path<'a>(
 ) -> Option<Vec<&'a Flow>> {
     let mut region = kind.region(group, group.uplink.ofport.into());
     region.fields.dl_vlan.get_or_insert(UNTAGGED);
-    let (mut path, mut waiting, mut seen) = (Vec::new(), vec![0], BTreeSet::from([0]));
+    let mut path = Vec::new();
+    let mut waiting = vec![0];
+    let mut seen = BTreeSet::from([0]);
     while let Some(table) = waiting.pop() {
         let flows = flows.iter().map(|installed| &installed.flow);
         let covering =

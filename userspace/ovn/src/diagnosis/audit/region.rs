@@ -98,14 +98,15 @@ impl Region {
             "tcp" | "tcp6" | "sctp" | "sctp6" if self.multicast => true,
             _ => is_neighbour && OTHERS.contains(&name),
         };
-        has_none.then_some(false)
+        if has_none { Some(false) } else { None }
     }
 
     /// Like [`has`](Self::has), for a destination MAC with a mask.
     fn has_destination(&self, text: &str) -> Option<bool> {
         const GROUP_BIT: Mac = Mac([1, 0, 0, 0, 0, 0]);
         let (wanted, mask) = text.split_once('/')?;
-        let (wanted, mask): (Mac, Mac) = (wanted.parse().ok()?, mask.parse().ok()?);
+        let wanted: Mac = wanted.parse().ok()?;
+        let mask: Mac = mask.parse().ok()?;
         match self.fields.dl_dst {
             Some(own) => {
                 let mut bytes = own.0.iter().zip(wanted.0).zip(mask.0);

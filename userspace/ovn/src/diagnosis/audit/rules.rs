@@ -149,7 +149,8 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
         .ingress_ports()
         .map(|port| (None, &port.name, port.ofport));
     let findings = routers.chain(ingress).filter_map(|(router, port, ofport)| {
-        let (router, port) = (router.cloned(), Arc::clone(port));
+        let router = router.cloned();
+        let port = Arc::clone(port);
         let is_source = ofport == group.source.ofport;
         match (no_flood(ofport), router) {
             (None, _) => Some(Finding::PortMissing { port, ofport }),
@@ -180,7 +181,9 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
 /// Checks that the static FDB entry exists and leads to the planned port.
 pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option<Finding> {
     let wanted = plan.missing_fdb(&observed.fdb)?;
-    let (mac, vlan, port) = (wanted.mac, wanted.vlan, Arc::clone(&wanted.port));
+    let mac = wanted.mac;
+    let vlan = wanted.vlan;
+    let port = Arc::clone(&wanted.port);
     let mut entries = observed.fdb.iter().filter(|entry| entry.is_static);
     let Some(entry) = entries.find(|entry| (entry.vlan, entry.mac) == (vlan, mac)) else {
         return Some(Finding::FdbMissing { mac, vlan, port });

@@ -160,7 +160,7 @@ impl Destinations {
         let alive = self
             .answered()
             .filter(|read| read.answered_by == Some(read.all.mac));
-        let mut evidence = Vec::from_iter(alive.map(|read| read.all));
+        let mut evidence: Vec<_> = alive.map(|read| read.all).collect();
         for read in self.read.iter().filter(|read| read.all.count > 0) {
             let address = read.all.address;
             let role = gateway.role(address);
@@ -192,7 +192,9 @@ impl Destinations {
     fn clipped(&self, attempts: Attempts, before: Option<Attempts>) -> Option<Attempts> {
         let since = self.ignored.0;
         let before = before.filter(|before| before.first == attempts.first);
-        let count = (attempts.count).saturating_sub(before.map_or(0, |before| before.count));
+        let count = attempts
+            .count
+            .saturating_sub(before.map_or(0, |before| before.count));
         (count > 0).then(|| Attempts {
             count,
             first: attempts.first.max(since),

@@ -58,7 +58,7 @@ impl Dispute {
         let present = claims.iter().filter(|claim| {
             has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
         });
-        let present = BTreeSet::from_iter(present.map(|claim| claim.mac));
+        let present: BTreeSet<_> = present.map(|claim| claim.mac).collect();
         self.is_repaired |= present.len() <= usize::from(claims.iter().any(has_replied));
         true
     }

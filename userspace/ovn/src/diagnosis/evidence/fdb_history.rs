@@ -75,7 +75,7 @@ impl Forwarding {
                     let known = self.missing.get(&key);
                     let (since, [had_sent, _]) = known.copied().unwrap_or((now, [false; 2]));
                     let (_, [has_sent, _]) =
-                        (missing.entry(key)).or_insert((since, [false, had_sent]));
+                        missing.entry(key).or_insert((since, [false, had_sent]));
                     // After a flush of the table, a MAC is missing until its next frame.
                     *has_sent |= last > since;
                 }
@@ -145,13 +145,19 @@ impl Forwarding {
     /// Whether the latest listing has an entry in this VLAN.
     pub(crate) fn has_vlan(&self, vlan: u16) -> bool {
         let all = (vlan, Mac([0; 6]))..=(vlan, Mac([0xff; 6]));
-        (self.last.ports.as_ref()).is_some_and(|ports| ports.range(all).next().is_some())
+        self.last
+            .ports
+            .as_ref()
+            .is_some_and(|ports| ports.range(all).next().is_some())
     }
 
     /// The MACs that the bridge does not learn: they were missing, have sent a frame since, and are missing in two more
     /// listings. Two, because the frame may be newer than the first of them.
     pub fn not_learnt(&self) -> impl Iterator<Item = FdbKey> {
-        let missing = (self.missing.iter()).filter(|(_, (_, [_, had_sent]))| *had_sent);
+        let missing = self
+            .missing
+            .iter()
+            .filter(|(_, (_, [_, had_sent]))| *had_sent);
         missing.map(|(key, _)| *key)
     }
 

@@ -74,7 +74,8 @@ impl HostTraffic {
             .filter(is_of_host);
         // A switch may send these frames back, so the direction does not matter below.
         let sent: BTreeSet<_> = sent.map(|sender| (sender.place, sender.mac)).collect();
-        let (former, mut frames) = (std::mem::take(&mut self.counted), BTreeMap::new());
+        let former = std::mem::take(&mut self.counted);
+        let mut frames = BTreeMap::new();
         for (interface, senders) in reading {
             let taken =
                 senders.extract_if(.., |sender| host.takes(group, interface, sender.place.vlan));

@@ -60,8 +60,9 @@ impl NeighborTable {
     ) {
         let before = self.read_at.replace(now);
         let mut by_mac = BTreeMap::<Mac, u64>::new();
-        let mut active = BTreeSet::from_iter(self.requests.undecided());
-        let (mut requests_out, mut replies_in) = (0, 0);
+        let mut active: BTreeSet<_> = self.requests.undecided().collect();
+        let mut requests_out = 0;
+        let mut replies_in = 0;
         // A sender without frames since the last reading is already in the table, or was evicted.
         let claimed = claimed.into_iter();
         for claimed in claimed.filter(|sender| before.is_none_or(|before| sender.last >= before)) {
@@ -139,9 +140,9 @@ impl NeighborTable {
             return;
         }
         let places = self.neighbours.iter();
-        let mut places = Vec::from_iter(
-            places.map(|(at, neighbour)| (neighbour.lifetime(), neighbour.last(), *at)),
-        );
+        let mut places: Vec<_> = places
+            .map(|(at, neighbour)| (neighbour.lifetime(), neighbour.last(), *at))
+            .collect();
         places.sort_unstable();
         // Evict down to 90 %, so that not every reading has to sort.
         let excess = places.len() - MAX_NEIGHBOURS * 9 / 10;
@@ -194,7 +195,11 @@ impl NeighborTable {
             } else {
                 claim.last_announcement()?
             };
-            (now.since(last) < RECENT_MS).then_some(((claim.place.vlan, claim.mac), last))
+            if now.since(last) < RECENT_MS {
+                Some(((claim.place.vlan, claim.mac), last))
+            } else {
+                None
+            }
         })
     }
 

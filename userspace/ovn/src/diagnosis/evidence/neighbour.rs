@@ -141,7 +141,7 @@ impl Neighbour {
                     .is_some_and(|at| now.since(at) <= DISPUTE_MS)
             });
             // Hosts that send at the same time change the MAC several times in a reading. So does one long reading.
-            let readings = BTreeSet::from_iter(&self.turns).len();
+            let readings = self.turns.iter().collect::<BTreeSet<_>>().len();
             readings >= QUICK_TURNS
                 && readings + 1 >= self.turns.len()
                 && macs.is_subset(&announcers)
@@ -344,7 +344,9 @@ impl Neighbour {
             self.changed = Some(now);
         }
 
-        let was_duplicate = (self.duplicated).is_some_and(|at| now.since(at) < REPLY_VALID_MS);
+        let was_duplicate = self
+            .duplicated
+            .is_some_and(|at| now.since(at) < REPLY_VALID_MS);
         let mut is_duplicate = false;
         match replies {
             Replies::OneEach => {
@@ -359,7 +361,10 @@ impl Neighbour {
         }
 
         let both = [unsolicited, replied];
-        let turns = (unsolicited.count.max(replied.count)).max(usize::from(is_duplicate));
+        let turns = unsolicited
+            .count
+            .max(replied.count)
+            .max(usize::from(is_duplicate));
         let overlaps = both.iter().filter(|changes| changes.is_overlap);
         let overlaps = overlaps.map(|changes| changes.count).max().unwrap_or(0);
         self.turns.extend(repeat_n(now, turns));
@@ -435,7 +440,10 @@ impl Neighbour {
             let claims = self.claims.iter();
             let claims = claims.filter(|claim| former.is_none_or(|former| former == claim.mac));
             Sharing {
-                since: (claims.filter_map(|claim| claim.last_answer).min()).unwrap_or(now),
+                since: claims
+                    .filter_map(|claim| claim.last_answer)
+                    .min()
+                    .unwrap_or(now),
                 changes: 0,
                 last: now,
             }

@@ -93,11 +93,11 @@ pub(crate) fn disagreements(
     objects: &NodeObjects,
 ) -> Vec<Disagreement> {
     let bridge = &group.bridge;
-    let mut found = Vec::from_iter(group.other_mac.map(|mac| Disagreement {
+    let mut found: Vec<_> = group.other_mac.map(|mac| Disagreement {
         what: format!("the host has {mac} on {bridge}"),
         effect: "hosts outside learn both MACs for the node's address, but one reaches only the host, and the other only the pods",
         mac: Some(mac),
-    }));
+    }).into_iter().collect();
     let mut routers = BTreeMap::<Mac, Vec<String>>::new();
     for router in &group.followers {
         if let Some(mac) = router.external_mac.filter(|mac| *mac != group.bridge_mac) {
@@ -114,14 +114,14 @@ pub(crate) fn disagreements(
     let instead = |addresses: &[IpAddr]| {
         let missing = group.node_addresses.iter();
         let missing = missing.filter(|own| !addresses.contains(own));
-        let families = BTreeSet::from_iter(missing.map(IpAddr::is_ipv4));
+        let families: BTreeSet<_> = missing.map(IpAddr::is_ipv4).collect();
         let others = addresses.iter();
         let others = others.filter(|ip| families.contains(&ip.is_ipv4()));
         Some(names(others)).filter(|others| !others.is_empty())
     };
     let host = gateway.host_addresses();
     let host = host.filter(|ip| matches!(gateway.role(*ip), Role::Node | Role::Host));
-    let host = Vec::from_iter(host.filter(|ip| !is_link_local(*ip)));
+    let host: Vec<_> = host.filter(|ip| !is_link_local(*ip)).collect();
     if let Some(others) = instead(&host).filter(|_| group.host == HostEndpoint::Local) {
         found.push(Disagreement {
             what: format!("the host has {others} on {bridge}"),

@@ -79,7 +79,8 @@ impl OwnAddresses {
             .neighbours()
             .filter(|(at, _)| at.vlan == gateway.vlan());
         let taken = here.filter_map(|(at, neighbour)| {
-            let (address, role) = (at.address, gateway.role(at.address));
+            let address = at.address;
+            let role = gateway.role(at.address);
             let recent = self
                 .rival(neighbour, mac, now)
                 .filter(|claim| role == Role::Node || self.is_conflict(address, claim.last));

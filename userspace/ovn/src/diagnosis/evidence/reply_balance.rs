@@ -104,7 +104,7 @@ impl OpenRequests {
         let repliers = claims.iter().filter(|claim| claim.port.is_some());
         let repliers = repliers.filter_map(|claim| Some((claim, claim.last_answer?)));
         let Some(balances) = &mut self.balances else {
-            let macs = BTreeSet::from_iter(repliers.map(|(claim, _)| claim.mac));
+            let macs: BTreeSet<_> = repliers.map(|(claim, _)| claim.mac).collect();
             let is_forwarder = |one: &Mac| macs.iter().all(|other| are_forwarders(*one, *other));
             return if macs.first().is_some_and(is_forwarder) {
                 Replies::OneEach
@@ -117,7 +117,8 @@ impl OpenRequests {
         };
         let early = std::mem::take(&mut balance.early);
         let new: u64 = repliers.clone().map(|(claim, _)| claim.new_replies()).sum();
-        let (requests, replies) = (balance.open, early + new);
+        let requests = balance.open;
+        let replies = early + new;
         balance.open = requests.saturating_sub(replies);
         let surplus = replies.saturating_sub(requests);
         if surplus == 0 || surplus.saturating_mul(REQUESTS_PER_SURPLUS) < requests {
@@ -136,7 +137,11 @@ impl OpenRequests {
             };
             let window = Millis(balance.last.0.saturating_sub(earlier))..balance.last.after(ms);
             let inside = repliers.clone().filter(|(_, at)| window.contains(at));
-            BTreeSet::from_iter(inside.map(|(claim, _)| claim.mac)).len() > 1
+            inside
+                .map(|(claim, _)| claim.mac)
+                .collect::<BTreeSet<_>>()
+                .len()
+                > 1
         };
         if are_several_within(REPLY_TIMEOUT_MS) {
             Replies::TwoForOne {

@@ -78,7 +78,11 @@ impl BindingTable {
     #[must_use]
     pub fn of_group<'a>(&'a self, group: &'a BridgeGroup) -> Option<Bindings<'a>> {
         let has_source = self.ports.contains(&group.source.external_port);
-        has_source.then_some(Bindings::of(Origin::Table(self, group)))
+        if has_source {
+            Some(Bindings::of(Origin::Table(self, group)))
+        } else {
+            None
+        }
     }
 
     pub(crate) fn of_routers<'a>(

@@ -50,7 +50,10 @@ impl UplinkCounts {
         let interfaces = reading.iter().map(|(name, _)| Arc::clone(name)).collect();
         let former_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
         let copies = copies(group, reading);
-        let is_bond = (group.uplink_path.as_ref()).is_some_and(|path| path.bond.is_some());
+        let is_bond = group
+            .uplink_path
+            .as_ref()
+            .is_some_and(|path| path.bond.is_some());
         let is_reflected = |(is_leaving, place, mac, is_proxied): Key, last: Millis| {
             let sent = copies.get(&(true, place, mac, is_proxied));
             let mut sent = sent.into_iter().flatten();
@@ -59,9 +62,11 @@ impl UplinkCounts {
                 && (mac == group.bridge_mac
                     || sent.any(|(_, copy)| last.since(copy.last) < REFLECTION_MS))
         };
-        let (mut former, mut frames) = (std::mem::take(&mut self.senders), 0);
+        let mut former = std::mem::take(&mut self.senders);
+        let mut frames = 0;
         for (&key, copies) in &copies {
-            let (mut merged, is_leaving) = (former.remove(&key).unwrap_or_default(), key.0);
+            let mut merged = former.remove(&key).unwrap_or_default();
+            let is_leaving = key.0;
             let is_known = merged.total.is_some();
             let mut new = [0; 3];
             for (interface, copy) in copies.iter().filter(|copy| !is_reflected(key, copy.1.last)) {
@@ -80,7 +85,11 @@ impl UplinkCounts {
                 merged.note_times(copy);
             }
             if let Some(total) = &mut merged.total {
-                (total.frames.iter_mut().zip(new)).for_each(|(total, new)| *total += new);
+                total
+                    .frames
+                    .iter_mut()
+                    .zip(new)
+                    .for_each(|(total, new)| *total += new);
             }
             if !is_leaving && self.interfaces.is_subset(&former_interfaces) {
                 frames += new.iter().sum::<u64>();
@@ -129,7 +138,10 @@ impl Merged {
             .zip(before)
             .all(|(now, before)| *now >= before)
         {
-            (frames.iter_mut().zip(before)).for_each(|(now, before)| *now -= before);
+            frames
+                .iter_mut()
+                .zip(before)
+                .for_each(|(now, before)| *now -= before);
         }
         frames
     }
@@ -159,7 +171,10 @@ fn copies(
             let key = (sender.port.is_none(), place, sender.mac, sender.is_proxied);
             let sender = SenderCounts {
                 place,
-                port: (sender.port.as_ref()).map(|_| Arc::clone(group.uplink_name())),
+                port: sender
+                    .port
+                    .as_ref()
+                    .map(|_| Arc::clone(group.uplink_name())),
                 ..sender
             };
             let copies = copies.entry(key).or_default();
@@ -212,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_broadcast_on_both_members_counts_once_and_counting_goes_on_if_one_fails() {
-        let (group, mut counts) = (group(), UplinkCounts::default());
+        let group = group();
+        let mut counts = UplinkCounts::default();
         let mut read = |eth0, eth1, second| {
             let members = [eth0, eth1].map(|frames| [incoming(HOST, frames, second)]);
             let (senders, frames) = counts.read(&group, reading(&members[0], &members[1]));
@@ -229,7 +245,8 @@ mod tests {
 
     #[test]
     fn frames_of_this_node_that_the_switch_floods_back_are_no_neighbours() {
-        let (group, mut counts) = (group(), UplinkCounts::default());
+        let group = group();
+        let mut counts = UplinkCounts::default();
         let leaving = SenderCounts {
             port: None,
             ..incoming(HOST, 4, 1)
@@ -247,7 +264,8 @@ mod tests {
 
     #[test]
     fn vlans_that_do_not_reach_the_bridge_are_left_out() {
-        let (group, mut other) = (group(), incoming(HOST, 1, 1));
+        let group = group();
+        let mut other = incoming(HOST, 1, 1);
         let request = |vlan, requests, last| RequestCounts {
             target: VlanAddress {
                 vlan,

@@ -22,7 +22,8 @@ const PROXY_ADDRESSES: usize = 3;
 
 impl Inspection<'_> {
     pub(super) fn addresses(&self, found: &mut Vec<Finding>) {
-        let (table, now) = (self.evidence.book, self.now);
+        let table = self.evidence.book;
+        let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
         let here = || {
             table
@@ -39,7 +40,8 @@ impl Inspection<'_> {
             disputes
         });
         for (at, neighbour) in here() {
-            let (address, role) = (at.address, self.gateway.role(at.address));
+            let address = at.address;
+            let role = self.gateway.role(at.address);
             match role {
                 Role::Node | Role::Host | Role::Nat => {
                     let other = self.own.taken_by(address);
@@ -74,7 +76,8 @@ impl Inspection<'_> {
 
     /// Builds `node-address-taken`: another host claims an address of this node.
     fn taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
-        let (own, mac) = (self.evidence.group.bridge_mac, other.mac);
+        let own = self.evidence.group.bridge_mac;
+        let mac = other.mac;
         let frames: u64 = other.frames.iter().sum();
         let (whose, effect, advice) = match role {
             _ if is_link_local(address) => (

@@ -32,7 +32,7 @@ impl Inspection<'_> {
                     diagnosis.effect = format!(
                         "the connections that ECMP sends through {address} are lost; those through its other next hops are not"
                     );
-                    (diagnosis.advice).push_str("; if the host is gone for good, delete its routes");
+                    diagnosis.advice.push_str("; if the host is gone for good, delete its routes");
                 }
                 Some(NextHop::Lost) => {
                     diagnosis.effect = format!("BFD has taken out the routes for its packets: {REROUTED}");

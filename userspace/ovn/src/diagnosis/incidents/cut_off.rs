@@ -42,7 +42,7 @@ impl Inspection<'_> {
         let Some(address) = telling.min_by_key(|ip| (!self.is_next_hop(*ip), *ip)) else {
             return;
         };
-        let effects = Vec::from_iter(found.iter().filter(|finding| is_effect(finding)));
+        let effects: Vec<_> = found.iter().filter(|finding| is_effect(finding)).collect();
         let series = requests
             .target(address)
             .and_then(|target| target.unanswered);
@@ -65,7 +65,8 @@ impl Inspection<'_> {
         if effects.len() < 2 || last_frame >= Some(since) || is_gateway {
             return;
         }
-        let (mut first, mut others) = (None, Vec::<IpAddr>::new());
+        let mut first = None;
+        let mut others = Vec::<IpAddr>::new();
         for finding in found.extract_if(.., |finding| is_effect(finding)) {
             match address_of(&finding) {
                 Some(ip) if ip == address => first = Some(finding),

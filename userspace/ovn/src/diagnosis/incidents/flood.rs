@@ -33,7 +33,7 @@ impl Inspection<'_> {
                 ..self.about(Cause::Flood, Scope::Uplink)
             };
             return Some(diagnosis.with(Figures {
-                macs: Vec::from_iter(sender.map(|(mac, _)| mac)),
+                macs: sender.map(|(mac, _)| mac).into_iter().collect(),
                 ..figures(frames)
             }));
         }

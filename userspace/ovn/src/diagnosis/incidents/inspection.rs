@@ -109,7 +109,7 @@ impl Inspection<'_> {
     #[must_use]
     #[doc(hidden)]
     pub fn diagnose(&self) -> Vec<Finding> {
-        let mut found = Vec::from_iter(self.flood());
+        let mut found: Vec<_> = self.flood().into_iter().collect();
         found.extend(self.fan_out());
         self.forwarding(&mut found);
         self.addresses(&mut found);

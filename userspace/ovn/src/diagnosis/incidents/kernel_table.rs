@@ -69,7 +69,9 @@ impl KernelTableUse {
     /// garbage collector may have made room again.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
-        let (family, entries, limit) = (self.table.family, self.entries(), self.table.most);
+        let family = self.table.family;
+        let entries = self.entries();
+        let limit = self.table.most;
         let has_overflowed = self.overflows > 0;
         if !has_overflowed && entries * 100 < limit * FULL_PERCENT {
             return None;

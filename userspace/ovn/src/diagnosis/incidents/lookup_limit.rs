@@ -6,7 +6,8 @@ use crate::base::text::names;
 impl Inspection<'_> {
     pub(super) fn fan_out(&self) -> Option<Finding> {
         let Evidence { group, missed, .. } = self.evidence;
-        let (count, all) = (missed.len(), group.followers.len() + 1);
+        let count = missed.len();
+        let all = group.followers.len() + 1;
         if count == 0 {
             return None;
         }

@@ -98,9 +98,12 @@ impl Inspection<'_> {
     /// because a host can forge any number.
     #[must_use]
     pub fn list(&self) -> Vec<Listed> {
-        let (evidence, now) = (self.evidence, self.now);
+        let evidence = self.evidence;
+        let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
-        let (group, book, mirror) = (evidence.group, evidence.book, evidence.mirror);
+        let group = evidence.group;
+        let book = evidence.book;
+        let mirror = evidence.mirror;
         let own_vlan = group.gateway_vlan.unwrap_or_default();
         let mut asked = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
         for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {

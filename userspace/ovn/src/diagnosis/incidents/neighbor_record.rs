@@ -29,7 +29,8 @@ impl Inspection<'_> {
         rows: Option<&BindingIndex<'_>>,
         answers: &Answers,
     ) -> Record {
-        let (now, mut record) = (self.now, Record::default());
+        let now = self.now;
+        let mut record = Record::default();
         if vlan == self.gateway.vlan() {
             let rows = rows.into_iter().flat_map(|rows| rows.macs(address));
             record.shared_lookup = self.shared_mac(address);

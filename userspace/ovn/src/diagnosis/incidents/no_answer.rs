@@ -180,7 +180,8 @@ impl Inspection<'_> {
     }
 
     fn no_answer(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
-        let (name, sent) = (self.named(address), self.sent(address, series, waiting));
+        let name = self.named(address);
+        let sent = self.sent(address, series, waiting);
         let mut rows = self
             .bindings
             .map(|rows| rows.index().macs(address))
@@ -226,13 +227,14 @@ impl Inspection<'_> {
             ..self.about(Cause::NoAnswer, address)
         };
         diagnosis.with(Figures {
-            macs: Vec::from_iter(mac),
+            macs: mac.into_iter().collect(),
             ..self.request_figures(series, waiting)
         })
     }
 
     fn answer_lost(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
-        let (name, sent) = (self.named(address), self.sent(address, series, waiting));
+        let name = self.named(address);
+        let sent = self.sent(address, series, waiting);
         let claim = self
             .neighbour(address)
             .and_then(|neighbour| neighbour.claims.first());
@@ -264,7 +266,7 @@ impl Inspection<'_> {
             ..self.about(Cause::AnswerLost, address)
         };
         diagnosis.with(Figures {
-            macs: Vec::from_iter(claim.map(|claim| claim.mac)),
+            macs: claim.map(|claim| claim.mac).into_iter().collect(),
             ..self.request_figures(series, waiting)
         })
     }
@@ -291,10 +293,8 @@ impl Inspection<'_> {
         } else {
             "neighbour solicitation"
         };
-        let (requests, seconds) = (
-            counted(series.requests, kind),
-            series.span_ms().div_ceil(1_000),
-        );
+        let requests = counted(series.requests, kind);
+        let seconds = series.span_ms().div_ceil(1_000);
         let sent = format!("this node has sent {requests} in {seconds} s");
         if networks.is_empty() {
             sent

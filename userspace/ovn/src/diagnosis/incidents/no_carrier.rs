@@ -100,7 +100,11 @@ impl Carrier {
         let changes = links.iter().filter_map(|(name, link)| {
             let before = self.links.get(name).unwrap_or(link);
             let losses = link.losses.saturating_sub(before.losses);
-            (losses > 0 || before.has_carrier || link.has_carrier).then_some(losses)
+            if losses > 0 || before.has_carrier || link.has_carrier {
+                Some(losses)
+            } else {
+                None
+            }
         });
         changes.min().unwrap_or(0).into()
     }

@@ -120,7 +120,8 @@ impl Inspection<'_> {
     }
 
     fn disagreement(&self) -> Option<Finding> {
-        let (group, since) = (self.evidence.group, self.own.disagreed?);
+        let group = self.evidence.group;
+        let since = self.own.disagreed?;
         // Hosts outside have learnt the host's new MAC once it has sent with it.
         let has_sent = |mac: Mac| {
             let own = group.node_addresses.iter();
@@ -132,8 +133,9 @@ impl Inspection<'_> {
             return None;
         }
         let all = disagreements(group, self.gateway, &self.own.objects);
-        let (mac, first) = (group.bridge_mac, all.first()?);
-        let differences = Vec::from_iter(all.iter().map(|difference| &*difference.what));
+        let mac = group.bridge_mac;
+        let first = all.first()?;
+        let differences: Vec<_> = all.iter().map(|difference| &*difference.what).collect();
         let restart = "restart ovnkube-node, which gives the routers and the Node object the host's MAC and addresses";
         let diagnosis = Diagnosis {
             what: format!(
@@ -143,10 +145,12 @@ impl Inspection<'_> {
                 names(differences)
             ),
             effect: first.effect.to_owned(),
-            advice: (group.mac_trouble()).map_or_else(|| restart.to_owned(), |(_, advice)| advice),
+            advice: group
+                .mac_trouble()
+                .map_or_else(|| restart.to_owned(), |(_, advice)| advice),
             ..self.about(Cause::OldMac, Scope::ThisNode)
         };
-        let others = BTreeSet::from_iter(all.iter().filter_map(|difference| difference.mac));
+        let others: BTreeSet<_> = all.iter().filter_map(|difference| difference.mac).collect();
         Some(diagnosis.with(Figures {
             macs: std::iter::once(mac).chain(others).collect(),
             ..Figures::of(all.len(), "differences")

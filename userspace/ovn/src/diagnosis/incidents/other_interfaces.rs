@@ -42,8 +42,9 @@ impl Inspection<'_> {
                     && address.is_some_and(|ip| responder.neighbours.contains(&ip))
             };
             let diverted = found.extract_if(.., is_diverted);
-            let hosts =
-                Vec::from_iter(diverted.filter_map(|finding| finding.diagnosis.subject.address()));
+            let hosts: Vec<_> = diverted
+                .filter_map(|finding| finding.diagnosis.subject.address())
+                .collect();
             let is_named = |finding: &Finding| {
                 finding.cause() == Cause::NodeAddressTaken
                     && finding.diagnosis.subject.address() == Some(own)
@@ -55,7 +56,8 @@ impl Inspection<'_> {
     }
 
     fn diverted(&self, own: IpAddr, responder: &ArpResponder, hosts: &[IpAddr]) -> Finding {
-        let (ArpResponder { name, mac, .. }, bridge) = (responder, &self.evidence.group.bridge);
+        let ArpResponder { name, mac, .. } = responder;
+        let bridge = &self.evidence.group.bridge;
         let silent = names(hosts.iter().map(|host| self.named(*host)));
         let diagnosis = Diagnosis {
             what: format!(

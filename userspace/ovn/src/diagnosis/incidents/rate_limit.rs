@@ -179,7 +179,8 @@ impl Inspection<'_> {
     /// The neighbours of a meter's address family that have replied or moved after `since`, and whose MAC a router lacks.
     /// `None` if frames or rows are not read.
     fn unlearnt(&self, meter: &str, since: Millis) -> Option<Vec<IpAddr>> {
-        let (bindings, now) = (self.requests.and(self.bindings)?, self.now.at);
+        let bindings = self.requests.and(self.bindings)?;
+        let now = self.now.at;
         let rows = bindings.index();
         let in_use = self
             .evidence
@@ -197,7 +198,7 @@ impl Inspection<'_> {
             .mirror
             .iter()
             .flat_map(|mirror| mirror.unanswered(self.now));
-        let waiting = BTreeSet::from_iter(waiting.map(|(address, ..)| address));
+        let waiting: BTreeSet<_> = waiting.map(|(address, ..)| address).collect();
         let unlearnt = self.evidence.book.neighbours().filter(|(at, neighbour)| {
             let address = at.address;
             if neighbour.last() < since

@@ -127,7 +127,8 @@ impl Inspection<'_> {
     }
 
     fn is_unresolved(&self, address: IpAddr) -> bool {
-        (self.requests).is_some_and(|requests| requests.is_unanswered(address, self.now.at))
+        self.requests
+            .is_some_and(|requests| requests.is_unanswered(address, self.now.at))
     }
 
     /// The next hop of attempts to a remote address, if that hop forwarded answers before and now forwards nothing.
@@ -152,7 +153,7 @@ impl Inspection<'_> {
             attempts.has_answered
                 && (self.is_unresolved(hop) || self.displaced_replier(hop, attempts.mac).is_some())
         };
-        is_silent.then_some(hop)
+        if is_silent { Some(hop) } else { None }
     }
 
     /// Whether ARP or NDP has shown the neighbour at another MAC since the last attempt.
@@ -185,7 +186,11 @@ impl Inspection<'_> {
         let claim = claims.iter().find(|claim| claim.mac == mac)?;
         let replier = claims.iter().max_by_key(|claim| claim.last_answer)?;
         let is_only_requests = claim.last_answer.or(claim.last_announcement()).is_none();
-        (is_only_requests && replier.last_answer? < claim.last).then_some(replier.mac)
+        if is_only_requests && replier.last_answer? < claim.last {
+            Some(replier.mac)
+        } else {
+            None
+        }
     }
 
     /// The localnet port or other port of this node behind which the bridge has learnt a MAC.
@@ -205,7 +210,8 @@ impl Inspection<'_> {
         rows: Option<&BindingIndex<'_>>,
     ) -> Finding {
         let attempts = &series.attempts;
-        let (mac, destination) = (attempts.mac, attempts.address);
+        let mac = attempts.mac;
+        let destination = attempts.address;
         let seconds = attempts.last.since(attempts.first).div_ceil(1_000);
         let mut routers = rows.map(|rows| rows.macs(address)).unwrap_or_default();
         self.add_shared(address, &mut routers);
@@ -226,7 +232,8 @@ impl Inspection<'_> {
         } else {
             format!("pods cannot reach {address} until routers resolve it again")
         };
-        let (name, count) = (self.named(address), attempts.count);
+        let name = self.named(address);
+        let count = attempts.count;
         let destinations = match series.destinations - 1 {
             0 => destination.to_string(),
             1 => format!("{destination} and one other remote address"),
@@ -308,5 +315,7 @@ fn is_mac_silent(attempts: &Attempts) -> bool {
 /// Since when the MAC of the last answer has sent nothing; `None` if it sent later than `RETRY_MS` after the first SYN
 /// or ping. Until then, a frame may have been in flight.
 fn mac_silent_since(attempts: &Attempts) -> Option<Millis> {
-    (attempts.silent_since).filter(|since| since.since(attempts.first) <= RETRY_MS)
+    attempts
+        .silent_since
+        .filter(|since| since.since(attempts.first) <= RETRY_MS)
 }

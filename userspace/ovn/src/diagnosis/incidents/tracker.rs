@@ -85,7 +85,8 @@ impl Incidents {
         self.left_out = 0;
         for finding in findings {
             let cause = finding.cause();
-            let (issue, figures) = (finding.diagnosis, finding.figures);
+            let issue = finding.diagnosis;
+            let figures = finding.figures;
             let key = (cause, issue.bridge.clone(), issue.subject.clone());
             if let Some(incident) = self.open.get_mut(&key) {
                 if incident.issue != issue {

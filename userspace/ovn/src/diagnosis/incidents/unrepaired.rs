@@ -56,7 +56,9 @@ impl Unrepaired {
                 continue;
             };
             // If no host ever had the address, the repair is that pods stop using it.
-            let is_silent = (figures.macs.first())
+            let is_silent = figures
+                .macs
+                .first()
                 .is_some_and(|mac| !destinations.has_answered(address, *mac, since))
                 && inspection
                     .neighbour(address)

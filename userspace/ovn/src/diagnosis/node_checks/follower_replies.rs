@@ -42,13 +42,14 @@ pub(super) struct FollowerReplies {
 impl FollowerReplies {
     /// Starts a check, and returns its replies: those that were lost, then those of other followers in turn.
     pub(super) fn start(&mut self, subject: &Subject) -> Vec<FollowerReply> {
-        let (followers, lost) = (&subject.group.followers, &self.lost);
+        let followers = &subject.group.followers;
+        let lost = &self.lost;
         let mut frames = probes(&subject.group);
         frames.retain(|(kind, _)| !kind.is_multicast());
         if lost.is_empty() {
             self.traced.clear();
         } else {
-            let present = BTreeSet::from_iter(followers.iter().map(|router| &router.name));
+            let present: BTreeSet<_> = followers.iter().map(|router| &router.name).collect();
             self.traced.retain(|router, _| present.contains(router));
         }
         let turns = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
@@ -100,7 +101,7 @@ impl FollowerReplies {
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
         // After a reply that arrives, a further one may not be traced.
         let earlier = reply.frames.iter().map(|(other, _)| *other);
-        let earlier = Vec::from_iter(earlier.take_while(|other| *other != kind));
+        let earlier: Vec<_> = earlier.take_while(|other| *other != kind).collect();
         if is_lost {
             kinds.insert(kind);
         } else {
@@ -146,26 +147,33 @@ mod tests {
     /// A recorded node, whose first follower is repeated under 20 names.
     fn subject() -> Subject {
         let mut group = Recorded::STEERED.topology().groups[0].clone();
-        group.followers = Vec::from_iter((0..20).map(|number| GatewayRouter {
-            name: number.to_string().into(),
-            ..group.followers[0].clone()
-        }));
+        group.followers = (0..20)
+            .map(|number| GatewayRouter {
+                name: number.to_string().into(),
+                ..group.followers[0].clone()
+            })
+            .collect::<Vec<_>>();
         Subject::new(&group, &Recorded::STEERED.rows())
     }
 
     #[test]
     fn each_check_traces_eight_followers_until_all_have_had_their_turn() {
-        let (subject, mut replies) = (subject(), FollowerReplies::default());
+        let subject = subject();
+        let mut replies = FollowerReplies::default();
         for expected in [0..8, 8..16, 16..20, 0..8] {
             let traced = replies.start(&subject).into_iter();
             let traced = traced.map(|reply| reply.router.parse::<u8>().unwrap());
-            assert_eq!(Vec::from_iter(traced), Vec::from_iter(expected));
+            assert_eq!(
+                traced.into_iter().collect::<Vec<_>>(),
+                expected.into_iter().collect::<Vec<_>>()
+            );
         }
     }
 
     #[test]
     fn a_loss_names_at_least_the_followers_so_far_and_then_all() {
-        let (subject, mut traces) = (subject(), Traces::default());
+        let subject = subject();
+        let mut traces = Traces::default();
         let dropped = Translation::parse("Datapath actions: drop\n");
         for expected in [(8, true), (16, true), (20, false), (20, false)] {
             for reply in traces.followers.start(&subject) {
@@ -183,7 +191,8 @@ mod tests {
 
     /// The traces of one check, if a steering flow outputs ARP replies to the source, and br-int drops all of them.
     fn with_all_replies_dropped(subject: &Subject) -> Traces {
-        let (bridge, port) = (&subject.group.bridge, &subject.group.source.patch_port);
+        let bridge = &subject.group.bridge;
+        let port = &subject.group.source.patch_port;
         let steered = Translation::parse(&format!(
             "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority {STEERING_PRIORITY}\n    output:{port}\n\n\
              Datapath actions: drop\n"
@@ -202,7 +211,8 @@ mod tests {
     #[test]
     fn a_loss_at_the_source_also_names_the_followers_that_have_it() {
         for (followers, expected) in [(3, (4, false)), (20, (9, true))] {
-            let (mut subject, mut faults) = (subject(), Vec::new());
+            let mut subject = subject();
+            let mut faults = Vec::new();
             subject.group.followers.truncate(followers);
             with_all_replies_dropped(&subject).add_faults(&subject, None, &mut faults);
             let [fault] = faults.try_into().unwrap();
@@ -224,7 +234,8 @@ mod tests {
 
     #[test]
     fn a_follower_stays_lost_through_failed_checks_until_a_trace_differs() {
-        let (subject, mut replies) = (subject(), FollowerReplies::default());
+        let subject = subject();
+        let mut replies = FollowerReplies::default();
         let reply = replies.start(&subject).remove(0);
         let dropped = Translation::parse("Datapath actions: drop\n");
         for (kind, _) in &reply.frames {

@@ -61,7 +61,7 @@ impl Entry {
         if self.is_confirmed || fault.networks.is_empty() || !fault.neighbours.is_empty() {
             return None;
         }
-        let waiting = BTreeSet::from_iter(&fault.networks);
+        let waiting: BTreeSet<_> = fault.networks.iter().collect();
         let mut parts = self.parts.iter();
         let has_progressed =
             parts.any(|(part, since)| *since < self.checked && !waiting.contains(part));
@@ -69,7 +69,8 @@ impl Entry {
     }
 
     fn explains(&self, finding: &Finding) -> bool {
-        let (fault, other) = (&self.fault, &finding.diagnosis);
+        let fault = &self.fault;
+        let other = &finding.diagnosis;
         let is_elsewhere =
             fault.bridge.is_some() && other.bridge.is_some() && fault.bridge != other.bridge;
         if is_elsewhere || fault.is(Cause::LookupLimit) || other.subject.is(Scope::ThisNode) {
@@ -111,7 +112,7 @@ impl FaultHistory {
         is_unchecked: impl Fn(&Fault) -> bool,
         [began, ended]: [Millis; 2],
     ) {
-        let mut former = BTreeMap::from_iter(self.0.extract_if(.., |key, _| key.0 == *check));
+        let mut former: BTreeMap<_, _> = self.0.extract_if(.., |key, _| key.0 == *check).collect();
         for fault in faults {
             let key = (
                 check.clone(),

@@ -80,7 +80,8 @@ impl Meters {
                 self.meters.insert(row.string("name")?, meter);
             }
             BAND => {
-                let (rate, burst) = (packets("rate")?, packets("burst_size")?);
+                let rate = packets("rate")?;
+                let burst = packets("burst_size")?;
                 self.bands.insert(uuid, Meter::Packets { rate, burst });
             }
             _ => {}

@@ -30,7 +30,8 @@ pub fn not_mirrored(
         .into_iter()
         .chain(routing.routes().node_addresses())
         .collect();
-    let (index, members) = (bindings.index(), GroupMembers::of(group, Arc::default()));
+    let index = bindings.index();
+    let members = GroupMembers::of(group, Arc::default());
     let mut addresses = index.addresses(MAX_ADDRESSES);
     addresses.retain(|ip| {
         let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());

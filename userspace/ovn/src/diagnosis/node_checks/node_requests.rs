@@ -19,7 +19,10 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
         (Message::NeighborSolicitation, false),
     ];
     let requests = messages.into_iter().filter_map(|(message, is_ipv4)| {
-        let node = (group.node_addresses.iter()).find(|address| address.is_ipv4() == is_ipv4)?;
+        let node = group
+            .node_addresses
+            .iter()
+            .find(|address| address.is_ipv4() == is_ipv4)?;
         Some(Neighbour {
             message,
             ..Neighbour::answer(group, neighbour_of(*node), PROBE_MAC)
@@ -47,7 +50,9 @@ struct Copy {
 /// count. A copy that they have pushed over the limit counts like a whole one.
 #[must_use]
 pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> Cost {
-    let (mut outside, mut copies, mut deliveries) = (0, Vec::new(), deliveries.iter());
+    let mut outside = 0;
+    let mut copies = Vec::new();
+    let mut deliveries = deliveries.iter();
     for visit in &translation.visits {
         let lookups = visit.steps.len();
         match (visit.depth, copies.last_mut()) {
@@ -71,12 +76,17 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
         .unwrap_or_default();
     let lookups = |copy: &Copy| if copy.is_cut_off { whole } else { copy.lookups };
     let resubmits = outside + copies.iter().map(lookups).sum::<usize>();
-    let routers = (copies.iter()).filter(|copy| copy.is_for_router || copy.is_cut_off);
+    let routers = copies
+        .iter()
+        .filter(|copy| copy.is_for_router || copy.is_cut_off);
     // The source alone may get two copies.
     let grows = routers.count() > 2;
     Cost {
         resubmits,
-        room: (RESUBMIT_LIMIT.saturating_sub(resubmits).checked_div(whole)).filter(|_| grows),
+        room: RESUBMIT_LIMIT
+            .saturating_sub(resubmits)
+            .checked_div(whole)
+            .filter(|_| grows),
     }
 }
 

@@ -69,7 +69,8 @@ pub fn common_matches(group: &BridgeGroup) -> Vec<Match> {
 #[must_use]
 pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault> {
     let group = &subject.group;
-    let (bridge, source) = (&group.bridge, Some(group.source.ofport.into()));
+    let bridge = &group.bridge;
+    let source = Some(group.source.ofport.into());
     let flows = installed.iter().map(|installed| &installed.flow);
     // Our flows for ARP, NDP and redirects replace none of ovnkube-node's. The catch-alls of `--flows complete` do.
     let flows = flows.filter(|flow| !flow.cookie.is_own() || flow.matches.protocol.is_none());
@@ -77,16 +78,17 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         flow.matches.dl_src == Some(group.bridge_mac) && EGRESS_PRIORITIES.contains(&flow.priority)
     });
     let kind = |flow: &Flow| (flow.priority, flow.matches.protocol);
-    let present = BTreeSet::from_iter(
-        egress
-            .clone()
-            .filter_map(|flow| Some((flow.matches.in_port?, kind(flow)))),
-    );
+    let present: BTreeSet<_> = egress
+        .clone()
+        .filter_map(|flow| Some((flow.matches.in_port?, kind(flow))))
+        .collect();
     let of_manager =
         egress.filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source);
-    let expected = BTreeSet::from_iter(of_manager.map(kind));
-    let of_source = Vec::from_iter(flows.filter(|flow| flow.matches.in_port == source));
-    let mut faults = Vec::from_iter(blocked_ports(subject));
+    let expected: BTreeSet<_> = of_manager.map(kind).collect();
+    let of_source: Vec<_> = flows
+        .filter(|flow| flow.matches.in_port == source)
+        .collect();
+    let mut faults: Vec<_> = blocked_ports(subject).into_iter().collect();
     faults.extend(stale_uplink(subject, &of_source));
     let manager = ManagerSigns::of(installed);
     // ovnkube-node writes the fan-out and the egress flows of all routers together.
@@ -96,11 +98,10 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
                 .iter()
                 .any(|kind| !present.contains(&(Port::from(port), *kind)))
     };
-    let left_out = Vec::from_iter(
-        group
-            .routers()
-            .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport)),
-    );
+    let left_out: Vec<_> = group
+        .routers()
+        .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport))
+        .collect();
     // Rebuilt databases give all patch ports new numbers, and ovnkube-node exits if the default network's changes. Its
     // first flows then have only that network.
     let is_starting = group.is_default_bridge()
@@ -154,7 +155,10 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
 fn blocked_ports(subject: &Subject) -> Option<Fault> {
     let group = &subject.group;
     let is_blocked = |port: OfPort| subject.blocked.contains_key(&port);
-    let routers = Vec::from_iter(group.routers().filter(|router| is_blocked(router.ofport)));
+    let routers: Vec<_> = group
+        .routers()
+        .filter(|router| is_blocked(router.ofport))
+        .collect();
     let (port, name, networks) = if is_blocked(group.uplink.ofport) {
         (
             group.uplink.ofport,
@@ -162,14 +166,16 @@ fn blocked_ports(subject: &Subject) -> Option<Fault> {
             Vec::new(),
         )
     } else {
-        let (port, networks) = (routers.first()?.ofport, networks_of(routers));
+        let port = routers.first()?.ofport;
+        let networks = networks_of(routers);
         (
             port,
             format!("the patch port of {}", listed(&networks)),
             networks,
         )
     };
-    let (bridge, action) = (&group.bridge, subject.blocked.get(&port)?);
+    let bridge = &group.bridge;
+    let action = subject.blocked.get(&port)?;
     Some(Fault {
         what: format!("on {bridge}, {name} has the flag no-{action}"),
         effect: "the bridge drops all packets in one direction of that port".to_owned(),
@@ -202,7 +208,8 @@ fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {
             .is_none()
             || group.routers().any(|router| router.ofport == *port)
     });
-    let (bridge, uplink) = (&group.bridge, group.uplink_name());
+    let bridge = &group.bridge;
+    let uplink = group.uplink_name();
     (!outputs.is_empty()).then(|| Fault {
         what: format!(
             "the flows of ovnkube-node on {bridge} output to the stale port number {}, and the uplink {uplink} is now port {}",
@@ -231,7 +238,11 @@ pub struct KnownPorts(BTreeMap<Arc<str>, KnownPort>);
 impl KnownPorts {
     /// Notes the current ports, and returns a fault for those that have gone while their bridge or router remains.
     pub fn check(&mut self, topology: &Topology, rows: &Rows) -> Vec<Fault> {
-        let skipped = BTreeSet::from_iter(topology.skipped.iter().map(|skipped| &skipped.object));
+        let skipped: BTreeSet<_> = topology
+            .skipped
+            .iter()
+            .map(|skipped| &skipped.object)
+            .collect();
         self.0.retain(|object, _| skipped.contains(object));
         for bridge in rows
             .bridges
@@ -269,7 +280,8 @@ impl KnownPorts {
         name: &Arc<str>,
         network: Option<String>,
     ) {
-        let (bridge, name) = (Arc::clone(bridge), Arc::clone(name));
+        let bridge = Arc::clone(bridge);
+        let name = Arc::clone(name);
         self.0.insert(
             Arc::clone(object),
             KnownPort {
@@ -291,7 +303,8 @@ impl KnownPorts {
                 existing.extend([&port.name, &interface.name]);
             }
         }
-        let (mut faults, mut patches) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut faults = Vec::new();
+        let mut patches = BTreeMap::<_, Vec<_>>::new();
         for KnownPort {
             bridge,
             name,

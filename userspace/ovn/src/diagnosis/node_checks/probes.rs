@@ -78,16 +78,17 @@ impl Subject {
         let group = &self.group;
         let flows = installed.iter().map(|installed| &installed.flow);
         let foreign = flows.filter(|flow| !flow.cookie.is_own() && flow.cookie != MANAGER_COOKIE);
-        let mut suspects = BTreeSet::from_iter(foreign.filter_map(|flow| flow.matches.in_port));
+        let mut suspects: BTreeSet<_> = foreign.filter_map(|flow| flow.matches.in_port).collect();
         suspects.extend(lost.iter().filter_map(|probe| probe.router.map(Port::from)));
         let ports = || group.routers().map(|router| router.ofport);
         let suspects = ports()
             .skip(2)
             .filter(|port| suspects.contains(&Port::from(*port)));
-        let senders = Vec::from_iter(ports().take(2).chain(suspects.take(MAX_SUSPECTS)));
+        let senders: Vec<_> = ports().take(2).chain(suspects.take(MAX_SUSPECTS)).collect();
         let vlans = self.localnets.values().map(|(_, vlan)| *vlan);
-        let others = BTreeSet::from_iter(vlans.filter(|vlan| *vlan != group.gateway_vlan));
-        let (mut all, mut on_vlan) = (Vec::new(), group.clone());
+        let others: BTreeSet<_> = vlans.filter(|vlan| *vlan != group.gateway_vlan).collect();
+        let mut all = Vec::new();
+        let mut on_vlan = group.clone();
         for vlan in [group.gateway_vlan].into_iter().chain(others) {
             on_vlan.gateway_vlan = vlan;
             for (kind, frame) in probes(&on_vlan) {
@@ -142,7 +143,7 @@ impl Subject {
 
 fn localnets(group: &BridgeGroup, rows: &Rows) -> BTreeMap<Arc<str>, (String, Option<u16>)> {
     let mut found = BTreeMap::new();
-    let secondary = BTreeSet::from_iter(group.secondary.iter().map(|port| &port.name));
+    let secondary: BTreeSet<_> = group.secondary.iter().map(|port| &port.name).collect();
     if secondary.is_empty() {
         return found;
     }

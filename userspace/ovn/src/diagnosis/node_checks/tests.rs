@@ -41,12 +41,17 @@ fn causes(
     history.update(&Check::Flows, fault, at(second).at, at(second).at);
     let mut findings = vec![finding(Cause::AnswerLost), finding(Cause::NoAnswer)];
     history.explain(&mut findings, open, at(second));
-    Vec::from_iter(findings.iter().map(|finding| finding.cause().to_string())).join(" ")
+    findings
+        .iter()
+        .map(|finding| finding.cause().to_string())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
 fn a_daemon_hides_its_effects_at_once_and_is_reported_only_if_it_stays_down() {
-    let (mut history, open) = (FaultHistory::default(), Incidents::default());
+    let mut history = FaultHistory::default();
+    let open = Incidents::default();
     for (second, state, expected) in [
         (0, DaemonState::Gone, "no-answer"),
         (15, DaemonState::Disconnected, "no-answer"),
@@ -66,7 +71,8 @@ fn a_daemon_hides_its_effects_at_once_and_is_reported_only_if_it_stays_down() {
 
 #[test]
 fn a_fault_does_not_end_an_incident_that_is_older() {
-    let (mut history, mut open) = (FaultHistory::default(), Incidents::default());
+    let mut history = FaultHistory::default();
+    let mut open = Incidents::default();
     open.update([finding(Cause::NoAnswer)], at(0));
     assert_eq!(
         causes(
@@ -81,7 +87,8 @@ fn a_fault_does_not_end_an_incident_that_is_older() {
 
 #[test]
 fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
-    let (mut history, open) = (FaultHistory::default(), Incidents::default());
+    let mut history = FaultHistory::default();
+    let open = Incidents::default();
     for second in (0..120).step_by(6) {
         let fault = Fault {
             networks: vec![second.to_string(), (second + 6).to_string()],
@@ -97,7 +104,8 @@ fn networks_that_each_wait_briefly_for_their_flows_are_no_incident() {
 #[test]
 fn a_backlog_of_networks_is_an_incident_once_it_stalls_or_after_five_minutes() {
     let reported_at = |waiting: fn(u64) -> Vec<u64>| {
-        let (mut history, open) = (FaultHistory::default(), Incidents::default());
+        let mut history = FaultHistory::default();
+        let open = Incidents::default();
         (0..400).step_by(6).find(|&second| {
             let fault = Fault {
                 networks: waiting(second).iter().map(u64::to_string).collect(),
@@ -126,7 +134,8 @@ fn the_flows_and_ports_of_real_nodes_have_no_fault() {
         Recorded::VLAN,
         Recorded::SCAN_LIMIT,
     ] {
-        let (topology, rows) = (node.topology(), node.rows());
+        let topology = node.topology();
+        let rows = node.rows();
         assert_eq!(KnownPorts::default().check(&topology, &rows), []);
         for group in &topology.groups {
             let observed = node.observed(&plan(
@@ -148,11 +157,10 @@ fn a_stale_number_of_the_uplink_or_of_a_patch_port_is_named() {
             "cookie=0xdeff105, priority=100, ip, in_port=2, actions=output:{uplink}
              cookie=0xdeff105, priority=10, dl_dst={BRIDGE_MAC}, actions=output:2,output:3,output:{follower},output:77"
         );
-        String::from_iter(
-            port_faults(&subject(), &parse_dump(&flows).unwrap())
-                .iter()
-                .map(ToString::to_string),
-        )
+        port_faults(&subject(), &parse_dump(&flows).unwrap())
+            .iter()
+            .map(ToString::to_string)
+            .collect::<String>()
     };
     assert_eq!(found(1, 4), "");
     assert!(found(9, 4).contains("stale port number 9"));
@@ -168,23 +176,26 @@ fn a_stale_number_of_the_uplink_or_of_a_patch_port_is_named() {
 #[test]
 fn the_room_left_is_counted_in_networks_and_is_a_warning_from_80_percent() {
     let subject = subject();
-    let deliveries = Vec::from_iter(subject.group.followers.iter().map(|router| Delivery {
-        router: Some(router.name.clone()),
-        is_source: false,
-        port: router.patch_port.clone(),
-        lookups: 50,
-        learns: true,
-        cut_off: false,
-    }));
+    let deliveries: Vec<_> = subject
+        .group
+        .followers
+        .iter()
+        .map(|router| Delivery {
+            router: Some(router.name.clone()),
+            is_source: false,
+            port: router.patch_port.clone(),
+            lookups: 50,
+            learns: true,
+            cut_off: false,
+        })
+        .collect();
     let room = |lookups, over_limit| {
-        let (mut traces, translation) = (
-            Traces::default(),
-            Translation {
-                lookups,
-                over_limit,
-                ..Translation::default()
-            },
-        );
+        let mut traces = Traces::default();
+        let translation = Translation {
+            lookups,
+            over_limit,
+            ..Translation::default()
+        };
         traces.insert(
             &subject,
             subject.probes(&[], &[].into())[0].0,
@@ -209,7 +220,8 @@ fn a_fault_is_checked_without_delay_until_it_is_confirmed_and_after_its_repair()
         (30, DaemonState::Works, Urgency::Evidence),
         (48, DaemonState::Works, Urgency::Timer),
     ] {
-        let (check, now) = (Check::Daemon(Daemon::Switch), at(second).at);
+        let check = Check::Daemon(Daemon::Switch);
+        let now = at(second).at;
         history.update(&check, Daemon::Switch.fault(state), now, now);
         assert_eq!(history.urgency(&check), expected, "{second}");
         assert_eq!(history.urgency(&Check::Flows), Urgency::Timer);
@@ -218,10 +230,8 @@ fn a_fault_is_checked_without_delay_until_it_is_confirmed_and_after_its_repair()
 
 #[test]
 fn a_flow_for_arp_outdates_the_traces_but_a_service_or_another_order_does_not() {
-    let (normal, arp) = (
-        "priority=0, actions=NORMAL",
-        "priority=9, arp, actions=drop",
-    );
+    let normal = "priority=0, actions=NORMAL";
+    let arp = "priority=9, arp, actions=drop";
     let service = "priority=110, ip, nw_dst=10.0.0.1, actions=output:2";
     let mut traces = Traces::default();
     for (flows, expected) in [
@@ -248,12 +258,14 @@ fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_aft
         );
         let mut probes = subject.probes(&[], &[].into()).into_iter();
         let (request, ..) = probes.find(|(probe, ..)| probe.router.is_some()).unwrap();
-        let (mut traces, mut faults) = (Traces::default(), Vec::new());
+        let mut traces = Traces::default();
+        let mut faults = Vec::new();
         traces.insert(&subject, request, &Translation::parse(&trace), &[]);
         traces.add_faults(&subject, None, &mut faults);
         let [fault] = faults.try_into().unwrap();
         assert!(fault.advice.starts_with(advice), "{fault}");
-        let (mut history, open) = (FaultHistory::default(), Incidents::default());
+        let mut history = FaultHistory::default();
+        let open = Incidents::default();
         let reported = (0..400).step_by(6).find(|second| {
             causes(&mut history, &open, *second, Some(fault.clone())).contains("frames-dropped")
         });
@@ -263,7 +275,8 @@ fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_aft
 
 #[test]
 fn a_failed_check_repairs_no_lasting_fault() {
-    let (mut history, open) = (FaultHistory::default(), Incidents::default());
+    let mut history = FaultHistory::default();
+    let open = Incidents::default();
     let fault = Fault::on(&"br-ex".into(), Cause::StaleFlows, "eth0");
     for second in [0, 18] {
         causes(&mut history, &open, second, Some(fault.clone()));
@@ -278,8 +291,9 @@ fn a_failed_check_repairs_no_lasting_fault() {
 
 #[test]
 fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovered() {
-    let (mut unchecked, mut incidents, bridge) =
-        (Unchecked::default(), Incidents::default(), "br-ex".into());
+    let mut unchecked = Unchecked::default();
+    let mut incidents = Incidents::default();
+    let bridge = "br-ex".into();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
     let failed = "not checked: the MAC bindings (refused)";
     for (second, error, open, said) in [
@@ -294,7 +308,10 @@ fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovere
         unchecked.note(&bridge, Input::Bindings, error, at(second).at);
         unchecked.retain(|_| true, at(second).at);
         incidents.update_partly([], |incident| unchecked.keeps_open(incident), at(second));
-        let text = String::from_iter(unchecked.sentences(&incidents).map(|(.., text)| text));
+        let text: String = unchecked
+            .sentences(&incidents)
+            .map(|(.., text)| text)
+            .collect();
         assert_eq!((incidents.open().count(), &*text), (open, said), "{second}");
     }
 }
@@ -304,7 +321,8 @@ fn a_stall_ends_no_incident_whose_evidence_it_resets() {
     let mut incidents = Incidents::default();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
     for (second, stalled, open) in [(8, 8, 2), (60, 60, 1), (74, 60, 1), (76, 60, 0)] {
-        let (stalled, now) = (at(stalled).at, at(second));
+        let stalled = at(stalled).at;
+        let now = at(second);
         incidents.update_partly(
             [],
             |open| Unchecked::follows_stall(open, stalled, now.at),

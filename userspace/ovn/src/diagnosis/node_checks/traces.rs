@@ -135,10 +135,11 @@ impl Traces {
     ) {
         let group = &subject.group;
         let visits = translation.visits.iter().filter(|visit| visit.depth == 0);
-        let steps = Vec::from_iter(visits.flat_map(|visit| &visit.steps));
+        let steps: Vec<_> = visits.flat_map(|visit| &visit.steps).collect();
         let actions = steps.iter().flat_map(|step| &step.actions);
-        let outputs =
-            BTreeSet::from_iter(actions.filter_map(|action| action.strip_prefix("output:")));
+        let outputs: BTreeSet<_> = actions
+            .filter_map(|action| action.strip_prefix("output:"))
+            .collect();
         // No router has the probe's MAC, so a reply must end in a packet-in. After conntrack, a trace names no port.
         let must_learn = !probe.kind.is_multicast()
             && !translation.over_limit
@@ -146,16 +147,19 @@ impl Traces {
         let whole = deliveries
             .iter()
             .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn));
-        let reached = BTreeSet::from_iter(whole.map(|delivery| &delivery.port));
+        let reached: BTreeSet<_> = whole.map(|delivery| &delivery.port).collect();
         let output = steps.iter().find(|step| has_output(step));
-        let missed = Vec::from_iter(group.routers().filter(|router| match probe.router {
-            Some(port) => {
-                router.ofport == port && output.is_none() && !translation.ends_at_resolver()
-            }
-            None => probe.vlan == group.gateway_vlan && !reached.contains(&router.patch_port),
-        }));
+        let missed: Vec<_> = group
+            .routers()
+            .filter(|router| match probe.router {
+                Some(port) => {
+                    router.ofport == port && output.is_none() && !translation.ends_at_resolver()
+                }
+                None => probe.vlan == group.gateway_vlan && !reached.contains(&router.patch_port),
+            })
+            .collect();
         let followers = unrequested(translation, deliveries).filter(|delivery| !delivery.is_source);
-        let followers = Vec::from_iter(followers);
+        let followers: Vec<_> = followers.into_iter().collect();
         let source = deliveries.iter().find(|delivery| delivery.is_source);
         let localnets = deliveries
             .iter()
@@ -174,12 +178,18 @@ impl Traces {
             missed: missed.iter().map(|router| router.ofport).collect(),
             // A flow may output to a router and also flood to it.
             followers: (
-                BTreeSet::from_iter(followers.iter().map(|delivery| &delivery.port)).len(),
+                followers
+                    .iter()
+                    .map(|delivery| &delivery.port)
+                    .collect::<BTreeSet<_>>()
+                    .len(),
                 followers.iter().map(|delivery| delivery.lookups).sum(),
             ),
             source_lookups: source.map_or(0, |delivery| delivery.lookups),
             localnet_lookups: localnets.map(|delivery| delivery.lookups).sum(),
-            missed_localnets: (subject.localnets.iter())
+            missed_localnets: subject
+                .localnets
+                .iter()
                 .filter(|(port, (_, vlan))| *vlan == probe.vlan && !reached.contains(port))
                 .map(|(_, (network, _))| network.clone())
                 .collect(),
@@ -217,7 +227,8 @@ impl Traces {
     /// After a single check of a steered bridge: a note if that check has left followers out.
     #[must_use]
     pub fn untraced_followers(&self, group: &BridgeGroup) -> Option<String> {
-        let (traced, all) = (self.followers.count_traced(), group.followers.len());
+        let traced = self.followers.count_traced();
+        let all = group.followers.len();
         (self.is_steered() && traced < all).then(|| {
             format!(
                 "replies were traced inside the integration bridge for only {traced} of {all} followers; a running agent \
@@ -249,7 +260,7 @@ impl Traces {
     /// The probes whose frame is lost below the resubmit limit. No-flood flags may be the reason.
     #[must_use]
     pub fn lost(&self, group: &BridgeGroup) -> BTreeSet<Probe> {
-        let lost = (self.traced.iter()).filter(|(probe, traced)| {
+        let lost = self.traced.iter().filter(|(probe, traced)| {
             !traced.is_over_limit && !self.losers(group, **probe, traced).is_empty()
         });
         lost.map(|(probe, _)| *probe).collect()
@@ -351,7 +362,9 @@ impl Traces {
             };
             (probe, &behind_patch, Vec::new())
         });
-        let all = (self.traced.iter())
+        let all = self
+            .traced
+            .iter()
             .map(|(&probe, traced)| (probe, traced, self.losers(group, probe, traced)));
         for (probe, traced, mut losers) in all.chain(of_followers) {
             let fault = if traced.is_over_limit {
@@ -365,7 +378,7 @@ impl Traces {
                         self.followers.is_lost(router, probe.kind)
                             && losers.iter().all(|loser| loser.name != router.name)
                     });
-                    losers.extend(Vec::from_iter(others));
+                    losers.extend(others.into_iter().collect::<Vec<_>>());
                     is_partial = losers.len() < group.routers().count()
                         && (self.is_steered() || self.followers.has_losses())
                         && !self.followers.has_traced_all(group, probe.kind);
@@ -410,7 +423,8 @@ fn dropped(
         // A first packet needs no announcement; `old-mac` reports a missed one.
         (None, _) => return None,
     };
-    let (bridge, networks) = (&group.bridge, networks_of(routers));
+    let bridge = &group.bridge;
+    let networks = networks_of(routers);
     let effect = format!("their gateway routers cannot resolve new {family} neighbours themselves");
     if traced.is_startup {
         return Some(Fault {
@@ -453,7 +467,8 @@ fn localnet_flood(
     if probe.router.is_some() || !traced.is_localnet_flood() {
         return None;
     }
-    let (bridge, vlan) = (&subject.group.bridge, on_vlan(probe.vlan));
+    let bridge = &subject.group.bridge;
+    let vlan = on_vlan(probe.vlan);
     let networks = [traced.missed_localnets.clone(), networks_of(routers)].concat();
     (!networks.is_empty()).then(|| Fault {
         what: format!(

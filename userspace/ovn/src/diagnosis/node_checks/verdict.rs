@@ -11,9 +11,11 @@ use crate::diagnosis::audit::{BridgeAudit, Finding, Lookups, RESUBMIT_LIMIT};
 /// The load of a bridge, by its traces.
 #[must_use]
 pub fn load(subject: &Subject, traces: &Traces) -> Load {
-    let (worst, is_steered) = (traces.resubmits(subject), traces.is_steered());
-    let by_source =
-        (traces.room_by_source()).filter(|_| !is_steered && subject.group.followers.is_empty());
+    let worst = traces.resubmits(subject);
+    let is_steered = traces.is_steered();
+    let by_source = traces
+        .room_by_source()
+        .filter(|_| !is_steered && subject.group.followers.is_empty());
     let frames = worst.as_ref().map(|worst| Cost {
         resubmits: worst.used,
         room: worst.networks_left.or(by_source),
@@ -67,7 +69,10 @@ pub fn verdict(
         (limit, _) => limit,
     };
     let mut need = load.need();
-    let has_fan_out = (audit.findings.iter()).any(|finding| matches!(finding, Finding::FanOut(_)));
+    let has_fan_out = audit
+        .findings
+        .iter()
+        .any(|finding| matches!(finding, Finding::FanOut(_)));
     if need.answer == Answer::Steered && limit == Limit::Steered && has_fan_out {
         need.summary += ", except for the fan-out in the findings, which was not traced";
         need.reasons.clear();

@@ -66,7 +66,8 @@ impl Evidence<'_> {
     }
 
     fn binding(&self) -> Check {
-        let (ip, router) = (self.neighbor, &self.router);
+        let ip = self.neighbor;
+        let router = &self.router;
         let Some((mac, row)) = self.bound() else {
             let source = self.before[1].map(|mac| format!("; the source has {mac}"));
             let source = source.unwrap_or_default();
@@ -164,7 +165,9 @@ impl Evidence<'_> {
     }
 
     fn flows(&self) -> Check {
-        let (ip, router, bridge) = (self.neighbor, &self.router, &self.group.bridge);
+        let ip = self.neighbor;
+        let router = &self.router;
+        let bridge = &self.group.bridge;
         let advice = "ovnkube-node writes the flows of its gateway routers: check its log, and `neighsteer audit`";
         let Egress {
             ports,
@@ -207,7 +210,9 @@ impl Evidence<'_> {
     }
 
     fn answer(&self) -> Check {
-        let (router, source, reply) = (&self.router, &self.group.source.name, self.reply);
+        let router = &self.router;
+        let source = &self.group.source.name;
+        let reply = self.reply;
         let is_steered = reply.source && !reply.is_over_limit;
         let is_bound = self.bound().is_some() || self.after[0].is_some();
         let blocks_reply = |flags: &&FollowerNoFlood| {
@@ -339,7 +344,7 @@ impl Evidence<'_> {
             let router = Arc::clone(router);
             Some(RowChange { router, old, new })
         });
-        let changes = Vec::from_iter(changes.chain(self.changed_rows.iter().cloned()));
+        let changes: Vec<_> = changes.chain(self.changed_rows.iter().cloned()).collect();
         changes_note(&changes, self.changed_entry())
     }
 }

@@ -7,7 +7,8 @@ use crate::ids::Mac;
 
 impl Evidence<'_> {
     pub(super) fn forwarding(&self) -> Check {
-        let (ip, bridge) = (self.neighbor, &self.group.bridge);
+        let ip = self.neighbor;
+        let bridge = &self.group.bridge;
         if let Some((trouble, advice)) = self.group.mac_trouble() {
             return Part::Forwarding.wrong(format!("{bridge}: {trouble}"), advice);
         }
@@ -19,8 +20,9 @@ impl Evidence<'_> {
             return check;
         }
         let ingress = self.group.ingress_ports().map(|port| &port.name);
-        let mut outside =
-            (ingress.chain(&self.group.other_ports)).chain([self.group.uplink_name()]);
+        let mut outside = ingress
+            .chain(&self.group.other_ports)
+            .chain([self.group.uplink_name()]);
         match &self.port {
             Some(port) if outside.any(|name| name == port) => {
                 Part::Forwarding.ok(format!("{bridge} has learnt {mac} on {port}"))
@@ -36,12 +38,18 @@ impl Evidence<'_> {
     /// The port of the FDB entry before the probe, and the port of the probe's reply, if the two differ.
     fn moved(&self) -> Option<(&Arc<str>, &Arc<str>)> {
         let uplink = self.is_behind_uplink.then(|| self.group.uplink_name());
-        let (before, now) = (self.port_before.as_ref()?, uplink.or(self.port.as_ref())?);
-        (before != now).then_some((before, now))
+        let before = self.port_before.as_ref()?;
+        let now = uplink.or(self.port.as_ref())?;
+        if before != now {
+            Some((before, now))
+        } else {
+            None
+        }
     }
 
     fn stale_entry(&self, mac: Mac) -> Option<Check> {
-        let (ip, bridge) = (self.neighbor, &self.group.bridge);
+        let ip = self.neighbor;
+        let bridge = &self.group.bridge;
         let (before, now) = self.moved()?;
         let is_localnet = self.group.secondary.iter().any(|port| port.name == *before);
         let kind = if is_localnet {
@@ -70,7 +78,8 @@ impl Evidence<'_> {
     }
 
     fn missing_entry(&self, mac: Mac) -> Check {
-        let (bridge, reply) = (&self.group.bridge, self.reply);
+        let bridge = &self.group.bridge;
+        let reply = self.reply;
         let is_delivered = reply.router || reply.source;
         let is_never_learnt = !reply.is_switched && !mac.is_multicast();
         // Up to v1.3, ovnkube-node floods every NA. So a healthy bridge never learns a virtual router's MAC from one.

@@ -58,6 +58,6 @@ pub fn explain_dead_next_hop(
             format!("without BFD, OVN keeps the route through {dead} until it is deleted")
         }),
     };
-    let clauses = Vec::from_iter(share.into_iter().chain(cause));
+    let clauses: Vec<_> = share.into_iter().chain(cause).collect();
     (!clauses.is_empty()).then(|| Part::Route.note(clauses.join("; ")))
 }

@@ -53,14 +53,16 @@ impl CheckedPath<'_> {
             let bridge = incident.issue.bridge.as_ref();
             bridge.is_none_or(|bridge| *bridge == self.group.bridge)
         });
-        let mut checks = Vec::from_iter(here.filter_map(|incident| self.check(incident)));
+        let mut checks: Vec<_> = here.filter_map(|incident| self.check(incident)).collect();
         checks.sort_by_key(|check| Reverse(check.outcome));
         checks.truncate(MAX_INCIDENTS);
         checks
     }
 
     fn check(&self, incident: &Incident) -> Option<Check> {
-        let (cause, issue, none) = (incident.cause(), &incident.issue, Figures::default());
+        let cause = incident.cause();
+        let issue = &incident.issue;
+        let none = Figures::default();
         let figures = incident.figures.as_ref().unwrap_or(&none);
         let is_about = |address| {
             issue.subject.address() == Some(address) || figures.addresses.contains(&address)

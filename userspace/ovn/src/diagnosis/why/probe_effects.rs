@@ -24,11 +24,11 @@ impl RouterMacs {
     /// The MACs in use, that of the most routers first. `bound`, the MAC of the router in question, wins a tie.
     #[must_use]
     pub fn by_use(&self, bound: Option<Mac>) -> Vec<Mac> {
-        let mut routers = BTreeMap::from_iter(bound.map(|mac| (mac, 0_usize)));
+        let mut routers: BTreeMap<_, _> = bound.map(|mac| (mac, 0_usize)).into_iter().collect();
         for mac in self.0.values() {
             *routers.entry(*mac).or_default() += 1;
         }
-        let mut macs = Vec::from_iter(routers);
+        let mut macs: Vec<_> = routers.into_iter().collect();
         macs.sort_by_key(|(mac, routers)| Reverse((*routers, Some(*mac) == bound)));
         macs.into_iter().map(|(mac, _)| mac).collect()
     }
@@ -64,7 +64,7 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
             Some(old) => format!("changed the binding of {routers} from {old} to {new}"),
         }
     });
-    let changes = Vec::from_iter(changes.chain(others));
+    let changes: Vec<_> = changes.chain(others).collect();
     let found = format!(
         "the reply to this command's probe has {}",
         changes.join(", and ")
@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn each_row_that_has_got_a_replys_mac_is_named() {
-        let (before, after) = (rows(&[A, A, B]), rows(&[B, B, B, B]));
+        let before = rows(&[A, A, B]);
+        let after = rows(&[B, B, B, B]);
         let note = changes_note(&after.changes_since(&before, &[B]), None).unwrap();
         let expected = format!(
             "created the binding of GR_3, and changed the binding of GR_0, GR_1 from {A} to {B}"

@@ -32,8 +32,12 @@ pub fn check_route(
     pod: &[IpAddr],
     address: IpAddr,
 ) -> Route {
-    let (name, bridge, role) = (&router.name, &group.bridge, gateway.role(address));
-    let (mut neighbors, mut is_by_host, mut snat) = (Vec::new(), false, None);
+    let name = &router.name;
+    let bridge = &group.bridge;
+    let role = gateway.role(address);
+    let mut neighbors = Vec::new();
+    let mut is_by_host = false;
+    let mut snat = None;
     let not_checked = |what: String, advice: &str| {
         let found = format!("{address} is {what}: no neighbour on {bridge} is resolved for it");
         Part::Route.unknown(found, advice)
@@ -119,7 +123,9 @@ format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors))
         check.found.push_str(&next_hops::describe(&unused));
     }
     if pod.is_empty() && !neighbors.is_empty() && has_routes_of_pods(northbound, router) {
-        (check.found).push_str("; a pod with an external gateway is checked only if it is named");
+        check
+            .found
+            .push_str("; a pod with an external gateway is checked only if it is named");
     }
     Route {
         check,

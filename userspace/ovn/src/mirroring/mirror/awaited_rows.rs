@@ -94,7 +94,11 @@ impl Requests {
     pub(super) fn learns_until(&self, key: Key, now: Millis) -> Option<Millis> {
         let request = self.waiting.get(&key)?;
         let is_waiting = now.since(request.last) < BUFFER_TIMEOUT_MS;
-        is_waiting.then_some(request.learns_until)
+        if is_waiting {
+            Some(request.learns_until)
+        } else {
+            None
+        }
     }
 
     /// Until when a neighbour's copies wait, because OVN is making rows for it. Further routers' requests may be

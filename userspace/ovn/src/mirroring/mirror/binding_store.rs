@@ -271,7 +271,8 @@ mod tests {
     #[test]
     fn only_the_latest_deletions_are_kept_and_each_is_read_once() {
         let ip = |bits| IpAddr::from(Ipv4Addr::from_bits(bits));
-        let (mut deletions, mut cursor) = (Deletions::default(), 0);
+        let mut deletions = Deletions::default();
+        let mut cursor = 0;
         (0..5_000).for_each(|bits| deletions.push(ip(bits)));
         let latest = (0..5_000).rev().take(MAX_DELETIONS).map(ip);
         assert!(deletions.since(&mut cursor).eq(latest));
@@ -279,6 +280,6 @@ mod tests {
 
         let mut of_new_table = Deletions::default();
         of_new_table.push(ip(7));
-        assert_eq!(Vec::from_iter(of_new_table.since(&mut cursor)), [ip(7)]);
+        assert_eq!(of_new_table.since(&mut cursor).collect::<Vec<_>>(), [ip(7)]);
     }
 }

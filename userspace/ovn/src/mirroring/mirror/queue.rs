@@ -120,7 +120,13 @@ impl Queue {
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(IpAddr) -> bool) {
-        for ip in Vec::from_iter(self.waiting.keys().copied().filter(|ip| !keeps(*ip))) {
+        for ip in self
+            .waiting
+            .keys()
+            .copied()
+            .filter(|ip| !keeps(*ip))
+            .collect::<Vec<_>>()
+        {
             self.remove(ip);
         }
     }

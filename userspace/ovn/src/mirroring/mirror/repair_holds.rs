@@ -40,7 +40,7 @@ impl Holds {
             Need::Correct(_) => hold.corrected?.after(pause_ms),
             Need::Refresh(_) | Need::Nothing(..) => return None,
         };
-        (now < until).then_some(until)
+        if now < until { Some(until) } else { None }
     }
 
     /// Whether a deletion, reinsertion or correction of a row for a neighbour is on record, even if its delay is over.

@@ -48,7 +48,8 @@ fn started() -> (Lookup, Groups) {
         exceptions: Exceptions::new(),
         muted: [].into(),
     };
-    let (mut lookup, groups) = (Lookup::new(65, 66), [("br-ex".into(), group)].into());
+    let mut lookup = Lookup::new(65, 66);
+    let groups = [("br-ex".into(), group)].into();
     for flow in [port(1, SOURCE), port(2, FOLLOWER)] {
         lookup.apply(Present(flow), START).unwrap();
     }

@@ -199,12 +199,15 @@ mod tests {
     ) -> Vec<String> {
         let wanted = known([binding(A, MAC_A), binding(B, MAC_B), binding(A6, MAC_A)]);
         confirmations.plan(&wanted, |_| true);
-        let failovers = Vec::from_iter(followed.map(|(ip, node)| Failover {
-            bridge: "breth0".into(),
-            ip: ip.parse().unwrap(),
-            node,
-            wire: FABRIC,
-        }));
+        let failovers: Vec<_> = followed
+            .map(|(ip, node)| Failover {
+                bridge: "breth0".into(),
+                ip: ip.parse().unwrap(),
+                node,
+                wire: FABRIC,
+            })
+            .into_iter()
+            .collect();
         let mac = |ip: IpAddr| resolved.iter().find(|entry| entry.0 == ip.to_string());
         let next_hops = NEXT_HOP.parse().into_iter();
         confirmations.observe("breth0", next_hops, &failovers, |ip| {

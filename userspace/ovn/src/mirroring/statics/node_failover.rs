@@ -217,7 +217,7 @@ impl Failovers {
         self.next_deadline().filter(|due| *due <= now)?;
         let (_, key) = self.waiting.pop_first()?;
         let address = self.addresses.get_mut(&key)?;
-        let mut macs = Vec::from_iter(std::iter::once(address.node).chain(address.wire));
+        let mut macs: Vec<_> = std::iter::once(address.node).chain(address.wire).collect();
         let holders = macs.len();
         let claimant = address.claimant.take();
         macs.extend(claimant.filter(|mac| !macs.contains(mac)));
@@ -322,7 +322,9 @@ mod tests {
 
     #[test]
     fn the_winners_reply_starts_no_second_probe() {
-        let (mut failovers, bridge, ip) = (started(), "breth0".into(), IP.parse().unwrap());
+        let mut failovers = started();
+        let bridge = "breth0".into();
+        let ip = IP.parse().unwrap();
         failovers.claim(&bridge, ip, MAC_B, Millis(1));
         let probe = failovers.take_probe(Millis(1)).unwrap();
         failovers.claim(&bridge, ip, MAC_B, Millis(130));
@@ -464,7 +466,7 @@ mod tests {
         let bindings = (1..=200).map(|host| binding(&format!("172.18.1.{host}"), MAC_A));
         let mut failovers = Failovers::default();
         failovers.plan(&known(bindings), |_| true, Millis(0));
-        for (bridge, ip) in Vec::from_iter(failovers.addresses().cloned()) {
+        for (bridge, ip) in failovers.addresses().cloned().collect::<Vec<_>>() {
             failovers.claim(&bridge, ip, FORGED, Millis(1));
         }
         let probes = std::iter::from_fn(|| failovers.take_probe(Millis(1)));

@@ -61,7 +61,8 @@ pub fn in_the_way(
     wanted: Option<&WantedBindings>,
     mode: Mode,
 ) -> Vec<InTheWay> {
-    let (mut machine, now) = (StaticBindings::new(Settings::default()), Millis::default());
+    let mut machine = StaticBindings::new(Settings::default());
+    let now = Millis::default();
     machine.set_targets(targets, now);
     machine.set_wanted(wanted, now);
     machine.set_mode(mode, now);

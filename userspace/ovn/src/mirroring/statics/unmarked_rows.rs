@@ -43,7 +43,8 @@ pub fn claim_earlier(
     };
     // The bridge is `None` for a port that is gone.
     let binding = |row: &StaticRow| -> Option<(Option<&str>, IpAddr, Mac)> {
-        let (ip, mac) = (row.ip?, row.mac?);
+        let ip = row.ip?;
+        let mac = row.mac?;
         if !row.override_dynamic_mac || masquerade.contains(ip) || !recorded.contains(&row.port) {
             return None;
         }
@@ -52,7 +53,11 @@ pub fn claim_earlier(
             return is_external.then_some((None, ip, mac));
         };
         let bridge = local.bridge.as_deref()?;
-        (is_gate_off(bridge) && is_on(local, ip)).then_some((Some(bridge), ip, mac))
+        if is_gate_off(bridge) && is_on(local, ip) {
+            Some((Some(bridge), ip, mac))
+        } else {
+            None
+        }
     };
     // Marked rows count too: the agent may have stopped while it was replacing the unmarked ones.
     let mut copies = BTreeMap::<_, usize>::new();

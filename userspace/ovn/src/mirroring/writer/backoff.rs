@@ -57,7 +57,7 @@ impl<K: Ord> Holds<K> {
     /// The end of a row's backoff; `None` if it may be written now.
     pub(crate) fn until(&self, key: &K, now: Millis) -> Option<Millis> {
         let until = self.0.get(key)?.until;
-        (now < until).then_some(until)
+        if now < until { Some(until) } else { None }
     }
 
     /// Whether a row has had a backoff that is not yet released or forgotten.

@@ -39,10 +39,14 @@ impl Announcement {
             Form::Solicitation => Some((*packet.get(NS_TARGET..)?.first_chunk::<16>()?).into()),
             _ => None,
         };
-        (is_plain && !received.source.is_multicast()).then_some(Self {
-            frame: received,
-            target,
-        })
+        if is_plain && !received.source.is_multicast() {
+            Some(Self {
+                frame: received,
+                target,
+            })
+        } else {
+            None
+        }
     }
 
     /// The sender's IP address and MAC.

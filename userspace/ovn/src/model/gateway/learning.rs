@@ -187,7 +187,9 @@ mod tests {
             };
             Gateway::of(group).learns_from(&Received::parse(&frame.to_frame().unwrap()).unwrap())
         };
-        let (host, node, host6) = ("172.18.0.9", "172.18.0.3", "fd00:172:18::9");
+        let host = "172.18.0.9";
+        let node = "172.18.0.3";
+        let host6 = "fd00:172:18::9";
         let masquerade = Err(Rejection::NoNeighbor(Role::Masquerade));
         for (message, from, to, expected) in [
             (ArpReply, host, node, Ok(Creates)),

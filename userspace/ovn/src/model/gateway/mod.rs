@@ -136,7 +136,8 @@ impl Gateway {
     /// hops that BFD has replaced are left out.
     pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
         let hops = self.on_link.next_hops().chain(self.routes.addresses());
-        BTreeSet::from_iter(hops)
+        hops.into_iter()
+            .collect::<BTreeSet<_>>()
             .into_iter()
             .filter(|hop| self.role(*hop) == Role::NextHop)
     }

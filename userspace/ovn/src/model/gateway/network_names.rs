@@ -39,7 +39,11 @@ pub fn is_network_named(network: Option<&str>, name: &str) -> bool {
 fn udn(network: &str) -> Option<(&str, &str)> {
     let (namespace, name) = network.split_once('_')?;
     let is_udn = !namespace.is_empty() && !name.is_empty() && !name.contains('_');
-    is_udn.then_some((namespace, name))
+    if is_udn {
+        Some((namespace, name))
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

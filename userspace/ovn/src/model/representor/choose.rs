@@ -115,7 +115,9 @@ impl Representors {
     pub fn faces_host(&self, interface: &str) -> bool {
         let mut configured = self.configured.names();
         configured.any(|name| **self.current_name(name) == *interface)
-            || (self.port(interface)).is_some_and(|port| port.name.is_representor())
+            || self
+                .port(interface)
+                .is_some_and(|port| port.name.is_representor())
     }
 
     /// Which of a bridge's ports leads to the host. `ports` are the interfaces of its ordinary ports

@@ -100,7 +100,7 @@ impl fmt::Display for PortName {
 /// Parses a text that consists of decimal digits only.
 fn number(text: &str) -> Option<u32> {
     let (number, rest) = leading_number(text)?;
-    rest.is_empty().then_some(number)
+    if rest.is_empty() { Some(number) } else { None }
 }
 
 fn leading_number(text: &str) -> Option<(u32, &str)> {

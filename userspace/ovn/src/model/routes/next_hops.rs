@@ -70,13 +70,16 @@ impl NextHops {
     ) {
         let routes = routing.routes();
         let mut nodes: BTreeSet<_> = nodes.into_iter().chain(routes.node_addresses()).collect();
-        let ports: BTreeMap<_, _> = (group.routers())
+        let ports: BTreeMap<_, _> = group
+            .routers()
             .map(|router| (&router.name, &router.external_port))
             .collect();
         let routers = routes.routers.values();
         let routers = routers.filter_map(|router| Some((router, *ports.get(&router.name)?)));
         nodes.extend(
-            (routers.clone()).flat_map(|(router, _)| routes.hops_of_one_pod_subnet(router)),
+            routers
+                .clone()
+                .flat_map(|(router, _)| routes.hops_of_one_pod_subnet(router)),
         );
         let former = std::mem::take(self);
         for (router, port) in routers {
@@ -104,7 +107,7 @@ impl NextHops {
     ) {
         let used = choice.exits.iter();
         let used = used.filter_map(|(hop, exit)| matches!(exit, Exit::Used(_)).then_some(hop));
-        let used = BTreeSet::from_iter(used).len();
+        let used = used.into_iter().collect::<BTreeSet<_>>().len();
         let mut lost = BTreeSet::new();
         for &(hop, exit) in &choice.exits {
             let kind = match exit {
@@ -165,7 +168,9 @@ impl Routes {
         let policies = self.policies_of(router).map(move |policy| Choice {
             rule: policy,
             may_be_for_pods: true,
-            exits: (policy.next_hops.iter())
+            exits: policy
+                .next_hops
+                .iter()
                 .map(|hop| (*hop, self.exit_of_policy(router, policy, *hop)))
                 .collect(),
         });

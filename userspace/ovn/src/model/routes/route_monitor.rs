@@ -93,7 +93,9 @@ impl Routing {
                 })
             };
             let before = without_nat(&self.routes);
-            let has_changed = (self.routes).apply(&change.table, change.uuid, change.new.as_ref());
+            let has_changed = self
+                .routes
+                .apply(&change.table, change.uuid, change.new.as_ref());
             self.has_changed |= match &*change.table {
                 NAT => false,
                 ROUTER => before != without_nat(&self.routes),
@@ -113,7 +115,9 @@ impl Routing {
             match route.next_hop {
                 Some(next_hop) => self.next_hops.insert((next_hop, route.is_ipv4)),
                 // The router resolves each destination.
-                None => (self.untraceable).insert((route.is_ipv4, route.output_port.clone())),
+                None => self
+                    .untraceable
+                    .insert((route.is_ipv4, route.output_port.clone())),
             };
         }
         for policy in self.routes.policies.values() {

@@ -135,7 +135,11 @@ impl Snat {
             outside: parsed(row, "external_ip").pop()?,
             has_match: !text(row, "match").is_empty(),
         };
-        (&*text(row, "type") != "dnat").then_some(rule)
+        if &*text(row, "type") != "dnat" {
+            Some(rule)
+        } else {
+            None
+        }
     }
 }
 
@@ -163,7 +167,9 @@ pub(super) fn tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {
 
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (action, matches, priority) = (&self.action, &self.matches, self.priority);
+        let action = &self.action;
+        let matches = &self.matches;
+        let priority = self.priority;
         write!(f, "the {action} policy `{matches}` at priority {priority}")
     }
 }

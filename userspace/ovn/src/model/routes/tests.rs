@@ -165,7 +165,8 @@ impl Zone {
     }
 
     fn next_hops(&self, nodes: &[&str]) -> NextHops {
-        let (mut next_hops, nodes) = (NextHops::default(), nodes.iter().copied().map(ip));
+        let mut next_hops = NextHops::default();
+        let nodes = nodes.iter().copied().map(ip);
         next_hops.update(&self.routing(), &self.group, nodes, Millis(0));
         next_hops
     }
@@ -180,7 +181,7 @@ fn a_recorded_node_has_its_two_gateways_and_no_other_next_hop() {
     let zone = Zone::new();
     let gateway = Gateway::of(&zone.group).with_routes(&zone.next_hops(&[]));
     let expected = FAMILIES.map(|family| ip(family.default_gateway));
-    assert_eq!(Vec::from_iter(gateway.next_hops()), expected);
+    assert_eq!(gateway.next_hops().collect::<Vec<_>>(), expected);
 }
 
 #[test]
@@ -242,7 +243,8 @@ fn node_objects_the_set_of_node_ips_and_tunnel_endpoints_each_show_that_a_next_h
             ("EgressIP", NextHop::Node),
             ("Namespace", NextHop::Gateway),
         ] {
-            let (mut zone, ids) = (routed(), map(&[(OWNER_TYPE, owner), NODE_SET_NAME]));
+            let mut zone = routed();
+            let ids = map(&[(OWNER_TYPE, owner), NODE_SET_NAME]);
             zone.add(
                 ADDRESS_SET,
                 &[("addresses", texts(&hops)), ("external_ids", ids)],

@@ -179,7 +179,9 @@ pub fn monitored(database: Database, chassis: &str) -> MonitorRequest {
         let (optional, needed): (Vec<_>, Vec<_>) =
             columns.partition(|column| table.may_lack(column));
         let request = TableRequest::new(table.name(), needed);
-        let request = (optional.into_iter()).fold(request, TableRequest::optional_column);
+        let request = optional
+            .into_iter()
+            .fold(request, TableRequest::optional_column);
         let clauses = match table {
             Table::LogicalRouter => vec![option_is("chassis")],
             Table::StaticRoute => vec![has_port()],

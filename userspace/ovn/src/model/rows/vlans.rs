@@ -58,7 +58,7 @@ impl PortVlans {
             (Mode::Access, _) => return None,
             _ => tag,
         };
-        self.carries(vlan).then_some(vlan)
+        if self.carries(vlan) { Some(vlan) } else { None }
     }
 
     /// The tag with which a frame of this VLAN leaves the port; `None` if the port does not carry
@@ -66,8 +66,11 @@ impl PortVlans {
     pub(crate) fn tag_of(&self, vlan: u16) -> Option<u16> {
         let is_untagged =
             matches!(self.mode, Mode::Access | Mode::NativeUntagged) && vlan == self.tag;
-        self.carries(vlan)
-            .then_some(if is_untagged { 0 } else { vlan })
+        if self.carries(vlan) {
+            Some(if is_untagged { 0 } else { vlan })
+        } else {
+            None
+        }
     }
 
     fn carries(&self, vlan: u16) -> bool {

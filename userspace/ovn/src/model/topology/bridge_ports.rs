@@ -28,7 +28,8 @@ pub(super) struct BridgeView<'a> {
 
 impl<'a> BridgeView<'a> {
     pub(super) fn new(rows: &'a Rows, bridge: &'a Bridge) -> Self {
-        let (mut ports, mut port_rows) = (BTreeMap::new(), BTreeMap::new());
+        let mut ports = BTreeMap::new();
+        let mut port_rows = BTreeMap::new();
         let mut by_localnet: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for port in bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
             let interfaces = port.interfaces.iter();
@@ -213,7 +214,11 @@ impl<'a> BridgeView<'a> {
                 .get(name)?
                 .external_ids
                 .contains_key(LOCALNET_PORT_KEY);
-            (!is_ovns).then_some((*name, *patch))
+            if !is_ovns {
+                Some((*name, *patch))
+            } else {
+                None
+            }
         })
     }
 

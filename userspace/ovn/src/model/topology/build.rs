@@ -53,7 +53,10 @@ pub fn is_mapped(rows: &Rows, bridge: &str) -> bool {
 }
 
 pub(super) fn chassis(rows: &Rows) -> Option<&Arc<str>> {
-    let id = (rows.open_vswitch.values()).find_map(|row| row.external_ids.get(SYSTEM_ID_KEY));
+    let id = rows
+        .open_vswitch
+        .values()
+        .find_map(|row| row.external_ids.get(SYSTEM_ID_KEY));
     id.filter(|id| !id.is_empty())
 }
 

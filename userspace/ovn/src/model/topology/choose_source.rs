@@ -85,7 +85,9 @@ impl Builder<'_> {
         source: Member,
         others: Vec<Member>,
     ) -> Result<BridgeGroup, SkipReason> {
-        let view = (self.bridges.get(&**bridge))
+        let view = self
+            .bridges
+            .get(&**bridge)
             .ok_or_else(|| SkipReason::Other(format!("the bridge {bridge} does not exist")))?;
         let is_default = source.is_default();
         // The address that counts is the gateway routers'. They keep it when the bridge gets another one,
@@ -129,7 +131,8 @@ impl Builder<'_> {
                 ))
             } else if other.vlan != source.vlan {
                 let text = |id: Option<u16>| id.map_or("no VLAN".into(), |id| format!("VLAN {id}"));
-                let (own, group) = (text(other.vlan), text(source.vlan));
+                let own = text(other.vlan);
+                let group = text(source.vlan);
                 SkipReason::NoFollower(format!(
                     "it is in {own}, and its bridge's source in {group}"
                 ))

@@ -6,7 +6,8 @@ impl BridgeGroup {
     /// If the bridge's own port has another MAC than the gateway routers: a description of that problem, and its fix.
     #[must_use]
     pub fn mac_trouble(&self) -> Option<(String, String)> {
-        let (other, routers) = (self.other_mac?, self.bridge_mac);
+        let other = self.other_mac?;
+        let routers = self.bridge_mac;
         let found = format!(
             "its own port has the MAC {other}, its gateway routers still have {routers}: hosts outside learn \
              both for the node's address, but {other} reaches only the host, and {routers} only the pods"

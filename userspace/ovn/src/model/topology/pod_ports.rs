@@ -43,7 +43,11 @@ fn relevant(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
         bridges.flat_map(|bridge| &bridge.ports)
     };
     // An uplink that is a patch port has its peer looked up on all bridges.
-    let is_patch = |uuid: &Uuid| (rows.interfaces.get(uuid)).is_some_and(|row| row.peer.is_some());
+    let is_patch = |uuid: &Uuid| {
+        rows.interfaces
+            .get(uuid)
+            .is_some_and(|row| row.peer.is_some())
+    };
     let interfaces = |port: &Uuid| {
         rows.ports
             .get(port)
@@ -54,7 +58,9 @@ fn relevant(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
         _ if rows.unreadable.contains_key(&(table, uuid)) => Relevant::All,
         Table::LogicalSwitch if let Some(switch) = rows.switches.get(&uuid) => {
             let mut switch = switch.clone();
-            (switch.ports).retain(|port| rows.switch_ports.contains_key(port));
+            switch
+                .ports
+                .retain(|port| rows.switch_ports.contains_key(port));
             Relevant::Switch(switch)
         }
         Table::Bridge
@@ -64,7 +70,9 @@ fn relevant(rows: &Rows, table: Table, uuid: Uuid) -> Relevant {
             let mut bridge = bridge.clone();
             bridge.ports.retain(is_patch_port);
             // ovn-controller records each pod's conntrack zone here.
-            (bridge.external_ids).retain(|key, _| !key.starts_with("ct-zone-"));
+            bridge
+                .external_ids
+                .retain(|key, _| !key.starts_with("ct-zone-"));
             Relevant::Bridge(bridge)
         }
         Table::Port if !is_patch_port(&uuid) && other_bridges_ports().all(|port| *port != uuid) => {

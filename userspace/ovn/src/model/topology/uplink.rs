@@ -52,7 +52,8 @@ fn of_bond(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
     let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
     numbered.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
     let mut ports = numbered.into_iter().filter_map(|member| {
-        let (name, ofport) = (Arc::clone(&member.name), member.ofport?);
+        let name = Arc::clone(&member.name);
+        let ofport = member.ofport?;
         Some(IngressPort { name, ofport })
     });
     let active = ports.next().ok_or_else(|| {
@@ -77,9 +78,14 @@ fn peer_of<'a>(
     let is_peer = |interface: &Interface| Some(&interface.name) == patch.peer.as_ref();
     let has_peer = |port: &&Port| {
         let interfaces = port.interfaces.iter();
-        (interfaces.filter_map(|uuid| rows.interfaces.get(uuid))).any(is_peer)
+        interfaces
+            .filter_map(|uuid| rows.interfaces.get(uuid))
+            .any(is_peer)
     };
-    let mut others = (rows.bridges.values()).filter(|bridge| bridge.name != view.bridge.name);
+    let mut others = rows
+        .bridges
+        .values()
+        .filter(|bridge| bridge.name != view.bridge.name);
     others.find_map(|bridge| {
         let mut ports = bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid));
         Some((bridge, ports.find(has_peer)?))
@@ -88,7 +94,8 @@ fn peer_of<'a>(
 
 /// Whether `first` or a bridge behind its patch ports has a DPDK port. The search does not return to `own`.
 fn leads_to_dpdk<'a>(rows: &'a Rows, own: &'a Bridge, first: &'a Bridge) -> bool {
-    let (mut seen, mut waiting) = (BTreeSet::from([&own.name, &first.name]), vec![first]);
+    let mut seen = BTreeSet::from([&own.name, &first.name]);
+    let mut waiting = vec![first];
     while let Some(bridge) = waiting.pop() {
         let view = BridgeView::new(rows, bridge);
         if view.dpdk_ports().next().is_some() {
@@ -117,7 +124,9 @@ fn behind_patch(
             "its uplink {name} is a patch port whose options:peer is on no other bridge"
         )));
     };
-    let (own, view, name) = (view.bridge, BridgeView::new(rows, bridge), &bridge.name);
+    let own = view.bridge;
+    let view = BridgeView::new(rows, bridge);
+    let name = &bridge.name;
     let not_counted = |reason| UplinkPath {
         not_counted: Some(reason),
         ..UplinkPath::default()
@@ -153,7 +162,9 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
     });
     let mut owners = BTreeMap::<Arc<str>, Arc<str>>::new();
     for group in groups {
-        let taken = (group.counted_interfaces()).find_map(|name| owners.get_key_value(name));
+        let taken = group
+            .counted_interfaces()
+            .find_map(|name| owners.get_key_value(name));
         let vlan = group.gateway_vlan;
         if let Some(path) = &mut group.uplink_path {
             if let Some((interface, owner)) = taken {
@@ -203,7 +214,10 @@ impl BridgeGroup {
 
     /// The uplink's interfaces whose eBPF programs count this group's frames: all or none.
     pub fn counted_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
-        let is_counted = (self.uplink_path.as_ref()).is_none_or(|path| path.not_counted.is_none());
+        let is_counted = self
+            .uplink_path
+            .as_ref()
+            .is_none_or(|path| path.not_counted.is_none());
         self.uplink_interfaces().filter(move |_| is_counted)
     }
 
@@ -211,7 +225,8 @@ impl BridgeGroup {
     #[doc(hidden)]
     #[must_use]
     pub fn is_dpdk(&self) -> bool {
-        (self.uplink_path.as_ref())
+        self.uplink_path
+            .as_ref()
             .is_some_and(|path| path.not_counted.as_deref() == Some(UplinkPath::DPDK))
     }
 
@@ -234,7 +249,9 @@ impl BridgeGroup {
     #[must_use]
     pub fn wire_vlan(&self) -> Option<u16> {
         match &self.uplink_path {
-            Some(path) => (path.wire_tag(self.gateway_vlan.unwrap_or(0))).filter(|tag| *tag != 0),
+            Some(path) => path
+                .wire_tag(self.gateway_vlan.unwrap_or(0))
+                .filter(|tag| *tag != 0),
             None => self.gateway_vlan,
         }
     }

@@ -94,8 +94,9 @@ impl SourceCorrections {
         routers: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
         now: Millis,
     ) -> Vec<(Arc<str>, Offer)> {
-        let arrived =
-            (self.0).extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
+        let arrived = self
+            .0
+            .extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
         let offers = arrived.filter_map(|((bridge, ip), last)| {
             let (group, mirror) = routers(&bridge)?;
             let is_needed = last.is_contested && is_wrong(mirror, ip, last.mac);

@@ -217,7 +217,7 @@ mod tests {
         relay.request(port(1), ip(1), NOW);
         let relayed =
             (0..=255).filter(|number| !relay.reply(ip(1), &frame(*number), NOW).is_empty());
-        assert_eq!(Vec::from_iter(relayed), [0, 1, 2]);
+        assert_eq!(relayed.into_iter().collect::<Vec<_>>(), [0, 1, 2]);
     }
 
     #[test]

@@ -142,7 +142,8 @@ fn the_claims_of_a_broadcast_storm_are_bounded() {
 
 #[test]
 fn a_reply_made_from_an_older_row_is_sent_only_during_a_flood() {
-    let (mut inbox, frame) = (Inbox::default(), reply(&group(), OLD));
+    let mut inbox = Inbox::default();
+    let frame = reply(&group(), OLD);
     request(&mut inbox, 5, 9);
     let known = Offer::Known(ip(9), Arc::clone(&frame));
     assert_eq!(inbox.offer(known.clone(), NOW.at), None);
@@ -200,10 +201,12 @@ fn broadcast_requests_count_as_a_scan_and_probes_do_not() {
 #[test]
 fn an_announcement_goes_to_followers_with_another_mac_unless_the_source_has_a_row() {
     let group = group();
-    let (wrong, right, frame) = (&group.followers[0], &group.followers[1], reply(&group, NEW));
+    let wrong = &group.followers[0];
+    let right = &group.followers[1];
+    let frame = reply(&group, NEW);
     let offers = |rows: &[_]| {
         let claims = [(ip(9), (NEW, Arc::clone(&frame)))].into();
-        Vec::from_iter(corrections(&group, &mirror(&group, rows), claims))
+        corrections(&group, &mirror(&group, rows), claims).collect::<Vec<_>>()
     };
     assert_eq!(
         offers(&[(wrong, OLD), (right, NEW)]),
@@ -228,7 +231,8 @@ fn the_last_counted_mac_is_a_claim_only_if_it_is_newer_than_the_followers_rows()
 #[test]
 fn a_request_that_bypasses_the_source_corrects_its_row_and_a_later_frame_goes_before_it() {
     let group = group();
-    let (service, other) = (ip(50), ip(51));
+    let service = ip(50);
+    let other = ip(51);
     let request = |mac, to| {
         let request = Neighbour {
             message: Message::ArpRequest,
@@ -263,10 +267,8 @@ fn a_request_that_bypasses_the_source_corrects_its_row_and_a_later_frame_goes_be
 
     let mut corrections = SourceCorrections::default();
     let expected = |mac| Offer::Forward(vec![group.source.ofport], reply(&group, mac));
-    let (before, after) = (
-        mirror(&group, &stale),
-        mirror(&group, &[(&group.source, NEW)]),
-    );
+    let before = mirror(&group, &stale);
+    let after = mirror(&group, &[(&group.source, NEW)]);
     for (mac, target, is_sent) in [
         (NEW, service, true),
         (NEW, service, false),
@@ -274,7 +276,13 @@ fn a_request_that_bypasses_the_source_corrects_its_row_and_a_later_frame_goes_be
     ] {
         let frames = [request(mac, target)];
         let offers = corrections.offers((&group, &before), &[service].into(), &frames, Millis(0));
-        assert_eq!(offers, Vec::from_iter(is_sent.then(|| expected(mac))));
+        assert_eq!(
+            offers,
+            is_sent
+                .then(|| expected(mac))
+                .into_iter()
+                .collect::<Vec<_>>()
+        );
     }
     let mut settle = |ms| corrections.settle(|_| Some((&group, &after)), Millis(ms));
     assert_eq!(settle(100), []);

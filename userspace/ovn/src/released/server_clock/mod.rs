@@ -154,7 +154,10 @@ impl ServerClock {
     #[must_use]
     pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
         let mut clock = Self::default();
-        let ports: BTreeSet<&str> = (members.source.iter().chain(&members.followers))
+        let ports: BTreeSet<&str> = members
+            .source
+            .iter()
+            .chain(&members.followers)
             .map(|member| &*member.port)
             .collect();
         for row in rows {

@@ -144,7 +144,11 @@ impl Pending {
         let waiters = address.flat_map(|address| &mut address.waiters);
         let served = waiters.filter_map(|(port, waiter)| {
             waiter.doubtful_replies = waiter.doubtful_replies.saturating_add(1);
-            (waiter.waits(now) && waiter.doubtful_replies <= MAX_DOUBTFUL_REPLIES).then_some(*port)
+            if waiter.waits(now) && waiter.doubtful_replies <= MAX_DOUBTFUL_REPLIES {
+                Some(*port)
+            } else {
+                None
+            }
         });
         served.collect()
     }

@@ -119,7 +119,7 @@ impl Report {
             let targets = self.requests.get(&router.ofport).into_iter().flatten();
             targets.map(move |(ip, is_probe)| (router, *ip, *is_probe))
         });
-        let requests = Vec::from_iter(requests);
+        let requests: Vec<_> = requests.into_iter().collect();
         for (router, ip, _) in &requests {
             mirror.expect_replies(&router.external_port, *ip, now);
         }

@@ -34,7 +34,11 @@ impl Floods {
 
     pub(super) fn port(&self, now: Millis) -> Option<OfPort> {
         let (port, at) = self.last?;
-        (now.since(at) < HOLD_MS).then_some(port)
+        if now.since(at) < HOLD_MS {
+            Some(port)
+        } else {
+            None
+        }
     }
 
     pub(super) fn purge(&mut self, now: Millis) {

@@ -250,7 +250,9 @@ fn an_older_row_of_the_source_stands_in_for_a_reply_only_in_a_flood() {
     assert_eq!(ports(rig.resolver.row_event(known, NOW)), [3]);
     rig.request(3, IPV4, 3_000);
     assert_eq!(rig.resolver.row_event(known, NOW.after(3_000)), []);
-    let learnt = (rig.resolver).row_event(RowEvent::Learnt(IPV4, A), NOW.after(3_000));
+    let learnt = rig
+        .resolver
+        .row_event(RowEvent::Learnt(IPV4, A), NOW.after(3_000));
     assert_eq!(ports(learnt), [3]);
 }
 
@@ -307,7 +309,8 @@ fn a_router_that_goes_on_sending_requests_gets_the_reply_again() {
 
 #[test]
 fn only_a_port_with_more_than_500_ns_a_second_floods_and_only_for_five_more_seconds() {
-    let (mut rig, ip) = (rig(), "fd00:18::9".parse().unwrap());
+    let mut rig = rig();
+    let ip = "fd00:18::9".parse().unwrap();
     for number in 0..2_000 {
         rig.request(3 + number % 2, ip, number.cast_unsigned());
     }

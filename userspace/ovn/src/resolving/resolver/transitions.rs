@@ -190,7 +190,9 @@ impl Resolver {
     fn target(&mut self, port: OfPort, frame: &[u8]) -> Option<IpAddr> {
         let bytes = Bytes::from(frame);
         let ip = Recognised::in_frame(&bytes).target(&bytes)?;
-        let has_room = (self.report).add_request(port, ip, unicast_destination(frame).is_some());
+        let has_room = self
+            .report
+            .add_request(port, ip, unicast_destination(frame).is_some());
         self.counters.unreported_requests += u64::from(!has_room);
         Some(ip)
     }
@@ -230,10 +232,8 @@ impl Resolver {
         let Some(sender) = Recognised::in_frame(&bytes).sender(&bytes) else {
             return Vec::new();
         };
-        let (ip, mac) = (
-            Ipv6Addr::from(sender.address).to_canonical(),
-            Mac(sender.mac),
-        );
+        let ip = Ipv6Addr::from(sender.address).to_canonical();
+        let mac = Mac(sender.mac);
         let is_request = sender.act == Act::Asks;
         let mut secondary = self.group.secondary.iter();
         let origin = if secondary.any(|other| Port::from(other.ofport) == port) {
@@ -278,8 +278,9 @@ impl Resolver {
         if !self.order.admit((ip, mac), origin, now) {
             return false;
         }
-        let is_for_node =
-            (claim.target()).is_some_and(|target| self.group.node_addresses.contains(&target));
+        let is_for_node = claim
+            .target()
+            .is_some_and(|target| self.group.node_addresses.contains(&target));
         // A multicast NS for a service has a packet-in, and reaches all routers without steering.
         let is_for_other_host =
             origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node;
@@ -342,7 +343,8 @@ impl Resolver {
                 let Ok(frame) = Neighbour::answer(&self.group, ip, mac).to_frame() else {
                     return Vec::new();
                 };
-                let (frame, ports) = (frame.into(), self.pending.answer(ip, now));
+                let frame = frame.into();
+                let ports = self.pending.answer(ip, now);
                 // A new row can overtake the reply's packet-in, and requests that are still unread.
                 if matches!(event, RowEvent::Learnt(..))
                     && !ports.is_empty()

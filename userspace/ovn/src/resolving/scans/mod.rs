@@ -86,7 +86,8 @@ impl Scanners {
         elapsed: Duration,
         has_answered: impl Fn(IpAddr) -> bool,
     ) -> Routers {
-        (self.history).push_front((mem::take(&mut self.current), elapsed));
+        self.history
+            .push_front((mem::take(&mut self.current), elapsed));
         self.history.truncate(REPLY_TIMEOUT_S + WINDOW_S);
         for (requests, elapsed) in &mut self.history {
             requests.retain(|router, targets| {
@@ -125,8 +126,9 @@ impl Scanners {
         }
         excesses.retain(|_, rates| rates.len() >= MIN_BUSY_S);
         let sums = excesses.iter();
-        let mut scanners =
-            Vec::from_iter(sums.map(|(router, rates)| (*router, rates.iter().sum())));
+        let mut scanners: Vec<_> = sums
+            .map(|(router, rates)| (*router, rates.iter().sum()))
+            .collect();
         scanners.sort_by_key(|(_, sent): &(_, usize)| Reverse(*sent));
         scanners.truncate(MAX_ROUTERS - self.limited.len());
         let max = scanners.first().map_or(0, |(_, sent)| *sent);

@@ -53,7 +53,8 @@ pub fn difference(
 ) -> Difference {
     let is_ours = |row: &Row| id(row, CHASSIS).is_some_and(|owner| *owner == *chassis);
     let ours = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
-    let (mut additions, mut removals) = (Vec::new(), Vec::new());
+    let mut additions = Vec::new();
+    let mut removals = Vec::new();
     // A policy of ours has the name of its meter.
     let mut kept = BTreeSet::new();
     for (router, row) in rows.rows(ROUTER) {

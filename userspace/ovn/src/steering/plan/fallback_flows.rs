@@ -155,7 +155,8 @@ impl BridgePlan {
     /// A localnet network may use up the resubmits in `NORMAL`, whose order of ports is unknown. So on a bridge with such a
     /// network the routers come first, and the source may get the frame twice.
     fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
-        let (mut actions, mut followers) = (Vec::new(), self.followers());
+        let mut actions = Vec::new();
+        let mut followers = self.followers();
         if scope.has_localnet {
             actions.push(Action::Output(scope.source.into()));
             actions.extend(followers.by_ref().take(MAX_BEFORE_NORMAL));

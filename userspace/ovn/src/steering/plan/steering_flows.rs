@@ -129,7 +129,9 @@ pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
     };
     let mut actions = to_followers(UNICAST_METER);
     actions.extend([Action::Output(group.source.ofport.into()), Action::Normal]);
-    (group.ipv4).then(|| flow(INSIDE_PRIORITY, arp(&to_bridge), actions))
+    group
+        .ipv4
+        .then(|| flow(INSIDE_PRIORITY, arp(&to_bridge), actions))
 }
 
 /// The flows that shadow OVN-Kubernetes' fan-out of broadcast ARP and multicast NA on one ingress

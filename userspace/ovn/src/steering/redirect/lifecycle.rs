@@ -87,7 +87,11 @@ impl Active {
         if self.idle_readings >= IDLE_READINGS {
             return Some(End::Followed);
         }
-        (now >= self.deadline()).then_some(End::Timeout)
+        if now >= self.deadline() {
+            Some(End::Timeout)
+        } else {
+            None
+        }
     }
 }
 
@@ -186,7 +190,8 @@ impl Redirects {
         rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
     ) -> Outcome {
-        let (mut from, mut overtaken) = (BTreeSet::new(), BTreeSet::new());
+        let mut from = BTreeSet::new();
+        let mut overtaken = BTreeSet::new();
         if let Some(active) = self.active.get_mut(&ip) {
             if active.redirect.to == mac {
                 active.announced = now;

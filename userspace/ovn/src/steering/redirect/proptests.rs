@@ -44,7 +44,7 @@ proptest! {
         steps in prop::collection::vec((0..ADDRESSES.len(), step()), 0..40),
     ) {
         let mut last = first.map(mac);
-        let mut node = Node::with(&Vec::from_iter(ADDRESSES.into_iter().zip(last)));
+        let mut node = Node::with(&ADDRESSES.into_iter().zip(last).collect::<Vec<_>>());
         let mut unseen = ADDRESSES.map(|_| VecDeque::new());
         for (index, step) in steps {
             let address = ADDRESSES[index];

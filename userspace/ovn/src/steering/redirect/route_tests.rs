@@ -36,7 +36,9 @@ impl Northbound {
         }
         self.0.routing.apply(&[change]);
         let conditions = self.0.routing.update(&self.1).into_iter();
-        Vec::from_iter(conditions.map(|(_, condition)| serde_json::to_string(&condition).unwrap()))
+        conditions
+            .map(|(_, condition)| serde_json::to_string(&condition).unwrap())
+            .collect()
     }
 
     fn route(&mut self, id: u128, prefix: &str, next_hop: &str, port: &[&str]) -> Vec<String> {

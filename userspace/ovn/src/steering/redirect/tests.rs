@@ -139,7 +139,8 @@ impl Node {
     }
 
     fn send_from(&self, port: Port, to: &str, mut mac: Mac) -> Mac {
-        let (flows, to) = (self.flows(), ip(to));
+        let flows = self.flows();
+        let to = ip(to);
         let protocol = if to.is_ipv4() {
             Protocol::Ip
         } else {
@@ -159,7 +160,7 @@ impl Node {
             let actions = matching
                 .filter(|flow| flow.priority == highest)
                 .map(|flow| flow.action);
-            let actions = BTreeSet::from_iter(actions);
+            let actions: BTreeSet<_> = actions.into_iter().collect();
             assert_eq!(actions.len(), 1, "the switch may choose any of {actions:?}");
             actions.first().copied()
         };

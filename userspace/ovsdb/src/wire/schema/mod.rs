@@ -289,7 +289,8 @@ pub fn layouts(
     let schema: WrittenSchema<'_> = serde_json::from_slice(schema).map_err(malformed)?;
     let mut layouts = Vec::with_capacity(request.tables.len());
     for wanted in &request.tables {
-        let (name, version) = (&wanted.table, &schema.version);
+        let name = &wanted.table;
+        let version = &schema.version;
         let Some(table) = schema.tables.get(&**name) else {
             return Err(SchemaError::Missing(format!(
                 "database {database} (schema {version}) has no table {name}: is it too old?"

@@ -10,7 +10,7 @@ use std::{process::Command, time::Duration};
 
 use anyhow::Context as _;
 use aya::{Ebpf, TestRun, TestRunOptions, programs::SchedClassifier};
-use neighsteer_common::{NodeAddresses, Policy, abi};
+use neighsteer_common::{Policy, abi};
 use neighsteer_tests::{
     demo::say,
     frames::{self, BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, tcp},
@@ -32,7 +32,7 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     let policy = Policy {
         bridge_mac: BRIDGE_MAC.0,
         gateway_vlan: None,
-        node_addresses: NodeAddresses::from_iter([NODE_IP.into(), NODE_IP6.into()]),
+        node_addresses: [NODE_IP.into(), NODE_IP6.into()].into_iter().collect(),
     };
     let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
     shipped.track_paths(NODE_IP, NODE_IP6)?;

@@ -69,7 +69,8 @@ fn options(pair: &Veth, hook: Hook, pins: &Path) -> AttachOptions {
 }
 
 fn rate(socket: &PacketSocket, frame: &[u8]) -> anyhow::Result<f64> {
-    let (start, mut sent) = (thread_cpu_time()?, 0_u32);
+    let start = thread_cpu_time()?;
+    let mut sent = 0_u32;
     loop {
         for _ in 0..100 {
             sent += u32::from(socket.try_send(frame)?);

@@ -118,7 +118,8 @@ pub(crate) fn start(config: &AgentConfig, why: PassiveWhy, control: &mut Control
 }
 
 async fn listen(address: SocketAddr, from: Vec<Prefix>, port: Arc<Port>) {
-    let (mut warned, start) = (false, Instant::now());
+    let mut warned = false;
+    let start = Instant::now();
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
@@ -197,7 +198,9 @@ impl Port {
         let slot = OnceLock::new();
         let is_why = AtomicBool::new(false);
         let service = service_fn(|request: Request<Incoming>| {
-            let (port, slot, is_why) = (&self, &slot, &is_why);
+            let port = &self;
+            let slot = &slot;
+            let is_why = &is_why;
             async move {
                 let path = request.uri().path();
                 let is_local = port.audience == Audience::Machine;
@@ -258,7 +261,9 @@ fn response((status, kind, text): Answer) -> Response<Full<Bytes>> {
 }
 
 async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
-    let (audience, caller, query) = (port.audience, &port.caller, request.uri().query());
+    let audience = port.audience;
+    let caller = &port.caller;
+    let query = request.uri().query();
     let plain = |status, text: &str| (status, "text/plain; charset=utf-8", format!("{text}\n"));
     let is_public = audience == Audience::Network;
     if !is_public && !is_local_host_header(request.headers().get(header::HOST)) {

@@ -242,10 +242,17 @@ impl Task {
     }
 
     fn handle(&mut self, input: Input) -> Vec<PacketOut> {
-        let (resolver, now) = (&mut self.resolver, self.clock.now().at);
+        let resolver = &mut self.resolver;
+        let now = self.clock.now().at;
         match input {
-            Input::Request(port, frame) => Vec::from_iter(resolver.request(port, frame, now)),
-            Input::Copy(port, frame) => Vec::from_iter(resolver.request_copy(port, &frame, now)),
+            Input::Request(port, frame) => resolver
+                .request(port, frame, now)
+                .into_iter()
+                .collect::<Vec<_>>(),
+            Input::Copy(port, frame) => resolver
+                .request_copy(port, &frame, now)
+                .into_iter()
+                .collect::<Vec<_>>(),
             Input::Ingress(FrameCopy { in_port, bytes }) => {
                 // The program has seen this frame before ovs-vswitchd, and its reports decide the order.
                 let changes = self.mac_changes.take();

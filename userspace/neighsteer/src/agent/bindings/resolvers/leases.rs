@@ -67,7 +67,8 @@ impl Holder {
         if !std::mem::take(&mut self.is_held) {
             return;
         }
-        let (switch, bridge) = (self.switch.clone(), Arc::clone(&self.bridge));
+        let switch = self.switch.clone();
+        let bridge = Arc::clone(&self.bridge);
         let cookie = self.lease.cookie;
         self.deletion = JoinSet::new();
         self.deletion.spawn(async move {

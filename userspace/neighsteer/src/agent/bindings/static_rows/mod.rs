@@ -363,7 +363,8 @@ impl StaticRows {
                 let deletes = writes
                     .filter(|write| matches!(write, RowWrite::Delete { .. }))
                     .count();
-                let (inserts, missed) = (rows - deletes, missed.len());
+                let inserts = rows - deletes;
+                let missed = missed.len();
                 tracing::info!(
                     rows,
                     inserts,

@@ -53,7 +53,7 @@ impl Gate {
 /// Reads from the flows whether OVN-Kubernetes itself steers each bridge that has gateway routers, including bridges
 /// without a group.
 pub(crate) async fn gates(connection: &Connection, model: &Model) -> BTreeMap<Arc<str>, Gate> {
-    let bridges = Vec::from_iter(model.bridges_with_routers().into_iter().cloned());
+    let bridges: Vec<_> = model.bridges_with_routers().into_iter().cloned().collect();
     gates_of(connection, bridges).await
 }
 
@@ -117,7 +117,8 @@ impl Survey {
         let ports = Ports::of(&snapshot, local_routers);
         let routed = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
-            let (prefix, next_hop) = (route.string("ip_prefix"), route.string("nexthop"));
+            let prefix = route.string("ip_prefix");
+            let next_hop = route.string("nexthop");
             let subnet = Masquerade::of_route(&prefix.ok()?, &next_hop.ok()?);
             subnet.filter(|_| ports.here.contains(&port))
         });
@@ -203,7 +204,10 @@ impl Ports {
     fn of(snapshot: &Snapshot, local_routers: &[LocalRouter]) -> Self {
         let all = snapshot.rows(Table::LogicalRouterPort.name());
         Self {
-            here: (local_routers.iter().map(|local| Arc::clone(&local.port))).collect(),
+            here: local_routers
+                .iter()
+                .map(|local| Arc::clone(&local.port))
+                .collect(),
             all: all.filter_map(|(_, row)| row.string("name").ok()).collect(),
         }
     }

@@ -148,7 +148,11 @@ impl Attachments {
             topology.hardware_offload && groups.clone().all(|group| group.has_kernel_datapath());
         let members = groups.clone().map(|group| {
             let interfaces = group.counted_interfaces().map(ToString::to_string);
-            Vec::from_iter(BTreeSet::from_iter(interfaces))
+            interfaces
+                .into_iter()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect::<Vec<_>>()
         });
         self.bonds = members.filter(|members| members.len() > 1).collect();
         let representors = groups

@@ -66,6 +66,8 @@ impl Attachments {
             .any(hides_tags);
         let is_wanted = self.wanted.get(interface) == Some(&attempt.options)
             && attempt.bond == self.bond_of(interface);
-        (attempt.maps).filter(|_| sees_tags && is_wanted && attempt.options.policy.is_some())
+        attempt
+            .maps
+            .filter(|_| sees_tags && is_wanted && attempt.options.policy.is_some())
     }
 }

@@ -44,7 +44,9 @@ impl Survey {
                 }
             };
             // An interface may have its new name before the netlink event arrives.
-            let mut ours = (pinned.iter()).filter(|pin| self.attached.contains(&pin.interface));
+            let mut ours = pinned
+                .iter()
+                .filter(|pin| self.attached.contains(&pin.interface));
             match ours.find_map(|pin| Some((&pin.interface, pin.renamed.as_ref()?))) {
                 // Names may have been swapped: the next attempt moves all their pins.
                 Some((from, to))
@@ -59,7 +61,9 @@ impl Survey {
             }
         };
         let is_lost = |name: &String| {
-            !(pinned.iter()).any(|pin| pin.state == State::Attached && pin.interface == *name)
+            !pinned
+                .iter()
+                .any(|pin| pin.state == State::Attached && pin.interface == *name)
         };
         for interface in self.attached.extract_if(.., is_lost) {
             if self.wanted.contains(&interface) {

@@ -19,7 +19,8 @@ impl Bridge<'_> {
         adopts: bool,
         difference: &mut Difference,
     ) -> anyhow::Result<()> {
-        let (record, manager) = (&mut difference.record, &difference.manager);
+        let record = &mut difference.record;
+        let manager = &difference.manager;
         let adopts = adopts && manager.relies_on_floods();
         let has_flags = !record.no_flood_set.is_empty() || !record.no_flood_cleared.is_empty();
         if !adopts && !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
@@ -84,7 +85,8 @@ fn attribute(
         let Some(&no_flood) = flags.get(ofport) else {
             continue;
         };
-        let (ours, theirs) = (set.contains(&**name), cleared.contains(&**name));
+        let ours = set.contains(&**name);
+        let theirs = cleared.contains(&**name);
         if plan.no_flood.contains(ofport) {
             // If we had cleared another program's flag, setting it again does not make it ours.
             if (ours || !no_flood) && !theirs {

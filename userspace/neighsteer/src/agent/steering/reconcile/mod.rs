@@ -118,7 +118,7 @@ impl Bridge<'_> {
             tokio::try_join!(self.own_flows(), self.other_flows(&record, purpose))?;
         let has_own_flows = !ours.is_empty();
         let all_planned = plan::diff(&[], &ours).delete;
-        let installed = Vec::from_iter(ours.into_iter().chain(theirs));
+        let installed: Vec<_> = ours.into_iter().chain(theirs).collect();
         let manager = ManagerSigns::of(&installed);
         let mut plan = self.desired.plan.beside(&manager);
         let has_plan = !plan.flows.is_empty();
@@ -263,7 +263,8 @@ impl Bridge<'_> {
     /// Writes the difference, in an order that leaves every frame a path at all times: see
     /// docs/contributing/architecture.md.
     async fn apply(&self, difference: &Difference) -> anyhow::Result<()> {
-        let (no_flood, record) = (&difference.no_flood, &difference.record);
+        let no_flood = &difference.no_flood;
+        let record = &difference.record;
         // Record both the old and the new changes first, so that a crash half-way loses none.
         let before = self.state.bridge(self.name);
         self.state.record(self.name, either(&before, record))?;

@@ -183,7 +183,8 @@ impl BridgeTask {
     }
 
     async fn converge(&mut self) -> anyhow::Result<Difference> {
-        let (steering, name) = (Arc::clone(&self.steering), Arc::clone(&self.bridge));
+        let steering = Arc::clone(&self.steering);
+        let name = Arc::clone(&self.bridge);
         let bridge = Bridge {
             name: &name,
             desired: &self.desired.clone(),

@@ -84,14 +84,16 @@ impl BridgeTask {
                         self.note_expiry();
                     }
                     self.damage.flow(&self.wanted, &event);
-                    (self.damage).dependency(&self.desired.plan, &self.manager, &event);
+                    self.damage
+                        .dependency(&self.desired.plan, &self.manager, &event);
                 }
                 Event::Port(event) => self.damage.port(&self.desired.plan, &event),
                 // Events may have been missed.
                 Event::Connected => self.write_after_pass(),
                 Event::Ended(error) => {
                     self.damage.losses = 0;
-                    let (bridge, error) = (&self.bridge, chain(&error));
+                    let bridge = &self.bridge;
+                    let error = chain(&error);
                     if self.record.watched {
                         tracing::warn!(%bridge, %error, "lost the flow monitor of a bridge; reconnecting");
                     } else {

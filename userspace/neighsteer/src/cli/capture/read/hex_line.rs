@@ -40,7 +40,11 @@ impl<'a> Row<'a> {
             4 => is_set_apart && (in_dump || is_zero) || offset.len() == 6 && is_zero,
             _ => false,
         };
-        is_row.then_some(Self { offset, rest })
+        if is_row {
+            Some(Self { offset, rest })
+        } else {
+            None
+        }
     }
 
     /// Whether the row has words of several bytes, as hexdump and od print by default. Their byte order depends on the
@@ -52,7 +56,8 @@ impl<'a> Row<'a> {
 
     /// The row's bytes, without the offset and the characters.
     pub(super) fn bytes(self) -> Result<Vec<u8>, String> {
-        let (mut bytes, mut rest) = (Vec::new(), self.rest.trim_start());
+        let mut bytes = Vec::new();
+        let mut rest = self.rest.trim_start();
         while !rest.is_empty() {
             let (group, after) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
             if !is_hex(group) || !group.len().is_multiple_of(2) {
@@ -77,7 +82,8 @@ impl<'a> Row<'a> {
 
 /// Parses a line of plain hex. Blanks, `:`, `-`, `.` and `,` may stand between bytes, and `0x` or `\x` before them.
 pub(super) fn plain(text: &str) -> Result<Vec<u8>, String> {
-    let (mut bytes, mut high) = (Vec::new(), None);
+    let mut bytes = Vec::new();
+    let mut high = None;
     // The blank at the end finds a last byte of one digit.
     let mut characters = (1..).zip(text.chars().chain([' '])).peekable();
     while let Some((column, character)) = characters.next() {
@@ -127,7 +133,7 @@ impl Wrapped {
             32 => Self::Bytes,
             _ => return None,
         };
-        shape.fits(line).then_some(shape)
+        if shape.fits(line) { Some(shape) } else { None }
     }
 
     /// Whether a line has this format, at its full width or less.

@@ -151,10 +151,8 @@ impl<'a> HexText<'a> {
             self.is_about_option = line.starts_with([' ', '\t']) && line.contains(" option ");
             // A typo in a frame is not another format.
             let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
-            let (digits, all) = (
-                count(u8::is_ascii_hexdigit),
-                count(u8::is_ascii_alphanumeric),
-            );
+            let digits = count(u8::is_ascii_hexdigit);
+            let all = count(u8::is_ascii_alphanumeric);
             self.is_foreign &= 10 * digits <= 8 * all;
             self.is_cut |= line.contains("[|");
             self.take_plain(plain(text));
@@ -180,7 +178,8 @@ impl<'a> HexText<'a> {
                 self.ready.push_back(frame.map_err(CaptureError::Frame));
             }
             other => {
-                let (line, problem) = (self.line, other.err().unwrap_or_else(too_long));
+                let line = self.line;
+                let problem = other.err().unwrap_or_else(too_long);
                 let error = format!("line {line} is not a frame in hex: {problem}");
                 self.description.push(error);
                 if self.description.len() > MAX_DESCRIPTION {
@@ -305,7 +304,8 @@ impl Dump {
                 all.extend(self.last_row.iter().cycle().take(missing));
             }
             if offset != Some(all.len()) && in_hex != Some(all.len()) {
-                let (offset, length) = (row.offset, all.len());
+                let offset = row.offset;
+                let length = all.len();
                 return Err(format!(
                     "its offset is {offset}, but {length} bytes come before"
                 ));

@@ -105,7 +105,9 @@ impl Link {
             Self::Sll => (14, 5, 16),
             Self::Sll2 => (0, 11, 20),
         };
-        let parts = (captured.get(protocol..protocol + 2)).zip(captured.get(header..));
+        let parts = captured
+            .get(protocol..protocol + 2)
+            .zip(captured.get(header..));
         let (protocol, payload) = parts.ok_or("ends inside its link-layer header")?;
         let source = mac(address_length + 1).filter(|_| captured.get(address_length) == Some(&6));
         let bytes = [

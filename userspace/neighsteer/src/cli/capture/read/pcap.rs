@@ -81,7 +81,8 @@ impl<'a> Records<'a> {
     }
 
     fn describe(&self, problem: &str) -> String {
-        let (format, offset) = (self.format, self.offset);
+        let format = self.format;
+        let offset = self.offset;
         format!("the {format} record at offset {offset} {problem}")
     }
 

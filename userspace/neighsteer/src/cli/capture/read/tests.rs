@@ -66,7 +66,8 @@ pub(crate) fn enhanced(order: Order, interface: u32, frame: &[u8], length: u32) 
 
 /// Reads a whole capture, and returns its frames and all errors.
 fn read_all(file: &[u8]) -> (Vec<Vec<u8>>, Vec<String>) {
-    let (mut frames, mut errors) = (Vec::new(), Vec::new());
+    let mut frames = Vec::new();
+    let mut errors = Vec::new();
     let mut capture = match Capture::new(file) {
         Ok(capture) => capture,
         Err(error) => return (frames, vec![error.to_string()]),

@@ -167,7 +167,11 @@ impl Handover {
 fn inherited(requests: &File) -> Option<File> {
     let input = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     let identity = |file: &File| file.metadata().ok().map(|file| (file.dev(), file.ino()));
-    (identity(&input)? == identity(requests)?).then_some(input)
+    if identity(&input)? == identity(requests)? {
+        Some(input)
+    } else {
+        None
+    }
 }
 
 /// Waits while a condition holds, and feeds the watchdogs meanwhile.

@@ -51,7 +51,8 @@ pub(super) async fn run(
     }
     caught().thread_unblock().context("cannot catch signals")?;
 
-    let (former, restarts) = (config.clone(), Cell::new(false));
+    let former = config.clone();
+    let restarts = Cell::new(false);
     let reload = async {
         loop {
             hangup.recv().await;
@@ -71,13 +72,15 @@ pub(super) async fn run(
         }
     };
     watchdog::start().context("cannot start the watchdog's thread")?;
-    let (stands_by, request) = (Cell::new(false), Cell::new(None));
+    let stands_by = Cell::new(false);
+    let request = Cell::new(None);
     let has_successor = || stands_by.get() || (restarts.get() && !is_ending.load(Ordering::SeqCst));
     let running = async {
         if !waits_for_lock {
             return agent::run_with(config, why::passive, stop, has_successor).await;
         }
-        let (handover, mut stop) = (Handover::new(&config), pin!(stop));
+        let handover = Handover::new(&config);
+        let mut stop = pin!(stop);
         loop {
             tokio::select! {
                 waited = handover.wait_for_lock() => waited?,
@@ -129,7 +132,9 @@ pub(super) async fn run(
 
 /// The signals that the agent acts on.
 fn caught() -> SigSet {
-    SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM])
+    [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM]
+        .into_iter()
+        .collect()
 }
 
 fn this_command() -> Command {

@@ -111,7 +111,9 @@ impl From<BridgeAudit> for Report {
 impl Report {
     fn findings(&self) -> Vec<AnyFinding<'_>> {
         let released = self.audit.findings.iter().map(AnyFinding::Released);
-        (self.node_faults.iter().map(AnyFinding::Node))
+        self.node_faults
+            .iter()
+            .map(AnyFinding::Node)
             .chain(released)
             .chain(self.no_flood.iter().map(AnyFinding::NoFlood))
             .collect()
@@ -119,7 +121,8 @@ impl Report {
 
     /// The findings as text. The usual flows of a bridge that is not steered share one line.
     fn lines(&self) -> Vec<String> {
-        let (mut lines, mut usual) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut usual = Vec::new();
         let findings = self.findings();
         let not_steered = AnyFinding::Released(&audit::Finding::NotSteered);
         for finding in findings.iter().filter(|finding| **finding != not_steered) {
@@ -138,7 +141,9 @@ impl Report {
                  `--output json` lists its {}",
                 count(usual.len(), "flow")
             )),
-            None => (findings.contains(&not_steered)).then(|| not_steered.to_string()),
+            None => findings
+                .contains(&not_steered)
+                .then(|| not_steered.to_string()),
         };
         first.into_iter().chain(lines).collect()
     }
@@ -204,19 +209,22 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
                     .is_some_and(|version| version == "0.1.0")
             })
         };
-    output.report(&Vec::from_iter(audits.iter().map(Report::json)), |output| {
-        print_verdicts(&audits, output)?;
-        print(&audits, output)?;
-        if is_of_first_release {
-            writeln!(output)?;
-            writeln!(output, "{OF_FIRST_RELEASE}")?;
-        }
-        if is_expected {
-            writeln!(output)?;
-            writeln!(output, "{ONLY_OBSERVED}")?;
-        }
-        Ok(())
-    })?;
+    output.report(
+        &audits.iter().map(Report::json).collect::<Vec<_>>(),
+        |output| {
+            print_verdicts(&audits, output)?;
+            print(&audits, output)?;
+            if is_of_first_release {
+                writeln!(output)?;
+                writeln!(output, "{OF_FIRST_RELEASE}")?;
+            }
+            if is_expected {
+                writeln!(output)?;
+                writeln!(output, "{ONLY_OBSERVED}")?;
+            }
+            Ok(())
+        },
+    )?;
     Ok(Finding::if_any(
         has_faults(&audits) && !is_expected && !is_of_first_release,
     ))
@@ -264,7 +272,8 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         chosen => chosen?,
     };
     let mut control = source.control().await?;
-    let (gates, meters) = (Gates::new(true, true)?, source.meters().await);
+    let gates = Gates::new(true, true)?;
+    let meters = source.meters().await;
     let status: AgentStatus = source.agent(Command::Status).await.unwrap_or_default();
     let mut audits = Vec::with_capacity(groups.len());
     for group in groups {
@@ -284,7 +293,8 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         // steering flows.
         let plan = plan(group, gates, Install::Complete);
         let mut audit = audit::audit(group, &plan, &observed, lookups);
-        let (mut has_only_bypasses, mut costs) = (false, Vec::new());
+        let mut has_only_bypasses = false;
+        let mut costs = Vec::new();
         if is_steered_by_others(&observed.flows) {
             // What the other program has mirrored. `neighsteer bindings` looks at our own rows.
             let members = GroupMembers::of(group, Arc::default());
@@ -294,7 +304,8 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
                 .iter()
                 .map(|follower| &follower.external_port);
             let statics = source.static_rows(&model, ports).await?;
-            let (rows, now) = (Vec::from_iter(&rows), source.now());
+            let rows: Vec<_> = rows.iter().collect();
+            let now = source.now();
             let mirrored = audit::mirrored(group, &rows, &statics, now);
             audit.findings.extend(mirrored);
             let requests = audit::bypass_probes(group, &audit.findings);

@@ -66,7 +66,7 @@ fn findings_and_lookups_are_shown_bridge_by_bridge() {
 #[test]
 fn json_tells_findings_apart_by_name() {
     let audits = audits();
-    let json = Vec::from_iter(audits.iter().map(Report::json));
+    let json: Vec<_> = audits.iter().map(Report::json).collect();
     insta::assert_snapshot!(serde_json::to_string_pretty(&json).unwrap());
 }
 

@@ -47,7 +47,8 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     }
     let limit = "ages count to then, and a bundle cannot tell what has changed since";
     let mut source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
-    let (bridge, node_addresses) = (args.bridge.as_deref(), &*args.node_address);
+    let bridge = args.bridge.as_deref();
+    let node_addresses = &*args.node_address;
     let mut reports = read(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;
     let mut lasting = faults(&reports, is_unmirrored);
@@ -69,7 +70,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         if let Some(fault) = &controller {
             writeln!(output, "the routers may not use these rows: {fault}")?;
         }
-        for ip in BTreeSet::from_iter(shared.iter().map(|(_, ip, _)| ip)) {
+        for ip in shared.iter().map(|(_, ip, _)| ip).collect::<BTreeSet<_>>() {
             writeln!(
                 output,
                 "several MACs answer for {ip}: a row with any of them is no fault"
@@ -127,7 +128,12 @@ async fn shared_rows(
             .filter(|entry| *entry.bridge == *report.bridge)
         {
             let macs = &entry.record.current;
-            current.extend((entry.record.shared_lookup).map(|mac| (entry.address, Some(mac))));
+            current.extend(
+                entry
+                    .record
+                    .shared_lookup
+                    .map(|mac| (entry.address, Some(mac))),
+            );
             if is_unmirrored && entry.source.is_some_and(|mac| macs.contains(&mac)) {
                 current.extend(macs.iter().map(|mac| (entry.address, Some(*mac))));
             }

@@ -58,7 +58,8 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
             let [right, shared, stale, missing, wrong] = counts(binding.followers);
             let mac = binding.mac.map(|mac| mac.to_string());
             let mac = mac.unwrap_or_else(|| "unreadable".to_owned());
-            let (ip, age) = (binding.ip.to_string(), age(binding.age_ms));
+            let ip = binding.ip.to_string();
+            let age = age(binding.age_ms);
             let note = note(binding);
             [ip, mac, age, right, shared, stale, missing, wrong, note]
         });
@@ -73,7 +74,8 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         writeln!(output)?;
         let rows = followers.map(|follower| {
             let [right, shared, stale, missing, wrong] = counts(follower.rows);
-            let (port, own) = (follower.port.clone(), follower.own.to_string());
+            let port = follower.port.clone();
+            let own = follower.own.to_string();
             let what = describe_differences(follower);
             [port, right, shared, stale, missing, wrong, own, what]
         });

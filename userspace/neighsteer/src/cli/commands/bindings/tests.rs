@@ -120,7 +120,9 @@ fn the_report_says_which_follower_lacks_what() {
     );
     let green = &report.followers[1];
     assert_eq!(green.own, 1);
-    let states: Vec<(String, RowState)> = (green.differences.iter())
+    let states: Vec<(String, RowState)> = green
+        .differences
+        .iter()
         .map(|row| (row.ip.to_string(), row.state))
         .collect();
     assert_eq!(
@@ -183,7 +185,9 @@ const OTHER: &str = "rtoe-GR_up_node";
 /// The addresses that the source and blue are reported to have learned on breth1, whose source is [`OTHER`].
 fn flagged(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
     let report = reported_of(&members(), rows, &[("breth1", &member(OTHER, 8))]);
-    let source: Vec<IpAddr> = (report.bindings.iter())
+    let source: Vec<IpAddr> = report
+        .bindings
+        .iter()
         .filter(|binding| binding.learned_on.as_deref() == Some("breth1"))
         .map(|binding| binding.ip)
         .collect();
@@ -195,7 +199,9 @@ fn flagged(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
             .iter()
             .all(|follower| follower.learned_elsewhere.is_empty())
     );
-    let blue: Vec<IpAddr> = (blue.learned_elsewhere.iter())
+    let blue: Vec<IpAddr> = blue
+        .learned_elsewhere
+        .iter()
         .map(|row| {
             assert_eq!(row.bridge, "breth1");
             row.ip

@@ -61,7 +61,8 @@ pub(crate) async fn run(
         "standard output is a terminal: redirect it to a file, and run `kubectl exec` without --tty"
     );
     let bundle = record::node(&args.state.state_dir, &args.address, &connection, parsed).await?;
-    let (manifest, packed) = (&bundle.manifest, bundle.pack()?);
+    let manifest = &bundle.manifest;
+    let packed = bundle.pack()?;
     let mut by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
     for (part, reason) in &manifest.missing {
         by_reason.entry(reason).or_default().push(part);

@@ -135,6 +135,8 @@ fn host(connection: &Connection, model: &Model) -> Host {
         addresses: kernel::addresses(),
         without_carrier: without_carrier(),
         representors: named.chain(of_default).collect(),
-        switch_ports: (readings.map(|(name, reading)| (name.clone(), reading.clone()))).collect(),
+        switch_ports: readings
+            .map(|(name, reading)| (name.clone(), reading.clone()))
+            .collect(),
     }
 }

@@ -52,7 +52,9 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     for database in live::DATABASES {
         // The other two databases need the chassis name from `Open_vSwitch`.
         let changes = match failure(bundle, Database::OpenVSwitch) {
-            Ok(()) => (live::of_every_chassis(connection, &model, database).await).map_err(reason),
+            Ok(()) => live::of_every_chassis(connection, &model, database)
+                .await
+                .map_err(reason),
             Err(reason) => Err(reason),
         };
         model.apply(changes.as_deref().unwrap_or_default());
@@ -121,8 +123,10 @@ async fn of_routers(
     let groups = model.topology().groups.iter();
     let followers = groups.clone().flat_map(|group| &group.followers);
     let routers = groups.map(|group| &group.source).chain(followers);
-    let ports = Vec::from_iter(routers.map(|router| &router.external_port));
-    let (mut bytes, mut rest, mut count) = (Vec::new(), &*ports, 2);
+    let ports: Vec<_> = routers.map(|router| &router.external_port).collect();
+    let mut bytes = Vec::new();
+    let mut rest = &*ports;
+    let mut count = 2;
     while let Some((next, later)) = rest.split_at_checked(count.min(rest.len()))
         && !next.is_empty()
     {

@@ -142,7 +142,8 @@ impl Recorder {
         }
         let record = async |bridge: &str, flow: &str| {
             // The time limit starts at the first trace: parsing the rows before it costs ovs-vswitchd nothing.
-            (self.deadline).get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
+            self.deadline
+                .get_or_insert_with(|| Instant::now() + MAX_TRACING_TIME);
             self.record(bridge, flow).await.map(drop)
         };
         why::record::frames(bundle, model, addresses, record).await

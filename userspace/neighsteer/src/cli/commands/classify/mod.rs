@@ -98,7 +98,9 @@ fn print_all(
     input: impl Read,
     output: &mut Output<'_>,
 ) -> anyhow::Result<(u64, Option<String>)> {
-    let (mut index, mut unread, mut first) = (0, 0, None);
+    let mut index = 0;
+    let mut unread = 0;
+    let mut first = None;
     let mut capture = Capture::new(input)?;
     loop {
         let frame = match capture.next_frame() {
@@ -165,7 +167,9 @@ pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict
 }
 
 fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -> io::Result<()> {
-    let (index, kind, decision) = (line.index, verdict.kind, verdict.decision);
+    let index = line.index;
+    let kind = verdict.kind;
+    let decision = verdict.decision;
     let mut details = vec![if verdict.notes.is_empty() {
         "-".to_owned()
     } else {
@@ -179,7 +183,8 @@ fn print(line: &Line, verdict: Verdict, is_cut: bool, output: &mut Output<'_>) -
     if !line.addresses.is_empty() {
         details.push(line.addresses.to_string());
     }
-    let (captured, length) = (line.captured, line.length);
+    let captured = line.captured;
+    let length = line.length;
     if captured < length {
         details.push(format!("({captured} of {length} bytes captured)"));
     } else if is_cut {

@@ -98,8 +98,8 @@ fn a_dump_gives_the_same_frames_when_it_is_saved_on_windows_or_pasted_from_a_pag
         if !name.contains("evv") {
             let squeezed = text
                 .lines()
-                .map(|line| Vec::from_iter(line.split_whitespace()).join(" "));
-            let squeezed = Vec::from_iter(squeezed).join("\n");
+                .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+            let squeezed = squeezed.into_iter().collect::<Vec<_>>().join("\n");
             assert_eq!(summary(squeezed.as_bytes()), *expected, "{name}");
         }
     }

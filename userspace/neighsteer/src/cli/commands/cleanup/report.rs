@@ -88,7 +88,8 @@ impl From<&StaticRow> for NotOurs {
 }
 
 pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> {
-    let (deleted, kept) = (report.static_bindings_deleted, report.static_bindings_kept);
+    let deleted = report.static_bindings_deleted;
+    let kept = report.static_bindings_kept;
     let limits = report.limits_deleted;
     let changes = report.bridges.len()
         + report.detached.len()

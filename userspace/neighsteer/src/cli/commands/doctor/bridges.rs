@@ -126,7 +126,9 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         HostEndpoint::Representor { name, ofport } => format!("representor {name} (port {ofport})"),
     };
     let check = &format!("bridge {}", group.bridge);
-    let (uplink, mac, source) = (group.uplink_name(), group.bridge_mac, &group.source.name);
+    let uplink = group.uplink_name();
+    let mac = group.bridge_mac;
+    let source = &group.source.name;
     let found = format!(
         "uplink {uplink}, host behind {host}, address {mac}, source {source}, {}",
         count(group.followers.len(), "follower")
@@ -173,10 +175,8 @@ fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
 }
 
 fn describe_path(report: &mut Report, group: &BridgeGroup, path: &UplinkPath) {
-    let (check, found) = (
-        &format!("uplink of {}", group.bridge),
-        group.describe_uplink(),
-    );
+    let check = &format!("uplink of {}", group.bridge);
+    let found = group.describe_uplink();
     match path.failed().next() {
         Some(interface) => {
             let advice = format!("check {interface}, its cable and its switch port");
@@ -213,7 +213,8 @@ pub(super) fn check_steering(
         .iter()
         .filter(|installed| installed.flow.cookie == COOKIE)
         .count();
-    let (our_flows, foreign_flows) = (count(ours, "flow"), count(foreign, "flow"));
+    let our_flows = count(ours, "flow");
+    let foreign_flows = count(foreign, "flow");
     let manager = match manager_flows(flows) {
         Some(flows) => format!("; OVN-Kubernetes manages the bridge ({flows})"),
         None => String::new(),

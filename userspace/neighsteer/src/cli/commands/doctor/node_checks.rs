@@ -20,10 +20,8 @@ use crate::{
 };
 
 pub(super) async fn check_controller(report: &mut Report, connection: &Connection) {
-    let (check, state) = (
-        Daemon::Controller.name(),
-        controller_state(connection).await,
-    );
+    let check = Daemon::Controller.name();
+    let state = controller_state(connection).await;
     match Daemon::Controller.fault(state) {
         Some(fault) => report.error(check, format!("{}; {}", fault.what, fault.effect), fault.advice),
         None if state == DaemonState::Works => report.ok(check, "answers, and is connected to the southbound database"),
@@ -84,7 +82,8 @@ pub(super) async fn check_bridge(
         setup: needs::read(connection).await.of(&subject.group),
         ..load(subject, &traces)
     };
-    let (check, need) = (format!("verdict on {bridge}"), load.need());
+    let check = format!("verdict on {bridge}");
+    let need = load.need();
     if need.answer == Answer::Yes && !will_steer {
         report.warn(check, need, "start the agent with --steer");
     } else {

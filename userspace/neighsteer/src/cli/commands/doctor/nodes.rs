@@ -32,8 +32,10 @@ pub(super) async fn check(
             return None;
         }
     };
-    let (nodes, uplinks) = (inventory.nodes.len(), inventory.uplinks.len());
-    let (nodes, uplinks) = (count(nodes, "node"), count(uplinks, "UplinkState"));
+    let nodes = inventory.nodes.len();
+    let uplinks = inventory.uplinks.len();
+    let nodes = count(nodes, "node");
+    let uplinks = count(uplinks, "UplinkState");
     report.ok("nodes", format!("read {nodes} and {uplinks}"));
     for warning in skipped {
         report.warn(

@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn only_a_missing_permission_gets_the_advice_to_run_as_root() {
         let advice = |socket: &str, kind: io::ErrorKind| {
-            let (socket, source) = (socket.into(), kind.into());
+            let socket = socket.into();
+            let source = kind.into();
             let error = UnixCtlError::Connection { socket, source };
             let mut report = Report::default();
             report.unreached("ovs-vswitchd", &error, "start it");

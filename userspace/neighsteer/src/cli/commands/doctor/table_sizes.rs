@@ -76,10 +76,8 @@ async fn bindings(
         let busiest = routers.max().filter(|(rows, _)| *rows > 0);
         let busiest =
             busiest.map(|(rows, name)| format!("; the router with most is {name}: {rows}"));
-        let (rows, neighbours) = (
-            count(table.rows(), "row"),
-            count(table.addresses(), "neighbour"),
-        );
+        let rows = count(table.rows(), "row");
+        let neighbours = count(table.addresses(), "neighbour");
         report.ok(
             &check,
             format!("{rows} for {neighbours}{}", busiest.unwrap_or_default()),

@@ -119,8 +119,10 @@ fn print_details(status: &AgentStatus, output: &mut Output<'_>) -> io::Result<()
     for group in &status.groups {
         let followers = count(group.followers.len(), "follower");
         let ports = count(group.external_ingress_ports.len(), "external-ingress port");
-        let (bridge, mac, source, host) =
-            (&group.bridge, group.bridge_mac, &group.source, &group.host);
+        let bridge = &group.bridge;
+        let mac = group.bridge_mac;
+        let source = &group.source;
+        let host = &group.host;
         writeln!(
             output,
             "bridge {bridge} ({mac}): source {source}, {followers}, {ports}, host on port {host}"
@@ -212,11 +214,9 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
             "service addresses whose requests reach no follower: {addresses}, which is the maximum; requests for {others} more reach every gateway router"
         )),
     }
-    let (added, deleted, lost) = (
-        steering.flows_added,
-        steering.flows_deleted,
-        steering.flows_lost,
-    );
+    let added = steering.flows_added;
+    let deleted = steering.flows_deleted;
+    let lost = steering.flows_lost;
     if [added, deleted, lost] != [0; 3] {
         lines.push(format!(
             "since its start the agent has added {} and deleted {deleted}; other programs have removed {lost}{}",
@@ -283,7 +283,8 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
 
 fn redirect_lines(redirects: &redirect::Status) -> Vec<String> {
     let mut lines: Vec<_> = redirects.active.iter().map(ToString::to_string).collect();
-    let (started, skipped) = (redirects.started, redirects.skipped);
+    let started = redirects.started;
+    let skipped = redirects.skipped;
     if [started, skipped] != [0; 2] {
         let started = count(started, "redirect");
         lines.push(format!(

@@ -43,9 +43,10 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             Some("node IPs: static bindings stay as they are (--keep-rows)".to_owned())
         }
         (false, false) => Some("node IPs: no bindings, since steering is off or paused".to_owned()),
-        (true, _) => {
-            (nodes.strategy.zip(nodes.why.as_ref())).map(|(strategy, why)| sentence(strategy, why))
-        }
+        (true, _) => nodes
+            .strategy
+            .zip(nodes.why.as_ref())
+            .map(|(strategy, why)| sentence(strategy, why)),
     };
     let third = format!(
         "static bindings: neighsteer owns {} of {}; {} since the start",

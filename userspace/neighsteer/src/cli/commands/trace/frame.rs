@@ -120,7 +120,8 @@ impl FrameArgs {
         let mut capture = Capture::new(input).context("cannot read the frame")?;
         let mut frames = Vec::new();
         while let Some(frame) = capture.next_frame().context("cannot read the frame")? {
-            let (index, length) = (frames.len() + 1, frame.bytes.len());
+            let index = frames.len() + 1;
+            let length = frame.bytes.len();
             ensure!(
                 length >= ETHERNET_HEADER,
                 "frame {index} has {length} bytes, fewer than the {ETHERNET_HEADER} of an Ethernet header"

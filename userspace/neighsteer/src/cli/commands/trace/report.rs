@@ -37,7 +37,8 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn print(&self, all: bool, output: &mut Output<'_>) -> io::Result<()> {
         let bytes = self.frame.len() / 2;
-        let (bridge, port) = (&self.bridge, &self.in_port);
+        let bridge = &self.bridge;
+        let port = &self.in_port;
         let mut line = |title: &str, text: &str| writeln!(output, "{title:<12}{text}");
         line("frame", &format!("{bytes} bytes into {bridge} by {port}"))?;
         if !self.unsaid.is_empty() {
@@ -63,7 +64,8 @@ impl Report {
         for disagreement in &self.disagreements {
             line("DISAGREE", &disagreement.to_string())?;
         }
-        let (lookups, is_over) = (translation.lookups, translation.over_limit);
+        let lookups = translation.lookups;
+        let is_over = translation.over_limit;
         let over = if is_over { ": over the limit" } else { "" };
         line("resubmits", &format!("{lookups} of {RESUBMIT_LIMIT}{over}"))?;
         for failure in &translation.failures {
@@ -87,7 +89,8 @@ impl Report {
             };
             let learns = if sight.learns { ", learns" } else { "" };
             let cut_off = if sight.cut_off { ", cut off" } else { "" };
-            let (port, lookups) = (&sight.port, sight.lookups);
+            let port = &sight.port;
+            let lookups = sight.lookups;
             writeln!(
                 output,
                 "  {router}: by {port}, {lookups} resubmits{learns}{cut_off}"
@@ -104,7 +107,8 @@ impl Report {
 
 /// Formats a matched flow in short: its priority, cookie and actions.
 fn brief(step: &Step) -> String {
-    let (cookie, actions) = (cookie(step.cookie), actions(step));
+    let cookie = cookie(step.cookie);
+    let actions = actions(step);
     match step.priority {
         Some(priority) => format!("priority {priority}, cookie {cookie}: {actions}"),
         None => format!("no flow matches: {actions}"),
@@ -133,7 +137,9 @@ fn print_visit(visit: &Visit, output: &mut Output<'_>) -> io::Result<()> {
         let priority = step
             .priority
             .map_or("-".to_owned(), |priority| priority.to_string());
-        let (table, cookie, actions) = (step.table, cookie(step.cookie), actions(step));
+        let table = step.table;
+        let cookie = cookie(step.cookie);
+        let actions = actions(step);
         writeln!(
             output,
             "{indent}  table {table}, priority {priority}, cookie {cookie}, {matched}: {actions}"

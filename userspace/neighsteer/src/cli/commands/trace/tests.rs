@@ -39,7 +39,9 @@ fn report(decision_of: &[u8]) -> Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
         mark: (),
-        unsaid: (Fields::of(decision_of).unsaid.iter())
+        unsaid: Fields::of(decision_of)
+            .unsaid
+            .iter()
             .map(ToString::to_string)
             .collect(),
         frame: hex(decision_of),

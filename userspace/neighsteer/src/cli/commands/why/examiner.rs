@@ -62,7 +62,9 @@ impl<'a> Examiner<'a> {
         neighbor: IpAddr,
         source: Option<IpAddr>,
     ) -> anyhow::Result<(OnWire, Vec<Check>)> {
-        let (group, gateway, router) = (self.group, self.gateway, self.router);
+        let group = self.group;
+        let gateway = self.gateway;
+        let router = self.router;
         // The reply to the probe corrects a stale row or forwarding entry, so these are read first.
         let entries_before = self.entries().await?;
         let before = self.bindings(neighbor).await?;
@@ -75,7 +77,8 @@ impl<'a> Examiner<'a> {
         let overriding = static_binding.filter(|row| row.overrides || before[0].is_none());
         let bound = overriding.map(|row| row.mac).or(before[0]).or(shared);
         let probed = self.wire(neighbor, bound).await?;
-        let (wire, reply) = (probed.wire.clone(), probed.reply.clone());
+        let wire = probed.wire.clone();
+        let reply = probed.reply.clone();
         let mac = wire
             .mac(gateway)
             .or(static_binding.map(|row| row.mac))
@@ -259,7 +262,8 @@ impl<'a> Examiner<'a> {
             _ => false,
         });
         if verdict(&checks) != Outcome::Wrong {
-            let (router, address) = (&self.router.name, self.args.address);
+            let router = &self.router.name;
+            let address = self.args.address;
             let why = self.source.bundle();
             let why = why.and_then(|bundle| bundle.manifest.traces_left_out.as_ref());
             let why = why.map(|why| format!(" ({why})")).unwrap_or_default();

@@ -54,7 +54,8 @@ impl<'a> Frames<'a> {
         let source = source.or(group.own_address(destination));
         let source = source.map(|ip| format!(",{from}={ip}")).unwrap_or_default();
         let vlan = group.gateway_vlan.map(|vlan| format!(",dl_vlan={vlan}"));
-        let (vlan, bridge_mac) = (vlan.unwrap_or_default(), group.bridge_mac);
+        let vlan = vlan.unwrap_or_default();
+        let bridge_mac = group.bridge_mac;
         let fields = Fields {
             text: format!(
                 "{vlan},dl_src={bridge_mac},dl_dst={mac},{protocol}{source},{to}={destination},nw_ttl=63,{kind}"

@@ -37,14 +37,19 @@ impl HostEntry {
 
     /// A note if the entry now has another of the MACs that have `replied`.
     pub(super) fn note(&self, replied: &[Mac]) -> Option<Check> {
-        let (old, new) = (self.former?, self.changed_to(replied)?);
+        let old = self.former?;
+        let new = self.changed_to(replied)?;
         let change = format!("changed the host's neighbour entry from {old} to {new}");
         changes_note(&[], Some(change))
     }
 
     fn changed_to(&self, replied: &[Mac]) -> Option<Mac> {
         let now = current(&self.bridge, self.neighbor)?;
-        (Some(now) != self.former && replied.contains(&now)).then_some(now)
+        if Some(now) != self.former && replied.contains(&now) {
+            Some(now)
+        } else {
+            None
+        }
     }
 }
 

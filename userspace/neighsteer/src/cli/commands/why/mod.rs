@@ -92,7 +92,8 @@ pub(crate) async fn run(args: &WhyArgs, output: &mut Output<'_>) -> anyhow::Resu
     let limit =
         "a bundle cannot tell whether a host answers, and has traces only for some addresses";
     let source = Source::open(&args.bundle, (&args.connection, &args.state), limit, output)?;
-    let (ended, probing) = (signals::ended()?, Mutex::new(()));
+    let ended = signals::ended()?;
+    let probing = Mutex::new(());
     let mut hangup = signal(SignalKind::hangup()).context("cannot catch SIGHUP")?;
     // A probe that is cut short could leave the routers with the MAC of a second host.
     let interrupted = async {
@@ -169,7 +170,8 @@ async fn examine(
         }
     };
     let sender = sender.towards(model.topology(), &northbound, address);
-    let (group, router) = (sender.group, sender.router);
+    let group = sender.group;
+    let router = sender.router;
     let gateway = &Gateway::of(group)
         .with_nat_addresses(model.rows())
         .with_host_addresses(source.host_addresses(&group.bridge)?);

@@ -141,7 +141,8 @@ impl<'a> Prober<'a> {
         session.await_late_replies()?;
         let is_unsolicited = session.is_unsolicited()?;
         for sent in 0..MORE_REQUESTS {
-            let (tally, repliers) = (&session.tally, session.tally.repliers());
+            let tally = &session.tally;
+            let repliers = session.tally.repliers();
             let is_moved = repliers.len() == 1 && sent >= MORE_IF_SAME;
             let is_known = bound.iter().chain(&usual).all(|mac| repliers.contains(mac));
             // An unanswered request of a router, the host or the agent hides a surplus reply.
@@ -159,7 +160,8 @@ impl<'a> Prober<'a> {
         }
         session.await_late_replies()?;
 
-        let (mut claims, tally) = (session.claims, session.tally);
+        let mut claims = session.claims;
+        let tally = session.tally;
         let learnt = claims.iter().map(|claim| claim.received);
         let learnt = learnt.filter(|received| self.gateway.learns_from(received).is_ok());
         let macs = learnt.map(|received| received.mac).collect();
@@ -212,7 +214,10 @@ impl<'a> Session<'a> {
         let group = prober.group;
         let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
         let own = index(&group.bridge);
-        let uplink: Vec<_> = (group.uplink_interfaces().filter_map(|name| index(name))).collect();
+        let uplink: Vec<_> = group
+            .uplink_interfaces()
+            .filter_map(|name| index(name))
+            .collect();
         let others = group.other_ports.iter().filter_map(|name| index(name));
         Ok(Self {
             prober,
@@ -259,7 +264,8 @@ impl<'a> Session<'a> {
         let Prober { group, gateway, .. } = self.prober;
         let neighbor = self.prober.message.to;
         while let Some((port, is_leaving, frame)) = self.listener.next_either_way(deadline)? {
-            let (is_uplink, is_own) = (self.uplink.contains(&port), Some(port) == self.own);
+            let is_uplink = self.uplink.contains(&port);
+            let is_own = Some(port) == self.own;
             if is_leaving {
                 let is_of_node = is_uplink && is_request(&frame, group, neighbor);
                 self.tally.requests += usize::from(is_of_node);
@@ -289,7 +295,7 @@ impl<'a> Session<'a> {
                 if !is_own || self.uplink.is_empty() {
                     self.correct(received.mac)?;
                 }
-                let repliers = Vec::from_iter(self.tally.repliers());
+                let repliers: Vec<_> = self.tally.repliers().into_iter().collect();
                 if repliers.len() > 1 {
                     self.prober.host.restore(&repliers);
                 }
@@ -306,8 +312,9 @@ impl<'a> Session<'a> {
     /// Routers keep the MAC of the last reply. So if a second host replies after the usual one, that one gets another
     /// request at once.
     fn correct(&mut self, replier: Mac) -> io::Result<()> {
-        let displaced =
-            (self.usual).filter(|usual| *usual != replier && self.tally.repliers().contains(usual));
+        let displaced = self
+            .usual
+            .filter(|usual| *usual != replier && self.tally.repliers().contains(usual));
         match displaced {
             Some(usual) if self.corrections > 0 && self.tally.surplus() > 0 => {
                 self.corrections -= 1;
@@ -332,7 +339,8 @@ impl<'a> Session<'a> {
             self.send_to_all(CONFIRMATION_MS)?;
             followed += u64::from(self.tally.frames > frames);
         }
-        let (frames, requests) = (self.tally.frames, self.tally.requests);
+        let frames = self.tally.frames;
+        let requests = self.tally.requests;
         self.listen(CONFIRMATIONS * CONFIRMATION_MS)?;
         let goes_on = self.tally.frames > frames && self.tally.requests == requests;
         Ok(self.tally.repliers().is_empty() && (goes_on || followed * 2 < CONFIRMATIONS))
@@ -348,6 +356,12 @@ fn is_request(frame: &[u8], group: &BridgeGroup, neighbor: IpAddr) -> bool {
 
 /// Whether none of the uplink's interfaces has a carrier; false if its interfaces are unknown.
 pub(super) fn is_uplink_down(group: &BridgeGroup, without_carrier: &BTreeSet<String>) -> bool {
-    let is_known = (group.uplink_path.as_ref()).is_none_or(|path| !path.interfaces.is_empty());
-    is_known && (group.uplink_interfaces()).all(|name| without_carrier.contains(&**name))
+    let is_known = group
+        .uplink_path
+        .as_ref()
+        .is_none_or(|path| !path.interfaces.is_empty());
+    is_known
+        && group
+            .uplink_interfaces()
+            .all(|name| without_carrier.contains(&**name))
 }

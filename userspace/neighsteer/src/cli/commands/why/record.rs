@@ -60,7 +60,7 @@ pub(crate) async fn frames(
     let next_hops: BTreeSet<IpAddr> = routes.flat_map(|route| route.next_hop.parse()).collect();
     let usual = REMOTE.into_iter().chain(next_hops);
     let usual = usual.chain(subjects.take(MAX_NEIGHBORS));
-    let mut others = Vec::from_iter(&node.listed);
+    let mut others: Vec<_> = node.listed.iter().collect();
     others.sort_by_key(|entry| Reverse(entry.claims.first().map(|claim| claim.last_ms)));
     // Without an agent, only the routers know neighbours.
     let learnt = bridges.iter().flat_map(|bridge| &bridge.neighbors);
@@ -76,10 +76,10 @@ pub(crate) async fn frames(
     for (addresses, max) in tiers {
         // Unless the bridge is steered, a request is flooded to all routers, and its trace is long.
         let mut requests = Vec::new();
-        for address in (addresses
+        for address in addresses
             .into_iter()
-            .filter(|address| done.insert(*address)))
-        .take(max)
+            .filter(|address| done.insert(*address))
+            .take(max)
         {
             for bridge in &bridges {
                 let name = &*bridge.group.bridge;
@@ -136,10 +136,10 @@ impl<'a> Bridge<'a> {
         let mut fdb = bundle.fdb(&group.bridge)?;
         fdb.retain(|entry| entry.vlan == gateway.vlan());
         let flows = bundle.flows(&group.bridge)?;
-        let ports: BTreeSet<_> = (group
+        let ports: BTreeSet<_> = group
             .routers()
-            .map(|router| Arc::clone(&router.external_port)))
-        .collect();
+            .map(|router| Arc::clone(&router.external_port))
+            .collect();
         let manifest = &bundle.manifest;
         let ports = &(&ports - &manifest.bindings_left_out) - &manifest.static_bindings_left_out;
         let statics = bundle.static_rows(&ports)?.into_iter();
@@ -163,10 +163,14 @@ impl<'a> Bridge<'a> {
     /// The frames to trace for an address, for all routers and their pods: first the replies and packets, then the
     /// requests.
     fn frames(&self, node: &Node, address: IpAddr) -> anyhow::Result<[Vec<Frame>; 2]> {
-        let (group, northbound) = (self.group, &node.northbound);
-        let (mut frames, mut requests) = (Vec::new(), Vec::new());
+        let group = self.group;
+        let northbound = &node.northbound;
+        let mut frames = Vec::new();
+        let mut requests = Vec::new();
         let mut seen = BTreeMap::new();
-        for router in (group.routers()).filter(|router| self.ports.contains(&router.external_port))
+        for router in group
+            .routers()
+            .filter(|router| self.ports.contains(&router.external_port))
         {
             let pods = northbound
                 .pods()

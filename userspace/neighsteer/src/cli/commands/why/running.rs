@@ -96,7 +96,8 @@ pub(super) fn last_mac(
     bound: Option<Mac>,
 ) -> Option<Mac> {
     let entry = find(listed, group, neighbor)?;
-    let (last, shared) = (entry.claims.first()?.mac, &entry.record.shared_by);
+    let last = entry.claims.first()?.mac;
+    let shared = &entry.record.shared_by;
     let bound = bound.filter(|mac| shared.contains(mac) && shared.contains(&last));
     Some(bound.unwrap_or(last))
 }

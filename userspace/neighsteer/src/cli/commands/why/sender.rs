@@ -81,7 +81,7 @@ pub(super) fn find<'a>(
     };
     let pod = primary(&ports);
     let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);
-    let of_namespace = primary(&Vec::from_iter(northbound.pods().filter(in_namespace)));
+    let of_namespace = primary(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
     let udn = |router: &GatewayRouter| {
         let network = network_name(router.network.as_deref());
         let (namespace, udn) = network.split_once('/')?;
@@ -128,7 +128,8 @@ mod tests {
     #[test]
     fn a_network_is_found_by_its_names_in_kubernetes_and_ovn_by_a_namespace_and_by_a_pod() {
         let node = Recorded::EGRESS_IP;
-        let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+        let topology = node.topology();
+        let northbound = node.northbound().unwrap();
         let find = |name| find(&topology, &northbound, name);
         for (name, expected) in [
             ("default", "default"),

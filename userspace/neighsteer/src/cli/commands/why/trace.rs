@@ -50,7 +50,9 @@ impl Trace {
     }
 
     pub(super) fn reaches(&self, router: &GatewayRouter) -> bool {
-        (self.1.iter()).any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
+        self.1
+            .iter()
+            .any(|delivery| delivery.port == router.patch_port && !delivery.cut_off)
     }
 
     /// Whether a flow that the frame matched in the traced bridge has an action that `is_wanted` accepts.
@@ -68,7 +70,8 @@ impl Trace {
     /// Whether the frame took a flow of ours and then missed in the lease table, so that no agent holds the lease.
     pub(super) fn lacks_lease(&self) -> bool {
         self.begins_with_our_flow()
-            && (self.steps())
+            && self
+                .steps()
                 .any(|step| step.table == RESOLVER_LEASE.table && step.priority.is_none())
     }
 
@@ -83,15 +86,23 @@ impl Trace {
     }
 
     pub(super) fn is_decided_by_manager(&self) -> bool {
-        (self.deciding_step()).is_some_and(|step| step.cookie == MANAGER_COOKIE)
+        self.deciding_step()
+            .is_some_and(|step| step.cookie == MANAGER_COOKIE)
     }
 
     /// The text of the deciding flow.
     pub(super) fn deciding_flow(&self) -> Option<String> {
         let step = self.deciding_step()?;
-        let (table, priority, cookie) = (step.table, step.priority?, step.cookie.0);
+        let table = step.table;
+        let priority = step.priority?;
+        let cookie = step.cookie.0;
         let matched = [format!("priority={priority}"), step.matched.clone()].join(",");
-        let mut actions = Vec::from_iter(step.actions.iter().take(MAX_ACTIONS).map(String::as_str));
+        let mut actions: Vec<_> = step
+            .actions
+            .iter()
+            .take(MAX_ACTIONS)
+            .map(String::as_str)
+            .collect();
         actions.extend((step.actions.len() > MAX_ACTIONS).then_some("…"));
         Some(format!(
             "cookie={cookie:#x}, table={table}, {} actions={}",
@@ -107,7 +118,9 @@ impl Trace {
             let actions = self.0.datapath_actions.iter();
             let mut words = actions.flat_map(|text| text.split(|c| !is_of_name(c)));
             // A patch port is no port of the datapath.
-            let behind = (group.physical_bridge()).filter(|_| **port == group.uplink.name);
+            let behind = group
+                .physical_bridge()
+                .filter(|_| **port == group.uplink.name);
             let is_visited =
                 |bridge: &Arc<str>| self.0.visits.iter().any(|visit| visit.bridge == **bridge);
             words.any(|word| *word == ***port)

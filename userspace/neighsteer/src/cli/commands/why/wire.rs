@@ -107,7 +107,8 @@ impl Examiner<'_> {
         neighbor: IpAddr,
         bound: Option<Mac>,
     ) -> anyhow::Result<Probed> {
-        let (group, bridge) = (self.group, &self.group.bridge);
+        let group = self.group;
+        let bridge = &self.group.bridge;
         let not_probed = async |reason: String, advice| {
             let mac = running::last_seen(self.source, group, neighbor, bound).await;
             let wire = OnWire::NotProbed {
@@ -193,7 +194,9 @@ impl Examiner<'_> {
         // Further requests for the usual MAC show load sharing, also if this router has no row.
         let usual = in_use.first().copied();
         let replies = prober.broadcast(bound.or(usual), usual)?;
-        let (mut claims, mut macs, mut kept) = (replies.claims, replies.macs, None);
+        let mut claims = replies.claims;
+        let mut macs = replies.macs;
+        let mut kept = None;
         for mac in in_use.into_iter().take(MAX_MACS) {
             let has_rival = macs.iter().any(|other| *other != mac);
             if !has_rival && !claims.is_empty() {
@@ -214,7 +217,10 @@ impl Examiner<'_> {
         };
         Ok(Probed {
             wire: OnWire::Probed(claims.iter().map(|claim| claim.received).collect()),
-            reply: (claims.iter().find(is_reply)).and_then(|claim| claim.frame.clone()),
+            reply: claims
+                .iter()
+                .find(is_reply)
+                .and_then(|claim| claim.frame.clone()),
             neighbor,
             before,
             is_unrestored: false,
@@ -298,7 +304,9 @@ impl Examiner<'_> {
         };
         let rows = live::binding_rows_for(connection, self.model, neighbor).await?;
         let table = BindingTable::of_rows(rows);
-        let macs = (self.group.routers())
+        let macs = self
+            .group
+            .routers()
             .filter_map(|router| Some((Arc::clone(&router.name), table.mac(router, neighbor)?)));
         Ok(RouterMacs(macs.collect()))
     }

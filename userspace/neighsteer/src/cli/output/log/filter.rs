@@ -148,7 +148,8 @@ pub(super) fn parse(text: &str, default: &str) -> anyhow::Result<(EnvFilter, Opt
 /// Splits `--log` into directives, and adds those for moved modules. Of two directives for one target, the later one
 /// counts.
 fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<String>)> {
-    let (mut given, mut unknown) = (Vec::new(), None);
+    let mut given = Vec::new();
+    let mut unknown = None;
     for directive in text
         .split(',')
         .map(str::trim)

@@ -36,7 +36,10 @@ fn missed(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
         &bridge.observed.flows,
         &bridge.observed.ports,
     )?;
-    Some((Vec::from_iter(found.ofports), Vec::from_iter(found.traffic)))
+    Some((
+        found.ofports.into_iter().collect::<Vec<_>>(),
+        found.traffic.into_iter().collect::<Vec<_>>(),
+    ))
 }
 
 #[test]

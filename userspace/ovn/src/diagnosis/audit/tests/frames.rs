@@ -30,7 +30,10 @@ fn verdict(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision, bool) {
 #[test]
 fn the_classifier_takes_each_message_for_what_it_is_and_finds_nothing_odd() {
     use Message::*;
-    let (v4, v6, node4, node6) = ("172.18.0.1", "fd00::1", "172.18.0.3", "fd00::3");
+    let v4 = "172.18.0.1";
+    let v6 = "fd00::1";
+    let node4 = "172.18.0.3";
+    let node6 = "fd00::3";
     for (message, ip, to, kind, decision) in [
         (ArpReply, v4, node4, Kind::ArpReply, Decision::SteerArp),
         (ArpRequest, v4, node4, Kind::ArpRequest, Decision::Flood),
@@ -81,7 +84,8 @@ fn the_classifier_takes_each_message_for_what_it_is_and_finds_nothing_odd() {
 
 #[test]
 fn an_address_of_the_other_family_is_refused() {
-    let (v4, v6) = ("172.18.0.1", "fd00::1");
+    let v4 = "172.18.0.1";
+    let v6 = "fd00::1";
     let of = |text: &str| text.parse::<IpAddr>().unwrap();
     let frame = |message, ip, to| neighbour(message, ip, to, None).to_frame();
     assert_eq!(

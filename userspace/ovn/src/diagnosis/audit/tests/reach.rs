@@ -280,7 +280,9 @@ fn flows_that_neighbour_and_multicast_traffic_cannot_take_are_no_fan_out() {
 
 /// `ct(table=N)` as the switch reports it: an action of Nicira's extension, in hex.
 fn conntrack(table: u8) -> String {
-    let (flags, zone_source, zone) = ("0001", "00000000", "0000");
+    let flags = "0001";
+    let zone_source = "00000000";
+    let zone = "0000";
     format!("action(65535,0x23200023{flags}{zone_source}{zone}{table:02x}0000000000)")
 }
 

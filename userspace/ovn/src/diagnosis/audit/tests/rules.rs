@@ -30,8 +30,10 @@ fn a_manager_that_ships_the_design_itself_is_no_finding() {
 #[test]
 fn a_flow_of_the_resolver_that_is_missing_changed_or_left_over_is_a_finding() {
     let flows = Bridge::steered().observed.flows;
-    for (at, _) in
-        (flows.iter().enumerate()).filter(|(_, installed)| is_for_resolver(&installed.flow))
+    for (at, _) in flows
+        .iter()
+        .enumerate()
+        .filter(|(_, installed)| is_for_resolver(&installed.flow))
     {
         let mut bridge = Bridge::steered();
         bridge.observed.flows[at].flow.actions.remove(0);

@@ -33,9 +33,9 @@ proptest! {
         prop_assert_eq!(translation.lookups, flows.len());
         let visits = translation.visits.into_iter().map(|visit| {
             let steps = visit.steps.into_iter().map(|step| (step.table, step.priority, step.cookie, step.actions));
-            (visit.depth, Vec::from_iter(steps))
+            (visit.depth, steps.into_iter().collect::<Vec<_>>())
         });
-        prop_assert_eq!(Vec::from_iter(visits), expected, "{}", text);
+        prop_assert_eq!(visits.into_iter().collect::<Vec<_>>(), expected, "{}", text);
     }
 
     #[test]

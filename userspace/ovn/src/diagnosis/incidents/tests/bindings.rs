@@ -20,7 +20,7 @@ fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router
 {
     let mut segment = Segment::new();
     let group = segment.group.clone();
-    let [source, blue, green] = *Vec::from_iter(group.routers()) else {
+    let [source, blue, green] = *group.routers().collect::<Vec<_>>() else {
         panic!("{group:?}");
     };
     let rows = [
@@ -61,7 +61,8 @@ fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router
 
 #[test]
 fn a_table_forgets_the_ports_whose_rows_have_gone() {
-    let (segment, mut table) = (Segment::new(), BindingTable::default());
+    let segment = Segment::new();
+    let mut table = BindingTable::default();
     for number in 0..1_000 {
         let port = format!("rtoe-{number}").into();
         table.upsert(BindingRow {

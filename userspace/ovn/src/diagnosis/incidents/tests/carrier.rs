@@ -38,7 +38,7 @@ impl Uplink {
     /// The findings of the next reading, which has each member's carrier and losses.
     fn read(&mut self, members: &[(bool, u32)]) -> Vec<String> {
         self.now = self.now.after(PERIOD);
-        let states = (members.iter()).map(|&(has_carrier, losses)| LinkState {
+        let states = members.iter().map(|&(has_carrier, losses)| LinkState {
             has_carrier,
             losses,
         });
@@ -48,7 +48,8 @@ impl Uplink {
             .cloned()
             .zip(states)
             .collect();
-        (self.carrier).read(links, self.receives.then_some(self.now), self.now);
+        self.carrier
+            .read(links, self.receives.then_some(self.now), self.now);
         let effects = [
             (Cause::NoAnswer, "172.18.0.9"),
             (Cause::SilentHost, "fd00:18::1"),
@@ -61,7 +62,8 @@ impl Uplink {
         });
         let effects = effects.into_iter().filter(|_| self.has_effects);
         let mut findings = effects.map(Finding::from).collect();
-        (self.carrier).explain(&self.group, &mut findings, self.sees_requests, self.now);
+        self.carrier
+            .explain(&self.group, &mut findings, self.sees_requests, self.now);
         let line = |finding: &Finding| format!("{}: {}", finding.cause(), finding.diagnosis.what);
         findings.iter().map(line).collect()
     }
@@ -142,7 +144,9 @@ fn bfd_that_is_down_is_an_effect_until_it_has_had_time_for_a_handshake() {
         uplink.receives = has_carrier;
         uplink.read(&[(has_carrier, 8)]);
         let mut findings = vec![bfd_down.clone()];
-        (uplink.carrier).explain(&uplink.group, &mut findings, true, uplink.now);
+        uplink
+            .carrier
+            .explain(&uplink.group, &mut findings, true, uplink.now);
         findings.contains(&bfd_down)
     });
     assert_eq!(shown, [false, false, false, false, false, false, true]);

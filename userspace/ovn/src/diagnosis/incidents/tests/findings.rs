@@ -365,7 +365,8 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
 #[test]
 fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requests() {
     let is_found = |meter: &str, packets, reads, new_neighbours| {
-        let (mut segment, mut history) = (Segment::new(), MeterHistory::default());
+        let mut segment = Segment::new();
+        let mut history = MeterHistory::default();
         let meter = meter.to_owned();
         let drops = [MeterDrops { meter, packets }];
         history.read(&[], &BTreeMap::new(), segment.now.at);

@@ -33,7 +33,8 @@ impl Segment {
 #[test]
 fn a_node_with_this_nodes_mac_is_named_and_hides_that_it_does_not_answer() {
     let mut segment = Segment::new();
-    let (mac, own) = (segment.group.bridge_mac, segment.group.node_addresses[0]);
+    let mac = segment.group.bridge_mac;
+    let own = segment.group.node_addresses[0];
     segment.add_node("this", mac, own);
     // Neither this machine under a former name, nor a node of another network is a clone.
     segment.add_node("zz-former", mac, own);
@@ -52,7 +53,8 @@ fn a_node_with_this_nodes_mac_is_named_and_hides_that_it_does_not_answer() {
 fn frames_with_this_nodes_mac_show_another_host_unless_they_have_left_this_node() {
     for address in ["172.18.0.4", "fe80::4"] {
         let mut segment = Segment::new();
-        let (mac, own) = (segment.group.bridge_mac, segment.group.node_addresses[0]);
+        let mac = segment.group.bridge_mac;
+        let own = segment.group.node_addresses[0];
         // A switch sends back the node's requests, and the announcements of a load balancer on it.
         segment.send(own, mac, Some("eth1"), [1, 0, 0]);
         segment.send(ip("172.18.0.61"), mac, Some("eth1"), [0, 0, 1]);
@@ -72,7 +74,8 @@ fn frames_with_this_nodes_mac_show_another_host_unless_they_have_left_this_node(
 #[test]
 fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
     let mut segment = Segment::new();
-    let (former, own) = (segment.group.bridge_mac, segment.group.node_addresses[0]);
+    let former = segment.group.bridge_mac;
+    let own = segment.group.node_addresses[0];
     // One is made of the MAC, and one by a secret (RFC 7217).
     segment.host_addresses = vec![own, ip("fe80::5000:ff:fe00:a"), ip("fe80::1234")];
     segment.group.other_mac = Some(A);
@@ -86,7 +89,12 @@ fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
     // ovnkube-node restarts.
     segment.send(own, former, None, [1, 0, 0]);
     (segment.group.bridge_mac, segment.group.other_mac) = (A, None);
-    for router in (segment.group.followers.iter_mut()).chain([&mut segment.group.source]) {
+    for router in segment
+        .group
+        .followers
+        .iter_mut()
+        .chain([&mut segment.group.source])
+    {
         router.external_mac = Some(A);
     }
     let changes = segment.pass(15);

@@ -21,11 +21,10 @@ fn a_masquerade_address_is_listed_as_this_nodes() {
     };
     #[expect(deprecated, reason = "it lists without the agent's other evidence")]
     let listed = crate::incidents::list(evidence, segment.now);
-    let roles = Vec::from_iter(
-        listed
-            .iter()
-            .map(|neighbour| (neighbour.address, neighbour.role)),
-    );
+    let roles: Vec<_> = listed
+        .iter()
+        .map(|neighbour| (neighbour.address, neighbour.role))
+        .collect();
     let own = Some(crate::diagnosis::incidents::Role::ThisNode);
     assert_eq!(roles, addresses.map(|address| (address, own)));
 }
@@ -38,5 +37,5 @@ fn duplicate_address_detection_adds_no_neighbour() {
     }
     segment.pass(1);
     let listed = segment.records.iter().map(|(listed, _)| listed.address);
-    assert_eq!(Vec::from_iter(listed), [ip("172.18.0.9")]);
+    assert_eq!(listed.into_iter().collect::<Vec<_>>(), [ip("172.18.0.9")]);
 }

@@ -130,7 +130,8 @@ impl Segment {
     /// So many requests, replies and announcements come in by a port, or leave.
     fn send(&mut self, address: IpAddr, mac: Mac, port: Option<&str>, frames: [u64; 3]) {
         let vlan = self.group.gateway_vlan.unwrap_or_default();
-        let (place, now) = (VlanAddress { vlan, address }, self.now.at);
+        let place = VlanAddress { vlan, address };
+        let now = self.now.at;
         let before = self
             .sent
             .iter()
@@ -210,7 +211,7 @@ impl Segment {
                 .flat_map(|counts| counts.frames)
                 .sum::<u64>();
             let new = total - std::mem::replace(&mut self.counted, total);
-            let requested = Vec::from_iter(self.requested.values().copied());
+            let requested: Vec<_> = self.requested.values().copied().collect();
             self.book.read_requests(Some(&requested));
             self.book.read(self.sent.iter().cloned(), new, self.now.at);
             self.book
@@ -229,7 +230,8 @@ impl Segment {
                 .with_routes(&self.next_hops)
                 .with_local_mode(self.is_local_gateway);
             let bindings = Bindings::from(&self.mirror).with_redirects(&self.redirects);
-            let (bindings, now) = (Some(bindings), self.now);
+            let bindings = Some(bindings);
+            let now = self.now;
             self.requests
                 .read(requested, &self.book, &gateway, bindings, now.at);
             let name = Arc::from("this");

@@ -18,9 +18,9 @@ impl Segment {
         }];
         self.pass(2);
         let issues = self.incidents.open().map(|incident| &incident.issue);
-        Vec::from_iter(
-            issues.map(|issue| format!("{}: {}; {}", issue.cause, issue.what, issue.advice)),
-        )
+        issues
+            .map(|issue| format!("{}: {}; {}", issue.cause, issue.what, issue.advice))
+            .collect()
     }
 
     /// Gives the host the interface eth2, with the MAC `B`.
@@ -60,7 +60,8 @@ fn a_second_card_is_named_in_place_of_a_silent_host_that_it_has_answered() {
 #[test]
 fn a_second_card_may_share_its_own_address_with_the_bridge_but_not_that_of_the_node() {
     let mut segment = Segment::with_second_card(&[]);
-    let (mac, own) = (segment.group.bridge_mac, segment.group.node_addresses[0]);
+    let mac = segment.group.bridge_mac;
+    let own = segment.group.node_addresses[0];
     for _ in 0..8 {
         segment.send(ip("172.18.0.4"), mac, None, [0, 1, 0]);
         segment.answer("172.18.0.4", B, 1);

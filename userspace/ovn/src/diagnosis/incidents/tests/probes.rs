@@ -19,7 +19,8 @@ impl Segment {
 
     /// So many requests leave by the uplink.
     fn probe(&mut self, sender: &str, times: u64) {
-        let (mac, now) = (self.group.bridge_mac, self.now.at);
+        let mac = self.group.bridge_mac;
+        let now = self.now.at;
         let before = self
             .sent
             .extract_if(.., |counts| counts.port.is_none())

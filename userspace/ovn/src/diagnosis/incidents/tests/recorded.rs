@@ -7,7 +7,8 @@ use crate::fixtures::Recorded;
 
 /// The frames of a little-endian pcap file, each with its time in ms.
 fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
-    let (mut rest, mut frames) = (&capture[24..], Vec::new());
+    let mut rest = &capture[24..];
+    let mut frames = Vec::new();
     while let Some((header, body)) = rest.split_at_checked(16) {
         let word = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().unwrap());
         let (frame, next) = body.split_at(word(8) as usize);
@@ -33,7 +34,8 @@ fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
     ] {
         let mut segment = Segment::of(node.topology().group("br-ex").unwrap().clone());
         let own = segment.group.bridge_mac;
-        let (mut read_at, mut requests) = (frames[0].0, 0);
+        let mut read_at = frames[0].0;
+        let mut requests = 0;
         for (at, frame) in &frames {
             while *at >= read_at + PERIOD {
                 assert_eq!(segment.pass(1), []);

@@ -44,7 +44,7 @@ impl Segment {
     }
 
     pub(super) fn only_incident(&self) -> &Diagnosis {
-        let open = Vec::from_iter(self.incidents.open());
+        let open: Vec<_> = self.incidents.open().collect();
         assert_eq!(open.len(), 1, "{open:?}");
         &open[0].issue
     }
@@ -84,7 +84,9 @@ fn a_move_within_one_tick_of_the_clock_counts_once() {
 fn routers_that_reply_in_turn_are_no_incident_whichever_of_them_a_row_has() {
     for (routers, burst) in [(2, 1), (2, 5), (4, 1), (8, 3)] {
         in_each_case(|mut segment, address| {
-            let macs = Vec::from_iter((0..routers).map(|last| Mac([0x52, 0, 0, 0, 6, last])));
+            let macs: Vec<_> = (0..routers)
+                .map(|last| Mac([0x52, 0, 0, 0, 6, last]))
+                .collect();
             let mut turns = macs.iter().cycle();
             segment.learn(address, macs[0], 3);
             segment.host.insert(ip(address), macs[0]);
@@ -96,7 +98,7 @@ fn routers_that_reply_in_turn_are_no_incident_whichever_of_them_a_row_has() {
             }
             assert_eq!(segment.pass(10), []);
             let record = segment.record(address);
-            assert_eq!(Vec::from_iter(record.shared_by.iter().copied()), macs);
+            assert_eq!(record.shared_by.iter().copied().collect::<Vec<_>>(), macs);
             assert_eq!(record.sent_to, [macs[0]].into());
             assert_eq!(record.announced_ms, None);
         });
@@ -108,10 +110,12 @@ fn a_reading_between_a_request_and_its_reply_makes_no_duplicate() {
     in_each_case(|mut segment, address| {
         let read = |segment: &mut Segment, requested: Vec<RequestCounts>| {
             segment.book.read_requests(Some(&requested));
-            (segment.book).read(segment.sent.iter().cloned(), 0, segment.now.at);
+            segment
+                .book
+                .read(segment.sent.iter().cloned(), 0, segment.now.at);
             segment.wait(1);
         };
-        let requested = |segment: &Segment| Vec::from_iter(segment.requested.values().copied());
+        let requested = |segment: &Segment| segment.requested.values().copied().collect::<Vec<_>>();
         segment.learn(address, A, 3);
         for _ in 0..5 {
             // The requests of a burst are read, and their replies are not.
@@ -142,7 +146,9 @@ fn without_the_requests_load_sharing_is_known_by_its_virtual_macs() {
             segment.host_sends(ADDRESSES[0], mac, [0, 1, 0]);
             segment.wait(PERIOD);
             segment.book.read_requests(None);
-            (segment.book).read(segment.sent.iter().cloned(), 1, segment.now.at);
+            segment
+                .book
+                .read(segment.sent.iter().cloned(), 1, segment.now.at);
         }
         let (_, neighbour) = segment.book.neighbours().next().unwrap();
         assert_eq!(neighbour.is_disputed(segment.now.at), is_disputed);

@@ -135,7 +135,11 @@ fn rows_that_are_deleted_between_readings_show_that_replies_arrive() {
             segment.mirror.remove(row, segment.now);
         }
         segment.pass(1);
-        Vec::from_iter(segment.open().iter().map(|incident| incident.0))
+        segment
+            .open()
+            .iter()
+            .map(|incident| incident.0)
+            .collect::<Vec<_>>()
     };
     for _ in 0..10 {
         assert_eq!(resolve(HOST), []);
@@ -205,9 +209,9 @@ fn advice_names_only_what_helps_in_the_agents_present_mode() {
         }
         let hint = |advice: &str| hints.into_iter().find(|hint| advice.contains(hint));
         let open = segment.incidents.open();
-        let open = Vec::from_iter(
-            open.map(|incident| (incident.issue.cause, hint(&incident.issue.advice))),
-        );
+        let open: Vec<_> = open
+            .map(|incident| (incident.issue.cause, hint(&incident.issue.advice)))
+            .collect();
         assert_eq!(
             open,
             [(Cause::OldMac, old_mac), (Cause::Scan, scan)],
@@ -240,8 +244,11 @@ fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_r
             segment.answer(HOST, A, 1);
             segment.pass(1);
         }
-        let causes = Vec::from_iter(segment.open().iter().map(|incident| incident.0));
-        let expected = Vec::from_iter(is_incident.then_some(Cause::AnswerLost));
+        let causes: Vec<_> = segment.open().iter().map(|incident| incident.0).collect();
+        let expected: Vec<_> = is_incident
+            .then_some(Cause::AnswerLost)
+            .into_iter()
+            .collect();
         assert_eq!(
             causes, expected,
             "{mode:?}, {rows} rows, {requests} requests"
@@ -251,7 +258,8 @@ fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_r
 
 #[test]
 fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
-    let (mut segment, gateway) = (Segment::new(), "172.18.0.1");
+    let mut segment = Segment::new();
+    let gateway = "172.18.0.1";
     let networks = ["172.18.0.0/16".parse().unwrap()];
     segment.group.on_link = Arc::new(OnLink::new(networks, [ip(gateway)]));
     segment.learn(gateway, A, 3);

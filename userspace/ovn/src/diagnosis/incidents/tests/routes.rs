@@ -11,7 +11,8 @@ impl Segment {
     }
 
     fn follow(&mut self, zone: &Zone) {
-        (self.next_hops).update(&zone.routing(), &self.group, [], self.now.at);
+        self.next_hops
+            .update(&zone.routing(), &self.group, [], self.now.at);
     }
 
     /// Requests for these addresses stay unanswered for 10 s. Returns the open incidents.
@@ -102,7 +103,7 @@ fn if_no_next_hop_of_a_route_answers_that_is_the_cause_and_not_bfd() {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
         let open = Segment::routed(&zone).lose(&family.hops);
         let causes = open.iter().map(|incident| incident.issue.cause);
-        assert_eq!(Vec::from_iter(causes), [Cause::NoAnswer; 2]);
+        assert_eq!(causes.into_iter().collect::<Vec<_>>(), [Cause::NoAnswer; 2]);
         assert!(open[0].issue.effect.starts_with("BFD has taken out"));
     }
 }
@@ -110,10 +111,10 @@ fn if_no_next_hop_of_a_route_answers_that_is_the_cause_and_not_bfd() {
 #[test]
 fn many_drained_nodes_are_no_scan() {
     let mut zone = Zone::new();
-    let nodes = Vec::from_iter((100..120).map(|node| format!("172.18.0.{node}")));
+    let nodes: Vec<_> = (100..120).map(|node| format!("172.18.0.{node}")).collect();
     for (subnet, node) in (100..).zip(&nodes) {
         zone.route(&format!("10.244.{subnet}.0/24"), node);
     }
-    let nodes = Vec::from_iter(nodes.iter().map(String::as_str));
+    let nodes: Vec<_> = nodes.iter().map(String::as_str).collect();
     assert_eq!(Segment::routed(&zone).lose(&nodes), []);
 }

@@ -65,7 +65,8 @@ impl Segment {
     }
 
     fn silent_by(&mut self, destinations: &Destinations) -> Vec<String> {
-        let (gateway, now) = (Gateway::of(&self.group), self.now.at.after(PERIOD));
+        let gateway = Gateway::of(&self.group);
+        let now = self.now.at.after(PERIOD);
         self.attempts = destinations.evidence(&gateway, Some(&self.requests), now);
         self.pass(1);
         let open = self.open().into_iter();
@@ -169,7 +170,13 @@ fn requests_of_why_to_a_former_mac_count_only_if_no_request_of_its_probe_has_a_r
                 segment.request(ip(neighbor), 2);
                 segment.requests.note_probe(ip(neighbor), began);
                 let silent = segment.attempt(address, filtered);
-                assert_eq!(silent, Vec::from_iter((!has_reply).then_some(neighbor)));
+                assert_eq!(
+                    silent,
+                    (!has_reply)
+                        .then_some(neighbor)
+                        .into_iter()
+                        .collect::<Vec<_>>()
+                );
             }
         }
     }
@@ -241,7 +248,11 @@ fn single_attempts_for_many_remote_addresses_add_up_against_their_next_hop() {
             });
             segment.pass(1);
             segment.silent(read.collect());
-            Vec::from_iter(segment.open().into_iter().map(|(.., what)| what.to_owned()))
+            segment
+                .open()
+                .into_iter()
+                .map(|(.., what)| what.to_owned())
+                .collect::<Vec<_>>()
         };
         let [what] = &*attempt(as_before) else {
             panic!("{gateway}")
@@ -282,10 +293,17 @@ fn a_mac_that_still_answers_packets_is_not_old_after_a_stray_request() {
                     .destinations
                     .evidence(&gateway, None, segment.now.at);
                 segment.pass(3);
-                let causes = Vec::from_iter(segment.open().into_iter().map(|(cause, ..)| cause));
+                let causes: Vec<_> = segment
+                    .open()
+                    .into_iter()
+                    .map(|(cause, ..)| cause)
+                    .collect();
                 assert_eq!(
                     causes,
-                    Vec::from_iter(is_old.then_some(Cause::OldMac)),
+                    is_old
+                        .then_some(Cause::OldMac)
+                        .into_iter()
+                        .collect::<Vec<_>>(),
                     "{address}"
                 );
             }
@@ -355,7 +373,8 @@ fn a_gateway_that_drops_pings_after_a_failover_and_forwards_is_no_incident() {
     for [_, gateway, remote] in FAMILIES {
         for (mac, expected) in [(A, &NONE[..]), (B, &[gateway])] {
             let mut segment = Segment::with_resolved(gateway);
-            let (first, last) = (segment.now.at, segment.now.at.after(2 * PERIOD));
+            let first = segment.now.at;
+            let last = segment.now.at.after(2 * PERIOD);
             segment.pass(1);
             let read = vec![
                 unanswered(gateway, first, last),
@@ -383,8 +402,8 @@ fn the_record_keeps_replies_apart_from_answers_and_their_macs() {
                 (None, [].into())
             );
 
-            let (answered_ms, mut read) =
-                (segment.now.wall_ms, answered(address, A, segment.now.at));
+            let answered_ms = segment.now.wall_ms;
+            let mut read = answered(address, A, segment.now.at);
             read.answered_by = Some(B);
             segment.destinations.read(vec![read]);
             segment.pass(1);
@@ -401,7 +420,8 @@ fn the_record_keeps_replies_apart_from_answers_and_their_macs() {
 #[test]
 fn attempts_while_the_uplink_was_down_do_not_count() {
     let [[host, ..], _] = FAMILIES;
-    let (mut segment, mut destinations) = (Segment::with_resolved(host), Destinations::default());
+    let mut segment = Segment::with_resolved(host);
+    let mut destinations = Destinations::default();
     let first = segment.now.at;
     segment.pass(5);
     destinations.read(vec![unanswered(host, first, segment.now.at)]);

@@ -48,7 +48,8 @@ fn a_duplicate_ends_if_at_most_one_host_replies_to_a_broadcast() {
             segment.resolve(address, &[A, B]);
             segment.learn(address, B, 3);
             segment.pass(30);
-            let (place, began) = (*segment.book.neighbours().next().unwrap().0, segment.now.at);
+            let place = *segment.book.neighbours().next().unwrap().0;
+            let began = segment.now.at;
             segment.resolve(address, repliers);
             segment.book.note_broadcast(place, began, segment.now.at);
             segment.pass(20);

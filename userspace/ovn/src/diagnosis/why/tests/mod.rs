@@ -17,7 +17,8 @@ const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
     let topology = Recorded::EGRESS_IP.topology();
     let group = &topology.groups[0];
-    let (neighbor, uplink) = ("172.18.0.9".parse().unwrap(), &group.uplink.name);
+    let neighbor = "172.18.0.9".parse().unwrap();
+    let uplink = &group.uplink.name;
     let mut evidence = Evidence {
         group,
         gateway: &Gateway::of(group),
@@ -130,7 +131,8 @@ fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
 #[test]
 fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
     for node in [Recorded::EGRESS_IP, Recorded::VLAN, Recorded::LOCAL_GATEWAY] {
-        let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+        let topology = node.topology();
+        let northbound = node.northbound().unwrap();
         let group = &topology.groups[0];
         let gateway = Gateway::of(group);
         let route = |address: &str| {
@@ -277,7 +279,8 @@ fn advice_does_not_rely_on_an_agent_that_leaves_the_bridge_to_another_program() 
 #[test]
 fn in_local_gateway_mode_the_advice_looks_up_the_route_in_the_networks_table() {
     let node = Recorded::LOCAL_GATEWAY;
-    let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+    let topology = node.topology();
+    let northbound = node.northbound().unwrap();
     let group = &topology.groups[0];
     for (router, port) in [
         (&group.source, "iif ovn-k8s-mp0`"),

@@ -14,9 +14,12 @@ fn fails(incident: Value, address: &str) -> [bool; 3] {
 
 fn checks(incident: Value, address: &str) -> [Vec<Check>; 3] {
     let node = Recorded::EGRESS_IP;
-    let (topology, northbound) = (node.topology(), node.northbound().unwrap());
-    let (group, address) = (&topology.groups[0], address.parse().unwrap());
-    let (gateway, router) = (&Gateway::of(group), &group.source);
+    let topology = node.topology();
+    let northbound = node.northbound().unwrap();
+    let group = &topology.groups[0];
+    let address = address.parse().unwrap();
+    let gateway = &Gateway::of(group);
+    let router = &group.source;
     let route = &check_route(&northbound, (group, gateway), router, &[], address);
     let open = [serde_json::from_value(incident).unwrap()];
     [(false, false), (true, false), (true, true)].map(|(has_replied, has_binding)| {
@@ -51,9 +54,12 @@ fn why_does_not_pass_on_the_advice_to_run_why() {
 
 #[test]
 fn an_incident_fails_only_the_paths_that_it_affects() {
-    let (never, always) = ([false; 3], [true; 3]);
-    let (unprobed, unresolved) = ([true, false, false], [true, true, false]);
-    let (past, listed) = (json!({"is_past": true}), json!({"addresses": [IPV4]}));
+    let never = [false; 3];
+    let always = [true; 3];
+    let unprobed = [true, false, false];
+    let unresolved = [true, true, false];
+    let past = json!({"is_past": true});
+    let listed = json!({"addresses": [IPV4]});
     for (cause, subject, figures, expected) in [
         ("rate-limit", "arp-rate-limiter", &Value::Null, unresolved),
         ("no-answer", IPV4, &Value::Null, unprobed),

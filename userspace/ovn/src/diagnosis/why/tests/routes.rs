@@ -5,8 +5,10 @@ use crate::model::routes::tests::{FAMILIES, Family, Zone, ip};
 
 fn route_of_pod(zone: &Zone, family: Family) -> Route {
     let group = &zone.group;
-    let (northbound, gateway) = (zone.northbound(), Gateway::of(group));
-    let (pod, remote) = ([ip(family.pod)], ip(family.remote));
+    let northbound = zone.northbound();
+    let gateway = Gateway::of(group);
+    let pod = [ip(family.pod)];
+    let remote = ip(family.remote);
     check_route(&northbound, (group, &gateway), &group.source, &pod, remote)
 }
 
@@ -46,7 +48,7 @@ fn only_next_hops_whose_bfd_session_is_not_down_are_checked_and_none_left_is_wro
                 assert!(route.check.found.contains(&found), "{route:?}");
                 assert_eq!(
                     route.neighbors,
-                    Vec::from_iter(neighbors.iter().copied().map(ip))
+                    neighbors.iter().copied().map(ip).collect::<Vec<_>>()
                 );
             }
         }
@@ -69,7 +71,8 @@ fn routes_that_bfd_has_taken_out_do_not_matter_if_a_policy_reroutes_the_packet()
 #[test]
 fn a_route_or_policy_whose_next_hop_is_in_no_network_of_the_router_is_ignored_and_named() {
     for (family, hop) in FAMILIES.into_iter().zip(["203.0.113.1", "2001:db8:f::1"]) {
-        let (mut by_route, mut by_policy) = (Zone::new(), Zone::new());
+        let mut by_route = Zone::new();
+        let mut by_policy = Zone::new();
         by_route.route_without_port(family.remote, hop);
         by_policy.reroute(&[hop], &[]);
         for zone in [by_route, by_policy] {
@@ -89,10 +92,12 @@ fn a_dead_next_hop_that_keeps_its_route_is_explained_by_its_bfd_row_or_the_lack_
             let hops = route_of_pod(&zone, family).neighbors;
             let note =
                 explain_dead_next_hop(&zone.northbound(), &zone.group.source, &hops, hops[0]);
-            let (found, others) = (note.unwrap().found, format!("the others to {}", hops[1]));
+            let found = note.unwrap().found;
+            let others = format!("the others to {}", hops[1]);
             assert!(found.contains(cause) && found.contains(&others), "{found}");
         }
-        let (zone, only) = (Zone::new(), ip(family.default_gateway));
+        let zone = Zone::new();
+        let only = ip(family.default_gateway);
         let note = explain_dead_next_hop(&zone.northbound(), &zone.group.source, &[only], only);
         assert_eq!(note, None);
     }
@@ -101,7 +106,8 @@ fn a_dead_next_hop_that_keeps_its_route_is_explained_by_its_bfd_row_or_the_lack_
 #[test]
 fn the_external_address_of_a_service_of_another_network_is_named_as_that_networks() {
     let node = Recorded::EGRESS_IP;
-    let (topology, northbound) = (node.topology(), node.northbound().unwrap());
+    let topology = node.topology();
+    let northbound = node.northbound().unwrap();
     let group = &topology.groups[0];
     let blue = group.routers().find(|router| router.name.contains("blue"));
     for (router, addresses, end) in [

@@ -29,7 +29,8 @@ impl Mirror {
     }
 
     pub(super) fn mode_status(&self) -> Option<ModeStatus> {
-        let (recipients, followers) = (self.group.members.recipients, self.group.followers.len());
+        let recipients = self.group.members.recipients;
+        let followers = self.group.followers.len();
         let mode = self.mode.as_ref()?;
         Some(mode.status(recipients, followers, self.admission.len()))
     }

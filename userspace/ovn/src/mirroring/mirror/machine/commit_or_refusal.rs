@@ -60,7 +60,8 @@ impl Mirror {
     /// Schedules a retry of a refused transaction's rows, with a backoff for those at fault. If the cause is a row that
     /// the mirror does not know yet, the OVSDB monitor will deliver it.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Now) {
-        let (retry, errors) = (self.settings.retry, &mut self.counters.errors);
+        let retry = self.settings.retry;
+        let errors = &mut self.counters.errors;
         let Some(refused) = self.writer.failed(id, failure, retry, errors, now.at) else {
             return;
         };

@@ -26,7 +26,9 @@ impl Mirror {
             return;
         }
         let before = self.binding(ip);
-        let old = (self.macs.follower_mac(ip))
+        let old = self
+            .macs
+            .follower_mac(ip)
             .or(before.as_ref().map(|binding| binding.mac))
             .or_else(|| {
                 self.table
@@ -131,7 +133,7 @@ impl Mirror {
         // has a packet-in then, and a gratuitous ARP request has none.
         let claimed = self.macs.claimed().filter(|(ip, _)| ip.is_ipv4());
         let claimed = claimed.map(|(ip, at)| (ip, now.wall_ms_of(at)));
-        for (ip, stamped) in Vec::from_iter(self.unknown_to_source().chain(claimed)) {
+        for (ip, stamped) in self.unknown_to_source().chain(claimed).collect::<Vec<_>>() {
             // A newer row or claim may come from a frame on a port that no program counts.
             if let Some((mac, at)) = counted(ip).max_by_key(|(_, at)| *at)
                 && now.wall_ms_of(at) > stamped

@@ -59,7 +59,9 @@ impl MirrorSet {
     pub fn set_groups(&mut self, groups: &Groups, now: Now) {
         self.bridges.clear();
         self.announce_groups(groups);
-        let mut moving = (self.unassigned).take_rows(|port| self.bridges.contains_key(port));
+        let mut moving = self
+            .unassigned
+            .take_rows(|port| self.bridges.contains_key(port));
         for (bridge, mirror) in &mut self.mirrors {
             let is_leaving = |port: &str| self.bridges.get(port) != Some(bridge);
             moving.extend(mirror.table.take_rows(is_leaving));

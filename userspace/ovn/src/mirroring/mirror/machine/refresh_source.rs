@@ -22,7 +22,8 @@ impl Mirror {
     ///
     /// Rows that the mirror has written do not count, or the two would keep each other alive.
     pub(super) fn used(&mut self, row: &BindingRow, view: &View) {
-        let (source_binding, now) = (&view.source_binding, view.now);
+        let source_binding = &view.source_binding;
+        let now = view.now;
         let newer =
             plausible_timestamp(row.timestamp, now).saturating_sub(source_binding.timestamp);
         let newer = u64::try_from(newer).unwrap_or(0);
@@ -55,7 +56,11 @@ impl Mirror {
             let operation = RowOperation::new(&source.port, ip, write, Reason::Refresh);
             let is_held = self.writer.is_busy(key, now.at)
                 || self.writer.refused.until(&key, now.at).is_some();
-            (timestamp > source_binding.timestamp && !is_held).then_some((key, operation))
+            if timestamp > source_binding.timestamp && !is_held {
+                Some((key, operation))
+            } else {
+                None
+            }
         });
         rows.collect()
     }

@@ -86,7 +86,11 @@ impl Mirror {
     /// The first follower, at `from.slot` or later, that needs a copy for `from.ip`.
     pub(super) fn next_user(&self, from: Key) -> Option<Slot> {
         let next = self.used_pairs.as_ref()?.range(from..).next()?;
-        (next.ip == from.ip).then_some(next.slot)
+        if next.ip == from.ip {
+            Some(next.slot)
+        } else {
+            None
+        }
     }
 
     /// Whether a follower without a row uses the source's binding.
@@ -103,7 +107,7 @@ impl Mirror {
         let mac = self.table.source_binding(ip)?.mac;
         let mac = self.macs.kept.get(&ip).copied().unwrap_or(mac);
         let is_shared = self.has_shared_lookup() && self.group.members.refuse(ip, mac).is_none();
-        is_shared.then_some(mac)
+        if is_shared { Some(mac) } else { None }
     }
 
     /// The MACs that the lookup must give followers, because the source may have a rejected one.

@@ -112,7 +112,7 @@ impl Moves {
     /// The end of the back-off for a neighbour whose MAC keeps changing; `None` if it is not in one.
     pub(in crate::mirroring::mirror) fn until(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
         let until = self.movers.get(&ip)?.until;
-        (now < until).then_some(until)
+        if now < until { Some(until) } else { None }
     }
 
     /// Until when followers must not get this MAC for a neighbour; `None` if they may get it now.
@@ -125,7 +125,11 @@ impl Moves {
         let mover = self.movers.get(&ip)?;
         let until = mover.until.min(mover.last.after(SETTLED_MS));
         let is_too_fast = mover.rate_used_until.since(mover.last) > BURST * SETTLED_MS;
-        (is_too_fast && now < until && mac != mover.meanwhile).then_some(until)
+        if is_too_fast && now < until && mac != mover.meanwhile {
+            Some(until)
+        } else {
+            None
+        }
     }
 
     /// The neighbours that have had more than `FREE_MOVES` MAC changes in a minute, and that `purge` would still keep.

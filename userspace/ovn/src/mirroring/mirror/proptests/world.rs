@@ -96,7 +96,11 @@ fn datapath(router: usize) -> Uuid {
 }
 
 fn mac(number: u8) -> Option<Mac> {
-    (number != 0).then_some(Mac([2, 0, 0, 0, 0, number]))
+    if number != 0 {
+        Some(Mac([2, 0, 0, 0, 0, number]))
+    } else {
+        None
+    }
 }
 
 fn with_next_hops(texts: &[&str]) -> Arc<OnLink> {
@@ -355,7 +359,9 @@ impl World {
         }
         self.server.outbox.clear();
         self.mirror.disconnected();
-        let gone: Vec<Uuid> = (self.cache.keys())
+        let gone: Vec<Uuid> = self
+            .cache
+            .keys()
             .filter(|uuid| !self.server.rows.contains_key(uuid))
             .copied()
             .collect();
@@ -424,7 +430,11 @@ impl World {
     /// OVN removes rows that have reached their age.
     pub(super) fn sweep(&mut self) {
         let old = |row: &&BindingRow| row.timestamp + AGE_MS <= self.now.wall_ms;
-        let rows: Vec<Uuid> = (self.server.rows.values().filter(old))
+        let rows: Vec<Uuid> = self
+            .server
+            .rows
+            .values()
+            .filter(old)
             .map(|row| row.uuid)
             .collect();
         for uuid in rows {

@@ -336,7 +336,8 @@ fn differing(
         return None;
     }
     for (former, new) in former.values().zip(new.values()) {
-        let (former, new) = (&former.bindings, &new.bindings);
+        let former = &former.bindings;
+        let new = &new.bindings;
         let other = |(ip, wanted): &(&IpAddr, _)| former.get(ip) != Some(*wanted);
         changed.extend(new.iter().filter(other).map(|(ip, _)| *ip));
         changed.extend(former.keys().filter(|ip| !new.contains_key(ip)).copied());

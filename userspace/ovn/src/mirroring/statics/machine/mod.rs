@@ -167,7 +167,11 @@ impl StaticBindings {
                 .mac
                 .filter(|other| *other != mac && row.owner == Owner::Ours)?;
             let role = self.ports.by_id.get(port)?.role.as_ref()?;
-            (role.bridge.as_deref() == Some(bridge)).then_some(other)
+            if role.bridge.as_deref() == Some(bridge) {
+                Some(other)
+            } else {
+                None
+            }
         })
     }
 

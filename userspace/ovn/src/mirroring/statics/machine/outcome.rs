@@ -61,7 +61,8 @@ impl StaticBindings {
         if failure.kind == FailureKind::GuardFailed {
             self.bar(id, &failure.at_fault, now);
         }
-        let (retry, errors) = (self.settings.retry, &mut self.counters.errors);
+        let retry = self.settings.retry;
+        let errors = &mut self.counters.errors;
         let Some(refused) = self.writer.failed(id, failure, retry, errors, now) else {
             return;
         };

@@ -468,7 +468,8 @@ fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
         rows.network(&blue);
         rows
     };
-    let (there, restarting) = (with(2), with(-1));
+    let there = with(2);
+    let restarting = with(-1);
     assert!(restarting.topology().groups.is_empty());
     assert_eq!(
         text(&plan_on(&there, &inventory).bridges["breth0"]),

@@ -215,7 +215,9 @@ fn a_row_that_is_taken_over_while_its_deletion_is_under_way_stays_known() {
     let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
     bench.set_mode(Mode::Withdraw);
     let batch = bench.take().unwrap();
-    let row = (bench.server).put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
+    let row = bench
+        .server
+        .put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
     bench.server.transact(&batch);
     bench.set_mode(Mode::Write);
     bench.run(60_000);
@@ -226,7 +228,9 @@ fn a_row_that_is_taken_over_while_its_deletion_is_under_way_stays_known() {
 #[test]
 fn a_row_of_an_earlier_release_is_replaced_in_one_transaction() {
     let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
-    (bench.server).put_as(Owner::Earlier, BLUE, FOUR, Some(MAC_A), true);
+    bench
+        .server
+        .put_as(Owner::Earlier, BLUE, FOUR, Some(MAC_A), true);
     bench.run(2_000);
     let rows = bench.server.rows.values();
     let ours = rows.filter(|(row, _)| row.owner == Owner::Ours);

@@ -134,7 +134,9 @@ impl Northbound {
         network: &Network,
     ) -> Option<(&Network, &Arc<str>)> {
         let services = self.services.get(&address)?;
-        (services.get_key_value(network)).or_else(|| services.first_key_value())
+        services
+            .get_key_value(network)
+            .or_else(|| services.first_key_value())
     }
 }
 

@@ -28,7 +28,8 @@ impl Packet<'_> {
     }
 
     fn expression(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
-        let (text, depth) = (text.trim(), depth.checked_sub(1)?);
+        let text = text.trim();
+        let depth = depth.checked_sub(1)?;
         for (operator, decisive) in [("||", true), ("&&", false)] {
             let operands = operands(text, operator);
             if operands.len() > 1 {
@@ -39,7 +40,11 @@ impl Packet<'_> {
                 return if values.contains(&Some(decisive)) {
                     Some(decisive)
                 } else {
-                    (!values.contains(&None)).then_some(!decisive)
+                    if !values.contains(&None) {
+                        Some(!decisive)
+                    } else {
+                        None
+                    }
                 };
             }
         }
@@ -98,7 +103,8 @@ fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
 
 /// Splits an expression at each `operator` that is outside of parentheses.
 fn operands(text: &str, operator: &str) -> Vec<String> {
-    let (mut operands, mut open): (Vec<String>, _) = (Vec::new(), 0_usize);
+    let mut operands: Vec<String> = Vec::new();
+    let mut open = 0_usize;
     for part in text.split(operator) {
         match operands.last_mut().filter(|_| open > 0) {
             Some(last) => last.extend([operator, part]),

@@ -93,7 +93,8 @@ impl Northbound {
                 (None, "allow", ..) => doubt = doubt.or(Some(policy)),
                 (Some(true), _, Some(doubt), _) => return Err(undecided(doubt)),
                 (Some(true), "drop", ..) => {
-                    let (router, rule) = (Arc::clone(&router.name), policy.to_string());
+                    let router = Arc::clone(&router.name);
+                    let rule = policy.to_string();
                     return Err(Path::Dropped { router, rule });
                 }
                 (Some(true), _, _, Some(rerouted)) => {
@@ -142,7 +143,8 @@ impl Northbound {
                 )
             })
         });
-        let (mut best, mut left_out) = (Vec::from_iter(connected), Vec::new());
+        let mut best: Vec<_> = connected.into_iter().collect();
+        let mut left_out = Vec::new();
         for route in self
             .routes
             .routes_of(router)
@@ -178,7 +180,8 @@ impl Northbound {
             }
             Some((_, subnet, _, port)) => Ok(Forwarding {
                 subnet: *subnet,
-                next_hops: (best.iter())
+                next_hops: best
+                    .iter()
                     .filter_map(|(_, _, route, _)| route.as_ref()?.next_hop)
                     .collect(),
                 port: *port,

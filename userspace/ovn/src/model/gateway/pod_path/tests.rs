@@ -6,7 +6,7 @@ fn path(node: Recorded, network: &str, pod: Option<&str>, destination: &str) -> 
     let topology = node.topology();
     let mut routers = topology.groups[0].routers();
     let router = routers.find(|router| is_network_named(router.network.as_deref(), network));
-    let pod = Vec::from_iter(pod.map(|text| text.parse().unwrap()));
+    let pod: Vec<_> = pod.map(|text| text.parse().unwrap()).into_iter().collect();
     let northbound = node.northbound().unwrap();
     match northbound.path(router.unwrap(), &pod, destination.parse().unwrap()) {
         Path::External { next_hops, source } => format!("{next_hops:?} from {}", source.unwrap()),
@@ -73,7 +73,9 @@ fn a_pod_with_an_egress_ip_leaves_with_it() {
     };
     // The recording has no address sets, and an `allow` above the EgressIP's policy names some.
     assert!(matches!(path(&node), Path::Undecided { .. }));
-    (node.routes.policies).retain(|_, policy| !policy.matches.contains('$'));
+    node.routes
+        .policies
+        .retain(|_, policy| !policy.matches.contains('$'));
     let expected = Path::External {
         next_hops: vec!["172.18.0.1".parse().unwrap()],
         source: "172.18.0.62".parse().ok(),

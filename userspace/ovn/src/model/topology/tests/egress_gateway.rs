@@ -33,11 +33,10 @@ fn the_egress_gateway_bridge_is_a_group_of_the_routers_second_ports() {
     assert_eq!(topology.skipped, []);
     let group = topology.group("breth1").unwrap();
     assert!(group.is_egress_gateway && !group.is_default_bridge());
-    let ports = Vec::from_iter(
-        group
-            .routers()
-            .map(|router| (&*router.external_port, router.ofport.get())),
-    );
+    let ports: Vec<_> = group
+        .routers()
+        .map(|router| (&*router.external_port, router.ofport.get()))
+        .collect();
     assert_eq!(
         ports,
         [("exgw-rtoe-GR_node-1", 7), ("exgw-rtoe-GR_blue_node-1", 8)]

@@ -31,7 +31,7 @@ fn every_router_is_found_beside_egress_ips_in_local_mode_and_on_a_vlan() {
             group.node_addresses,
             ["172.18.0.3", "fd00:172:18::3"].map(ip)
         );
-        let secondary = Vec::from_iter(group.secondary.iter().map(|port| &*port.name));
+        let secondary: Vec<_> = group.secondary.iter().map(|port| &*port.name).collect();
         assert_eq!(
             secondary,
             ["patch-cluster_udn_phys_ovn_localnet_port-to-br-int"]

@@ -37,7 +37,7 @@ fn a_patch_port_is_steered_and_the_interfaces_behind_it_are_counted() {
     let mut node = Node::behind_patch_port(&MEMBERS, &[]);
     node.port("br-phy", "vnet0", "", number(30), &[]);
     let bonded = group(&node);
-    let ingress = Vec::from_iter(bonded.ingress_ports().map(|port| &*port.name));
+    let ingress: Vec<_> = bonded.ingress_ports().map(|port| &*port.name).collect();
     assert_eq!(ingress, ["patch-ex-to-phy"]);
     assert_eq!(counted(&bonded), MEMBERS, "the only bond");
 }
@@ -57,7 +57,8 @@ fn a_member_without_a_carrier_keeps_its_program_and_a_missing_one_gets_none() {
 
 #[test]
 fn the_wire_has_the_tags_that_the_bridge_behind_the_patch_port_gives() {
-    let (tag, mode) = (|id| ("tag", number(id)), |name| ("vlan_mode", text(name)));
+    let tag = |id| ("tag", number(id));
+    let mode = |name| ("vlan_mode", text(name));
     let check = |peer: &[(&str, Datum)], bond: &[(&str, Datum)], wire, from_wire| {
         let mut node = Node::behind_patch_port(&MEMBERS, peer);
         node.set(Table::Port, "bond0", bond);
@@ -103,8 +104,12 @@ fn each_member_of_a_bond_on_the_bridge_is_steered_and_the_active_one_is_the_upli
     node.bare_bridge("breth0", &[]);
     node.bond("breth0", &MEMBERS);
     node.network(&Network::default_network());
-    let ingress =
-        |node: &Node| Vec::from_iter(group(node).ingress_ports().map(|port| port.ofport.get()));
+    let ingress = |node: &Node| {
+        group(node)
+            .ingress_ports()
+            .map(|port| port.ofport.get())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(ingress(&node), [20, 21]);
     let active = [("bond_active_slave", text("02:00:00:00:00:21"))];
     node.set(Table::Port, "bond0", &active);
@@ -156,7 +161,8 @@ fn the_bridges_of_dpf_need_no_bridge_uplink_and_get_no_program() {
     ];
     for ([one, other], id) in patches.into_iter().zip(30..) {
         for (here, there) in [(one, other), (other, one)] {
-            let (port, peer) = (format!("p{id}{here}"), format!("p{id}{there}"));
+            let port = format!("p{id}{here}");
+            let peer = format!("p{id}{there}");
             node.port(here, &port, "patch", number(id), &[]);
             node.set(
                 Table::Interface,

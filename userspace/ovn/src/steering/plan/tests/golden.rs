@@ -51,7 +51,8 @@ pub(super) fn render(text: &mut String, title: &str, plan: &BridgePlan) {
     for flow in flows {
         writeln!(text, "{flow}").unwrap();
     }
-    let (no_flood, flood) = (numbers(no_flood), numbers(flood));
+    let no_flood = numbers(no_flood);
+    let flood = numbers(flood);
     writeln!(text, "no-flood {no_flood:?}, flood {flood:?}").unwrap();
     if let Some(StaticFdb {
         port, vlan, mac, ..
@@ -66,7 +67,8 @@ pub(super) fn render(text: &mut String, title: &str, plan: &BridgePlan) {
 /// secondary localnet ports.
 fn cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
     let plan = |group: &BridgeGroup| plan(group, gates, install);
-    let (mut default, mut uplink) = (String::new(), String::new());
+    let mut default = String::new();
+    let mut uplink = String::new();
     for (family, addresses) in FAMILIES {
         for count in 0..=SECONDARY.len() {
             let group = default_group(addresses, vlan, &SECONDARY[..count]);

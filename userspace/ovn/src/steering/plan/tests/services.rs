@@ -142,7 +142,11 @@ fn our_flows_are_the_same_for_500_followers_as_for_5() {
         plan.no_flood = ports
             .filter_map(|number| OfPort::from_column(Some(number)))
             .collect();
-        let outputs = Vec::from_iter(plan.no_flood.iter().map(|port| format!("output:{port}")));
+        let outputs: Vec<_> = plan
+            .no_flood
+            .iter()
+            .map(|port| format!("output:{port}"))
+            .collect();
         let bypass = BYPASS.replace("output:3,output:4", &outputs.join(","));
         plan.service_flows(&parse_dump(&bypass).unwrap()).flows
     });

@@ -68,7 +68,8 @@ fn fill_in(template: &str, group: &BridgeGroup, any: u16) -> String {
     let [udn1, udn2] = UDN_PATCHES.map(|port| port.to_string());
     let default = DEFAULT_PATCH.to_string();
     let list = format!("{udn1},output:{udn2}");
-    let (mac, any) = (group.bridge_mac.to_string(), any.to_string());
+    let mac = group.bridge_mac.to_string();
+    let any = any.to_string();
     let text = [
         ("<udn1-patch>,output:<udn2-patch>,...", list.as_str()),
         ("<udn1-patch>,...", &list),

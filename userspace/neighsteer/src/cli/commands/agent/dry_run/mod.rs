@@ -316,7 +316,10 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
     }
     output.lines("", report.bindings.count("MAC_Binding row"))?;
     for row in report.bindings.listed() {
-        let (bridge, change, ip, port) = (&row.bridge, row.change, row.ip, &row.logical_port);
+        let bridge = &row.bridge;
+        let change = row.change;
+        let ip = row.ip;
+        let port = &row.logical_port;
         writeln!(output, "{bridge}: {change} {ip} of {port}")?;
     }
     output.lines("left out: ", &report.left_out)?;

@@ -57,9 +57,12 @@ pub(super) async fn plan(
     steering: bool,
     left_to_others: &BTreeSet<Arc<str>>,
 ) -> anyhow::Result<Option<PlannedNodes>> {
-    let (rows, topology) = (model.rows(), model.topology());
-    let (connection, masquerade) = (&config.connection, &config.nodes.settings.masquerade);
-    let (gates, recorded) = (gates(connection, model).await, state.static_ports());
+    let rows = model.rows();
+    let topology = model.topology();
+    let connection = &config.connection;
+    let masquerade = &config.nodes.settings.masquerade;
+    let gates = gates(connection, model).await;
+    let recorded = state.static_ports();
     let survey = Survey::read(
         connection,
         model.local_routers(),
@@ -110,7 +113,8 @@ pub(super) async fn plan(
         }
         let version = northd_version(rows).map(|version| &**version);
         let needed = rows_wanted(&targets, &wanted);
-        let (asked_for, most) = (config.nodes.bindings, config.nodes.static_rows);
+        let asked_for = config.nodes.bindings;
+        let most = config.nodes.static_rows;
         let (strategy, why) = strategy(asked_for, version, needed, most, None);
         if steering && strategy == Strategy::Static {
             mode = Mode::Write;
@@ -145,7 +149,8 @@ pub(super) async fn plan(
 impl PlannedNodes {
     /// The node IPs of a bridge that are not mirrored.
     pub(super) fn node_ips(&self, bridge: &str) -> Option<BTreeSet<IpAddr>> {
-        let (wanted, strategy) = (self.wanted.as_ref()?.bridges.get(bridge)?, self.strategy?);
+        let wanted = self.wanted.as_ref()?.bridges.get(bridge)?;
+        let strategy = self.strategy?;
         Some(wanted.not_mirrored(strategy))
     }
 

@@ -186,7 +186,8 @@ impl Watch {
         let members = self.groups.get(bridge)?;
         let rows: Vec<&BindingRow> = self.rows_of(ip).collect();
         let source = members.source.as_ref()?;
-        let (row, mac) = (rows.iter())
+        let (row, mac) = rows
+            .iter()
             .filter(|row| row.belongs_to(source))
             .filter_map(|row| Some((row, row.mac?)))
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))?;

@@ -81,7 +81,10 @@ impl Watched {
 
     /// The lines that `--watch` prints at this time.
     fn lines(&mut self, at: u64) -> Vec<String> {
-        let lines: Vec<String> = (self.0.take(now(at)).iter())
+        let lines: Vec<String> = self
+            .0
+            .take(now(at))
+            .iter()
             .map(ToString::to_string)
             .collect();
         assert!(!self.0.is_pending());

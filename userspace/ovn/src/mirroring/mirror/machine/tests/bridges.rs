@@ -61,13 +61,12 @@ fn correction(port: &str, number: u128, mac: Mac) -> (String, RowWrite) {
 #[test]
 fn each_of_ten_bridges_stores_only_the_rows_of_its_own_routers() {
     let names = |bridge| ["br", "source", "follower"].map(|name| format!("{name}{bridge}"));
-    let names = Vec::from_iter((0..10).map(names));
-    let names = Vec::from_iter(
-        names
-            .iter()
-            .map(|names| names.each_ref().map(String::as_str)),
-    );
-    let bridges = Vec::from_iter(names.iter().map(|names| &names[..]));
+    let names: Vec<_> = (0..10).map(names).collect();
+    let names: Vec<_> = names
+        .iter()
+        .map(|names| names.each_ref().map(String::as_str))
+        .collect();
+    let bridges: Vec<_> = names.iter().map(|names| &names[..]).collect();
     let mut set = MirrorSet::default();
     set.announce_groups(&groups(&bridges));
     for (number, port) in (1..).zip(names.iter().flat_map(|names| &names[1..])) {
@@ -102,10 +101,8 @@ fn a_router_that_appears_after_its_rows_gets_them_as_they_are_by_then() {
 
 #[test]
 fn a_router_takes_its_rows_to_another_bridge_also_by_way_of_no_group() {
-    let (before, after): ([&[&str]; 2], [&[&str]; 2]) = (
-        [&["br1", "a", "c"], &["br2", "b"]],
-        [&["br1", "a"], &["br2", "b", "c"]],
-    );
+    let before: [&[&str]; 2] = [&["br1", "a", "c"], &["br2", "b"]];
+    let after: [&[&str]; 2] = [&["br1", "a"], &["br2", "b", "c"]];
     for between in [&before[..], &[&["br2", "b"][..]], &[]] {
         let mut set = MirrorSet::default();
         regroup(&mut set, &before);

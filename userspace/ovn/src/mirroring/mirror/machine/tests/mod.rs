@@ -178,7 +178,8 @@ impl Bench {
                     timestamp,
                 } => {
                     let row = self.rows.iter().find(|row| row.uuid == *uuid).unwrap();
-                    let (port, ip) = (row.port.clone(), row.ip_text.clone());
+                    let port = row.port.clone();
+                    let ip = row.ip_text.clone();
                     let mac = mac.or(row.mac);
                     self.put(&port, &ip, mac, *timestamp);
                 }
