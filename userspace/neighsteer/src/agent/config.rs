@@ -11,6 +11,8 @@ use neighsteer_common::Validate;
 
 use super::mode::HostConfig;
 pub use crate::mirror::MirrorTo;
+#[cfg(not(without_released))]
+pub use crate::released::config::AgentConfig;
 use crate::{
     datapath::Hook,
     mirror::Settings,
@@ -22,54 +24,65 @@ use crate::{
     topology::Prefix,
 };
 
+/// The default of `--mirror-grace`, in seconds. It outlasts a usual restart of a database.
+pub(crate) const DEFAULT_MIRROR_GRACE: u32 = 5;
+
 /// The agent's configuration.
 #[derive(Clone, Debug)]
-pub struct AgentConfig {
+pub(crate) struct Config {
     /// Where the databases and the switch are.
-    pub connection: Connection,
+    pub(crate) connection: Connection,
     /// The feature gates of OKEP-6691, of which `disable-udn-arp-ndp-flood` enables steering and mirroring.
-    pub gates: Gates,
+    pub(crate) gates: Gates,
+    /// Whether the agent heals stale MACs.
+    pub(crate) heal: bool,
     /// Whether the flows overlay those of ovnkube-node, or are a complete set.
-    pub install: Install,
+    pub(crate) install: Install,
+    /// Whether overlay flows are written so that they outlast ovnkube-node's `replace-flows`.
+    pub(crate) lasting_flows: bool,
     /// The directory of the state file, the lock and the control socket.
-    pub state_directory: PathBuf,
+    pub(crate) state_directory: PathBuf,
     /// The mount point of the BPF file system.
-    pub bpffs: PathBuf,
+    pub(crate) bpffs: PathBuf,
     /// The hook at which the eBPF program attaches; `None` attaches no program.
-    pub hook: Option<Hook>,
+    pub(crate) hook: Option<Hook>,
     /// `--tag`: ARP and NDP frames get this plus the eBPF decision's number as their skb mark; `None` sets no mark.
-    pub tag: Option<u32>,
+    pub(crate) tag: Option<u32>,
     /// Whether the eBPF program ignores, counts or drops invalid ARP and NDP frames.
-    pub validate: Validate,
+    pub(crate) validate: Validate,
     /// The loopback address for metrics, health probes and the status page; `None` disables it.
-    pub http: Option<SocketAddr>,
+    pub(crate) http: Option<SocketAddr>,
     /// The address on which other machines get metrics; `None` disables it.
-    pub metrics: Option<SocketAddr>,
+    pub(crate) metrics: Option<SocketAddr>,
     /// The client networks that may read from `metrics`. An empty list allows all.
-    pub metrics_from: Vec<Prefix>,
+    pub(crate) metrics_from: Vec<Prefix>,
     /// The interval of the periodic checks, such as those of each bridge's flows, the eBPF programs and scan limits.
-    pub check_interval: Duration,
+    pub(crate) check_interval: Duration,
     /// Which followers get a row for a new neighbour.
-    pub mirror_to: MirrorTo,
+    pub(crate) mirror_to: MirrorTo,
+    /// Whether `--mirror auto` may write flows to the integration bridge.
+    pub(crate) shared_lookup: bool,
     /// The mirror's limits and timings.
-    pub mirror: Settings,
+    pub(crate) mirror: Settings,
+    /// For how many seconds an agent that cannot mirror keeps steering.
+    pub(crate) mirror_grace: u32,
     /// Whether packets to a neighbour's old MAC are redirected until all routers have its new one.
-    pub redirect: bool,
+    pub(crate) redirect: bool,
     /// Whether a follower that scans gets its own rate limit.
-    pub limit_scans: bool,
+    pub(crate) limit_scans: bool,
     /// Addresses that are never mirrored.
-    pub node_addresses: BTreeSet<IpAddr>,
+    pub(crate) node_addresses: BTreeSet<IpAddr>,
     /// The source of Node objects, and whether and how node IPs get static bindings.
-    pub nodes: NodeConfig,
+    pub(crate) nodes: NodeConfig,
 }
 
-impl AgentConfig {
+impl Config {
     /// The setting that turns the shared lookup off, if there is one.
     pub(crate) const fn lookup_is_off(&self) -> Option<&'static str> {
         match self.mirror_to {
             MirrorTo::All => Some("--mirror all is set"),
             MirrorTo::Asked => Some("--mirror asked is set"),
-            MirrorTo::Auto if self.gates.shared_lookup() => None,
+            MirrorTo::Auto if self.shared_lookup => None,
             MirrorTo::Auto => Some("--no-shared-lookup is set"),
         }
     }
@@ -77,7 +90,7 @@ impl AgentConfig {
     /// The OpenFlow client that writes flows in the configured form. Only flows beside a manager need to last.
     pub(crate) fn switch(&self) -> Switch {
         let switch = Switch::new(&self.connection.ovs_run_directory);
-        if self.gates.lasting_flows() && self.install == Install::Overlay {
+        if self.lasting_flows && self.install == Install::Overlay {
             switch
                 .with_lasting_flows(|_| 0)
                 .with_idle_timeout(idle_timeout)

@@ -21,7 +21,8 @@ pub(crate) mod tasks;
 pub(crate) mod word;
 mod write_rate;
 
-pub use config::{AgentConfig, Connection, MirrorTo, NodeConfig};
+pub(crate) use config::Config;
+pub use config::{Connection, MirrorTo, NodeConfig};
 pub use dpu::host_agent::interfaces as observed_interfaces;
 pub(crate) use driver::run_with;
 pub use errors::chain;

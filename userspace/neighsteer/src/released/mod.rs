@@ -1,6 +1,7 @@
 //! The paths under which earlier releases exported items that have moved since, and the items that the agent no longer
 //! uses.
 
+pub(crate) mod config;
 mod packet_ins;
 pub mod status;
 
@@ -82,6 +83,7 @@ pub(crate) mod agent {
         }
     }
 
+    pub use super::config::AgentConfig;
     pub use crate::agent::{
         api::metrics, api::socket as control, api::status, bindings::mirrors as mirroring,
         bindings::node_ips as node_bindings, bindings::static_rows, db::conditions as covered,
@@ -96,9 +98,10 @@ pub(crate) mod agent {
     /// # Errors
     /// If the agent cannot start, or one of its background tasks ends.
     pub async fn run(
-        config: crate::agent::AgentConfig,
+        config: AgentConfig,
         shutdown: impl Future<Output = ()>,
     ) -> anyhow::Result<()> {
+        let config = config.to_config();
         crate::agent::run_with(config, crate::cli::commands::why::passive, shutdown, || {
             true
         })
@@ -338,7 +341,8 @@ impl crate::agent::model::Model {
 }
 
 pub(crate) mod drop_support {
-    pub use crate::agent::ebpf::drop_support::{
-        warn_if_tc_cannot_drop as warn_of_drops_in_vain, why_tc_cannot_drop as drops_in_vain,
+    pub use super::config::{
+        warn_if_tc_cannot_drop, warn_if_tc_cannot_drop as warn_of_drops_in_vain,
+        why_tc_cannot_drop, why_tc_cannot_drop as drops_in_vain,
     };
 }

@@ -21,8 +21,8 @@ use crate::{
             resolvers,
             scan_limits::Scans,
         },
-        config::AgentConfig,
-        ebpf::drop_support::why_tc_cannot_drop,
+        config::Config,
+        ebpf::drop_support::why_cannot_drop,
         healing,
         mode::NodeMode,
         model::{Desired, Model},
@@ -148,7 +148,7 @@ impl AgentStatus {
     }
 
     /// The status of an agent on the host of a DPU, which only runs the eBPF program.
-    pub(crate) fn of_dpu_host(config: &AgentConfig, datapath: Vec<DatapathStatus>) -> Self {
+    pub(crate) fn of_dpu_host(config: &Config, datapath: Vec<DatapathStatus>) -> Self {
         Self {
             node: node_name(config, None, None),
             settled: true,
@@ -186,7 +186,7 @@ impl AgentStatus {
             groups: topology
                 .groups
                 .iter()
-                .map(|group| GroupStatus::new(group, why_tc_cannot_drop(group, config)))
+                .map(|group| GroupStatus::new(group, why_cannot_drop(group, config)))
                 .collect(),
             skipped: topology.skipped.clone(),
             datapath: parts.datapath,
@@ -222,7 +222,7 @@ impl AgentStatus {
 
 /// The parts of the agent that its status is built from.
 pub(crate) struct Parts<'a> {
-    pub(crate) config: &'a AgentConfig,
+    pub(crate) config: &'a Config,
     pub(crate) model: &'a Model,
     /// The option `northd_internal_version` of OVN's databases.
     pub(crate) northd_version: Option<&'a str>,
@@ -240,7 +240,7 @@ pub(crate) struct Parts<'a> {
 
 /// This node's name: `--node-name`, else the name of its Node object, else `host-k8s-nodename`, else the host name.
 pub(crate) fn node_name(
-    config: &AgentConfig,
+    config: &Config,
     model: Option<&Model>,
     nodes: Option<&NodeBindings>,
 ) -> String {

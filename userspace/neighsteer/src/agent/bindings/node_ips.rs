@@ -19,7 +19,7 @@ use super::{
 use crate::{
     agent::{
         clock::Clock,
-        config::{AgentConfig, Connection, NodeConfig},
+        config::{Config, Connection, NodeConfig},
         db::{connect::Databases, locks::lock_name},
         errors::chain,
         mode::NodeMode,
@@ -114,7 +114,7 @@ pub struct NodeBindingsStatus {
 impl NodeBindings {
     /// Starts watching the Node objects. If no source for them is configured, `plan` deletes earlier runs' static bindings.
     pub(crate) fn start(
-        config: &AgentConfig,
+        config: &Config,
         databases: &Databases,
         state: &StateFile,
         clock: Clock,

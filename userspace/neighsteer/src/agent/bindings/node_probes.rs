@@ -5,7 +5,7 @@ use std::{mem, net::IpAddr, sync::Arc};
 use tokio::time::sleep_until;
 
 use crate::{
-    agent::{clock::Clock, config::AgentConfig, tasks::if_any},
+    agent::{clock::Clock, config::Config, tasks::if_any},
     ids::Mac,
     statics::{Failovers, Probe, WantedBindings},
 };
@@ -40,7 +40,7 @@ impl Running {
 }
 
 impl Probes {
-    pub(crate) fn new(config: &AgentConfig, clock: Clock) -> Self {
+    pub(crate) fn new(config: &Config, clock: Clock) -> Self {
         Self {
             failovers: Failovers::default(),
             clock,

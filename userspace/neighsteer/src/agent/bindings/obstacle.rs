@@ -146,7 +146,7 @@ mod tests {
             event(&mut health, tick);
             Some((
                 tick,
-                health.obstacle(crate::plan::Gates::default().mirror_grace())?,
+                health.obstacle(crate::agent::config::DEFAULT_MIRROR_GRACE)?,
             ))
         })
     }

@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{
     agent::{
-        config::{AgentConfig, Connection},
+        config::{Config, Connection},
         db::oneshot,
         errors::chain,
         tasks::if_any,
@@ -57,7 +57,7 @@ pub(crate) struct Scans {
 impl Scans {
     /// Starts the task that writes scan limits to the northbound database. It first removes those of an earlier run,
     /// and sends no transaction if there are none.
-    pub(crate) fn start(config: &AgentConfig, chassis: &str) -> Self {
+    pub(crate) fn start(config: &Config, chassis: &str) -> Self {
         let wanted = watch::Sender::default();
         let written = watch::Sender::default();
         let mut scans = Self {
@@ -148,7 +148,7 @@ impl Scans {
 /// The task that writes the `wanted` limits, retries after failures, and publishes the result in
 /// `written`.
 async fn keep(
-    config: AgentConfig,
+    config: Config,
     chassis: String,
     mut wanted: watch::Receiver<Routers>,
     written: watch::Sender<Routers>,

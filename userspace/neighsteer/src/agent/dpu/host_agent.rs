@@ -15,7 +15,7 @@ use crate::{
             metrics::Samples,
             socket::{Command, Control},
         },
-        config::AgentConfig,
+        config::Config,
         ebpf::attach::{Attachments, Behind},
         mode::{HostConfig, ModeError},
         process::systemd,
@@ -73,7 +73,7 @@ fn default_interface(routes: &str) -> Option<&str> {
 /// # Errors
 /// If the agent cannot start, or one of its tasks has ended.
 pub(crate) async fn run(
-    config: AgentConfig,
+    config: Config,
     why: PassiveWhy,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
@@ -86,7 +86,7 @@ pub(crate) async fn run(
     let host = &config.connection.host;
     let first = interfaces(host)?;
     systemd::ready();
-    let mut attachments = Attachments::new(&config);
+    let mut attachments = Attachments::from_config(&config);
     let start = async {
         let mut watch = LinkWatch::start()
             .await
@@ -157,7 +157,7 @@ fn present(interfaces: &[Arc<str>], links: &LinkTable) -> impl Iterator<Item = (
 
 fn answer(
     command: Command,
-    config: &AgentConfig,
+    config: &Config,
     attachments: &Attachments,
 ) -> anyhow::Result<serde_json::Value> {
     let expected = interfaces(&config.connection.host).unwrap_or_default();

@@ -55,7 +55,7 @@ impl Driver {
 
     /// Passes the groups, the eBPF programs and a pause to the healers.
     pub(super) fn serve_healers(&mut self) {
-        let wanted = if !self.config.gates.healing() {
+        let wanted = if !self.config.heal {
             State::Off
         } else if self.state.paused() {
             State::Paused

@@ -32,7 +32,7 @@ use super::{
         mirrors::Mirrors, node_ips::NodeBindings, redirector::Redirector, resolvers::Resolvers,
         scan_limits::Scans, shared_lookup::SharedLookup,
     },
-    config::AgentConfig,
+    config::Config,
     db::connect::Databases,
     dpu::representors::HostSide,
     ebpf::attach::Attachments,
@@ -56,7 +56,7 @@ use crate::{
 type Sources = BTreeMap<Arc<str>, (Arc<str>, usize)>;
 
 struct Driver {
-    config: AgentConfig,
+    config: Config,
     databases: Databases,
     model: Model,
     /// The `Datapath_Binding` rows that the southbound monitor covers: those of the known port bindings.

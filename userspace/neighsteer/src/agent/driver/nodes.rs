@@ -12,7 +12,7 @@ use crate::{
                 survey::{Survey, gates, marked_ports},
             },
         },
-        config::AgentConfig,
+        config::Config,
         errors::chain,
         model::Model,
         state::StateFile,
@@ -66,7 +66,7 @@ impl Driver {
 /// A group's members for its mirror, with the nodes' addresses on its bridge.
 pub(super) fn members(
     group: &BridgeGroup,
-    config: &AgentConfig,
+    config: &Config,
     nodes: Option<&NodeBindings>,
 ) -> GroupMembers {
     let nodes = nodes.map(|nodes| nodes.node_ips(&group.bridge));
@@ -80,7 +80,7 @@ pub(super) fn members(
 
 /// Looks for the static bindings of earlier runs, including those at deleted ports. A failed read is logged, and gives an
 /// empty result.
-pub(super) async fn inherited(config: &AgentConfig, model: &Model, state: &StateFile) -> Inherited {
+pub(super) async fn inherited(config: &Config, model: &Model, state: &StateFile) -> Inherited {
     let connection = &config.connection;
     let recorded = state.static_ports();
     let found = if recorded.is_empty() {

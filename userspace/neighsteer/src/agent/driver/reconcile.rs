@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 use super::{Driver, Sources, nodes, suspension::Suspended};
 use crate::{
     agent::{
-        config::AgentConfig,
+        config::Config,
         model::{Desired, Model},
         state::StateFile,
         steering::Statuses,
@@ -131,7 +131,7 @@ impl Driver {
 
 pub(super) fn duties_of(
     model: &Model,
-    config: &AgentConfig,
+    config: &Config,
     state: &StateFile,
     statuses: &Statuses,
 ) -> Duties {

@@ -22,13 +22,13 @@ use crate::{
             scan_limits::Scans, shared_lookup::SharedLookup,
         },
         clock::Clock,
-        config::AgentConfig,
+        config::Config,
         db::{connect::Databases, locks::lock_name},
         dpu::{
             host_agent,
             representors::{self, HostSide},
         },
-        ebpf::{attach::Attachments, drop_support::warn_if_tc_cannot_drop},
+        ebpf::{attach::Attachments, drop_support::warn_if_cannot_drop},
         healing::{Healers, RepairLog},
         mode::NodeMode,
         model::Model,
@@ -36,7 +36,7 @@ use crate::{
         process::{systemd, task_thread::TaskThread},
         state::StateFile,
         steering::{
-            Managers, Statuses, Steering, lasting::Losses, reconcile::refuse_managed,
+            Managers, Statuses, Steering, lasting::Losses, reconcile::ensure_unmanaged,
             stop::release_bridges,
         },
     },
@@ -53,7 +53,7 @@ const START_TIMEOUT_AT_STOP: Duration = Duration::from_secs(3);
 /// # Errors
 /// If the agent cannot start, or one of its background tasks ends.
 pub(crate) async fn run_with(
-    config: AgentConfig,
+    config: Config,
     why: PassiveWhy,
     shutdown: impl Future<Output = ()>,
     has_successor: impl Fn() -> bool,
@@ -102,9 +102,9 @@ pub(crate) async fn run_with(
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
         let inherited = nodes::inherited(&config, &model, &state).await;
-        refuse_managed(&model, &config, &switch).await?;
-        warn_if_tc_cannot_drop(&model, &config);
-        let mut attachments = Attachments::new(&config);
+        ensure_unmanaged(&model, &config, &switch).await?;
+        warn_if_cannot_drop(&model, &config);
+        let mut attachments = Attachments::from_config(&config);
         attachments.want(model.topology());
         attachments.attach_first().await;
         anyhow::Ok((databases, model, routing, attachments, links, inherited))
@@ -160,7 +160,7 @@ pub(crate) async fn run_with(
     } else {
         None
     };
-    let neighbours = Neighbours::new(&config, clock.clone());
+    let neighbours = Neighbours::from_config(&config, clock.clone());
     let reporter = config.nodes.source.as_ref().map(sources::reporter);
     let reporter = reporter.transpose()?.flatten();
     let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();

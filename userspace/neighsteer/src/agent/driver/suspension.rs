@@ -108,7 +108,7 @@ impl Driver {
 
     /// Updates the suspended bridges for these duties. Returns whether a bridge has joined or left them.
     pub(super) fn find_obstacles(&mut self, duties: &Duties) -> bool {
-        let grace = self.config.gates.mirror_grace();
+        let grace = self.config.mirror_grace;
         let southbound = self
             .mirrors
             .as_ref()

@@ -5,7 +5,7 @@ use neighsteer_common::Validate;
 #[cfg(not(without_released))]
 pub use crate::released::drop_support::*;
 use crate::{
-    agent::{config::AgentConfig, model::Model},
+    agent::{config::Config, model::Model},
     datapath::Hook,
     topology::BridgeGroup,
 };
@@ -13,7 +13,7 @@ use crate::{
 /// Why invalid frames reach a group's bridge although dropping them is configured. `None` if
 /// dropping works, or is not configured.
 #[must_use]
-pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&'static str> {
+pub(crate) fn why_cannot_drop(group: &BridgeGroup, config: &Config) -> Option<&'static str> {
     if config.validate == Validate::Drop && group.is_dpdk() {
         return Some(
             "no eBPF program can drop frames on a port of type dpdk; use --validate count",
@@ -33,9 +33,9 @@ pub fn why_tc_cannot_drop(group: &BridgeGroup, config: &AgentConfig) -> Option<&
 
 /// Logs a warning for each bridge for which tc cannot drop invalid frames. Called only at start;
 /// afterwards `status` shows it.
-pub fn warn_if_tc_cannot_drop(model: &Model, config: &AgentConfig) {
+pub(crate) fn warn_if_cannot_drop(model: &Model, config: &Config) {
     for group in &model.topology().groups {
-        if let Some(reason) = why_tc_cannot_drop(group, config) {
+        if let Some(reason) = why_cannot_drop(group, config) {
             tracing::warn!(bridge = %group.bridge, reason, "tc cannot drop invalid frames before they reach a bridge");
         }
     }

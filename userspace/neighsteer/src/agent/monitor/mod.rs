@@ -48,7 +48,7 @@ pub(crate) use self::{
 use super::{
     bindings::{mirrors::Mirrors, node_ips::NodeBindings},
     clock::Clock,
-    config::AgentConfig,
+    config::Config,
     messages::Probe,
     tasks::if_any,
 };
@@ -138,7 +138,7 @@ pub struct Neighbours {
 impl Neighbours {
     /// Starts with no bridges, neighbours or incidents.
     #[must_use]
-    pub fn new(config: &AgentConfig, clock: Clock) -> Self {
+    pub(crate) fn from_config(config: &Config, clock: Clock) -> Self {
         let now = clock.now().at;
         Self {
             node_checks: NodeChecks::new(&config.connection, clock.clone()),

@@ -15,7 +15,7 @@ use super::{
     services,
     switch::{self, Dropped, FdbReader, SwitchStats, integration_bridge},
 };
-use crate::{agent::config::AgentConfig, rows::Rows, time::Millis, topology::BridgeGroup};
+use crate::{agent::config::Config, rows::Rows, time::Millis, topology::BridgeGroup};
 
 /// How often the counters are read.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    pub(super) fn new(config: &AgentConfig) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let mut tick = interval(PERIOD);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {

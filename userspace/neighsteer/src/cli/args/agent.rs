@@ -16,7 +16,7 @@ use super::{
     values::{Switch as _, seconds},
 };
 use crate::{
-    agent::{AgentConfig, MirrorTo, NodeConfig},
+    agent::{Config, MirrorTo, NodeConfig, config::DEFAULT_MIRROR_GRACE},
     datapath::Hook,
     mirror::Settings,
     plan::{GateError, Gates, Install},
@@ -206,7 +206,7 @@ pub struct MirrorArgs {
         long,
         env = "NEIGHSTEER_MIRROR_GRACE",
         value_name = "SECONDS",
-        default_value_t = Gates::default().mirror_grace(),
+        default_value_t = DEFAULT_MIRROR_GRACE,
         value_parser = Ranged::<u32>::new().range(1..=3600)
     )]
     mirror_grace: u32,
@@ -250,24 +250,21 @@ impl AgentSettings {
         self.nodes.config(self.gates.node_bindings)
     }
 
-    pub(crate) fn config(&self) -> anyhow::Result<AgentConfig> {
+    pub(crate) fn config(&self) -> anyhow::Result<Config> {
         anyhow::ensure!(
             self.tag.is_none() || self.datapath == HookArg::Tc,
             "--tag needs --datapath tc: a frame has no mark before tc"
         );
-        let gates = self
-            .gates()?
-            .with_healing(self.heal)
-            .with_lasting_flows(!self.no_lasting_flows)
-            .with_shared_lookup(!self.mirror.no_shared_lookup)
-            .with_mirror_grace(self.mirror.mirror_grace);
+        let gates = self.gates()?;
         self.connection.host.mode.check(gates)?;
         let startup_timeout = Duration::from_secs(self.startup_timeout);
         let mirror = &self.mirror;
-        Ok(AgentConfig {
+        Ok(Config {
             connection: self.connection.parse(startup_timeout)?,
             gates,
+            heal: self.heal.unwrap_or(gates.steering()),
             install: self.flows,
+            lasting_flows: !self.no_lasting_flows,
             state_directory: self.state.state_dir.clone(),
             bpffs: self.bpffs.bpffs.clone(),
             hook: match self.datapath {
@@ -282,6 +279,7 @@ impl AgentSettings {
             metrics_from: self.metrics_from.clone(),
             check_interval: Duration::from_secs(self.check_interval),
             mirror_to: mirror.to,
+            shared_lookup: !mirror.no_shared_lookup,
             mirror: Settings {
                 rows: mirror.mirror_rows,
                 cooldown_ms: mirror.mirror_cooldown.map(|seconds| seconds * 1000),
@@ -289,6 +287,7 @@ impl AgentSettings {
                 neighbours: mirror.mirror_neighbours,
                 ..Settings::default()
             },
+            mirror_grace: mirror.mirror_grace,
             redirect: !self.no_redirect,
             limit_scans: self.scan_limit && !self.no_scan_limit,
             node_addresses: self.node_address.iter().copied().collect(),
@@ -326,11 +325,7 @@ mod tests {
             ("--steer=false --heal", true),
         ] {
             let args = Agent::parse_from(format!("agent {flags}").split_whitespace());
-            assert_eq!(
-                args.settings.config().unwrap().gates.healing(),
-                is_on,
-                "{flags}"
-            );
+            assert_eq!(args.settings.config().unwrap().heal, is_on, "{flags}");
         }
     }
 

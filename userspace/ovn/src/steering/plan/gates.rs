@@ -6,14 +6,14 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 /// The validated feature gates: OVN-Kubernetes' `disable-udn-arp-ndp-flood`, which turns steering on,
-/// `no-lasting-flows` and `no-shared-lookup`; and `mirror-grace` and `heal`.
+/// `no-lasting-flows` and `no-shared-lookup`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
+    // Only the released `AgentConfig` uses these two fields. A new setting belongs in the agent's
+    // `Config`.
     no_lasting_flows: bool,
     no_shared_lookup: bool,
-    mirror_grace: Option<u32>,
-    heal: Option<bool>,
 }
 
 /// The gate for steering is on, but network segmentation is off.
@@ -37,8 +37,6 @@ impl Gates {
             disable_udn_arp_ndp_flood,
             no_lasting_flows: false,
             no_shared_lookup: false,
-            mirror_grace: None,
-            heal: None,
         })
     }
 
@@ -70,36 +68,6 @@ impl Gates {
     #[must_use]
     pub const fn shared_lookup(self) -> bool {
         !self.no_shared_lookup
-    }
-
-    /// Sets for how many seconds an agent that cannot mirror keeps steering.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_mirror_grace(mut self, seconds: u32) -> Self {
-        self.mirror_grace = Some(seconds);
-        self
-    }
-
-    /// For how many seconds an agent that cannot mirror keeps steering. The default outlasts a usual restart of a database.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn mirror_grace(self) -> u32 {
-        self.mirror_grace.unwrap_or(5)
-    }
-
-    /// Turns healing on or off. With `None`, it is on together with steering.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_healing(mut self, is_on: Option<bool>) -> Self {
-        self.heal = is_on;
-        self
-    }
-
-    /// Whether the agent heals stale MACs.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn healing(self) -> bool {
-        self.heal.unwrap_or(self.steering())
     }
 
     /// Whether unicast ARP and NDP are steered to the source and its bindings mirrored.

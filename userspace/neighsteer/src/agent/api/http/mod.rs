@@ -44,7 +44,7 @@ use super::{
     socket::{Caller, Command, Control},
 };
 use crate::{
-    agent::{config::AgentConfig, errors::chain},
+    agent::{config::Config, errors::chain},
     topology::Prefix,
 };
 
@@ -95,7 +95,7 @@ type Answer = (StatusCode, &'static str, String);
 
 /// Starts a listener task for each of `--http` and `--metrics` that is set. A task retries until
 /// its port is free, and does not delay the agent's start.
-pub(crate) fn start(config: &AgentConfig, why: PassiveWhy, control: &mut Control) {
+pub(crate) fn start(config: &Config, why: PassiveWhy, control: &mut Control) {
     if let Some(address) = config.http {
         control.listen(|caller| {
             listen(

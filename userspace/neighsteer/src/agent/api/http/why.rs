@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::query::parameter;
-use crate::agent::{AgentConfig, Connection};
+use crate::agent::{Config, Connection};
 
 /// How long the checks of one request may take, not counting the wait for earlier requests.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(50);
@@ -36,7 +36,7 @@ pub(super) struct Why {
 }
 
 impl Why {
-    pub(super) fn new(config: &AgentConfig, passive: PassiveWhy) -> Self {
+    pub(super) fn new(config: &Config, passive: PassiveWhy) -> Self {
         Self {
             connection: config.connection.clone(),
             state_dir: config.state_directory.clone(),

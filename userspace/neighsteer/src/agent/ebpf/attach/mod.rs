@@ -25,7 +25,7 @@ use tokio::{
 use self::survey::Survey;
 pub(crate) use self::{path_maps::PathMaps, reporting::Reporting};
 use crate::{
-    agent::{config::AgentConfig, ebpf::datapath_status::DatapathStatus, errors::chain},
+    agent::{config::Config, ebpf::datapath_status::DatapathStatus, errors::chain},
     datapath::{
         AttachOptions, Attached, DatapathError, Direction, Hook, MacChangeMaps,
         attach::attach_member,
@@ -116,7 +116,7 @@ pub struct Attachments {
 impl Attachments {
     /// Starts with no wanted interface and no program.
     #[must_use]
-    pub fn new(config: &AgentConfig) -> Self {
+    pub(crate) fn from_config(config: &Config) -> Self {
         Self {
             hook: config.hook,
             tag: config.tag,

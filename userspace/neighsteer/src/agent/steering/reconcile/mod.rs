@@ -9,8 +9,10 @@ use anyhow::Context as _;
 use neighsteer_ovn::shared_lookup;
 
 use super::damage::cover;
+#[cfg(not(without_released))]
+pub use crate::released::config::refuse_managed;
 use crate::{
-    agent::{config::AgentConfig, model::Model, state::BridgeState},
+    agent::{config::Config, model::Model, state::BridgeState},
     openflow::{Action, Flow, InstalledFlow, Match, Switch, SwitchError},
     plan::{
         self, BridgePlan, COOKIE, FALLBACK_COOKIE, Install, LEASE_COOKIE, MANAGER_COOKIE,
@@ -55,9 +57,9 @@ pub(crate) enum Purpose {
 ///
 /// # Errors
 /// Names the first bridge that is managed.
-pub async fn refuse_managed(
+pub(crate) async fn ensure_unmanaged(
     model: &Model,
-    config: &AgentConfig,
+    config: &Config,
     switch: &Switch,
 ) -> Result<(), Managed> {
     if config.install == Install::Complete {

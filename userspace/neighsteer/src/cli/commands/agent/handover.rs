@@ -25,7 +25,7 @@ use tokio::{
 use super::dry_run;
 use crate::{
     agent::{
-        AgentConfig, NodeMode,
+        Config, NodeMode,
         api::{
             agent_status::AgentStatus,
             http::probes,
@@ -55,13 +55,13 @@ pub(super) const STANDBY_VARIABLE: &str = "_NEIGHSTEER_STANDBY";
 
 /// The handover of the node's lock from a running agent to a new one (`--wait-for-lock`). Both agents use this type.
 pub(super) struct Handover {
-    config: AgentConfig,
+    config: Config,
     /// The open [`REQUEST_FILE`]. Without this file, the agent makes no request and sees none.
     requests: Option<File>,
 }
 
 impl Handover {
-    pub(super) fn new(config: &AgentConfig) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let directory = &config.state_directory;
         // The start reports a directory that is full or read-only.
         let requests = lock::open(directory, &directory.join(REQUEST_FILE)).ok();
@@ -185,14 +185,14 @@ async fn wait_while(condition: impl Fn() -> bool) {
 
 /// Whether an agent holds the node's lock; a free lock is taken briefly. Other errors give `false`: the start reports
 /// them or waits.
-fn is_locked(config: &AgentConfig) -> bool {
+fn is_locked(config: &Config) -> bool {
     let has_switch = config.connection.host.mode != NodeMode::DpuHost;
     let switch = has_switch.then_some(&*config.connection.ovs_run_directory);
     let lock = NodeLock::acquire(&config.state_directory, switch);
     matches!(lock, Err(LockError::Held { .. }))
 }
 
-async fn check(config: &AgentConfig) -> anyhow::Result<()> {
+async fn check(config: &Config) -> anyhow::Result<()> {
     dry_run::check_with_bridges(config).await?;
     let Some(hook) = config.hook else {
         return Ok(());

@@ -49,7 +49,7 @@ pub(crate) async fn run(
     tracing::info!(
         version = %env!("CARGO_PKG_VERSION"),
         mode = %config.connection.host.mode,
-        heal = config.gates.healing(),
+        heal = config.heal,
         steer = config.gates.steering(),
         "starting neighsteer"
     );

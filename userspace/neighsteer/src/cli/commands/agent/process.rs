@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     agent::{
-        self, AgentConfig,
+        self, Config,
         process::{lock::LockError, watchdog},
     },
     cli::{
@@ -37,7 +37,7 @@ use crate::{
 /// Runs the daemon until SIGTERM or SIGINT. SIGHUP restarts it with the current settings, if they are valid. With
 /// `waits_for_lock`, it takes over from a running agent, and hands over to a new one.
 pub(super) async fn run(
-    config: AgentConfig,
+    config: Config,
     waits_for_lock: bool,
     command: &clap::Command,
 ) -> anyhow::Result<()> {
@@ -160,7 +160,7 @@ fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
 }
 
 /// Fails if an agent with the current settings could not replace the running one, whose settings are `former`.
-async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow::Result<()> {
+async fn check_settings(former: &Config, command: &clap::Command) -> anyhow::Result<()> {
     let now = settings_now(command)?;
     anyhow::ensure!(
         now.state_directory == former.state_directory
@@ -173,7 +173,7 @@ async fn check_settings(former: &AgentConfig, command: &clap::Command) -> anyhow
 }
 
 /// Parses the command line, the environment and the configuration file again.
-fn settings_now(command: &clap::Command) -> anyhow::Result<AgentConfig> {
+fn settings_now(command: &clap::Command) -> anyhow::Result<Config> {
     let matches = parse(command.clone())?.matches;
     let agent = matches
         .subcommand_matches("agent")

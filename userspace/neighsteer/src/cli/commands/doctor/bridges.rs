@@ -3,8 +3,8 @@
 use super::{node_checks, report::Report};
 use crate::{
     agent::{
-        AgentConfig, Connection, NodeMode, api::agent_status::AgentStatus, chain,
-        ebpf::drop_support::why_tc_cannot_drop, model::Model,
+        Config, Connection, NodeMode, api::agent_status::AgentStatus, chain,
+        ebpf::drop_support::why_cannot_drop, model::Model,
     },
     audit,
     cli::{client::node_checks::live_subject, commands::plural::count},
@@ -30,7 +30,7 @@ pub(super) async fn check(
     report: &mut Report,
     model: &Model,
     connection: &Connection,
-    config: Option<&AgentConfig>,
+    config: Option<&Config>,
     agent: Option<&AgentStatus>,
     expected: Expected,
 ) {
@@ -75,7 +75,7 @@ pub(super) async fn check(
         if let Some(blind_spot) = BlindSpot::of(topology, group) {
             report.ok(format!("incidents on {}", group.bridge), blind_spot);
         }
-        if let Some(reason) = config.and_then(|config| why_tc_cannot_drop(group, config)) {
+        if let Some(reason) = config.and_then(|config| why_cannot_drop(group, config)) {
             let check = format!("dropping on {}", group.bridge);
             let advice = if group.is_dpdk() {
                 "use --validate count"

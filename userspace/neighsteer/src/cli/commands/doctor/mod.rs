@@ -17,7 +17,7 @@ use self::{bridges::Expected, report::Report};
 use crate::cli::args::agent::AgentSettings;
 use crate::{
     agent::{
-        AgentConfig, Connection, HostConfig, NodeMode,
+        Config, Connection, HostConfig, NodeMode,
         api::agent_status::AgentStatus,
         api::socket::{Command, ControlError, request_as},
         chain,
@@ -94,7 +94,7 @@ pub(crate) async fn run(args: &DoctorArgs, output: &mut Output<'_>) -> anyhow::R
 
 /// Validates the agent's settings, and reports whether they enable steering, and the node's `--mode`. Returns the
 /// configuration if it is valid.
-fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<AgentConfig> {
+fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<Config> {
     let config = settings.config();
     match config.as_ref().map(|config| config.gates.steering()) {
         Ok(true) => report.ok(
@@ -144,7 +144,7 @@ fn check_interfaces(report: &mut Report, host: &HostConfig) {
 /// `None` if a database does not answer.
 async fn check_ovs_and_ovn(
     report: &mut Report,
-    config: Option<&AgentConfig>,
+    config: Option<&Config>,
     agent: Option<&AgentStatus>,
     connection: &Connection,
     expected: Expected,

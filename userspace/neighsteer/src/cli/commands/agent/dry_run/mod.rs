@@ -13,7 +13,7 @@ pub(super) use self::rows::Detail;
 use self::{nodes::PlannedNodes, rows::Rows};
 use crate::{
     agent::{
-        self, AgentConfig, NodeMode, api::answers::mirror_mode, clock::Clock, model::Model,
+        self, Config, NodeMode, api::answers::mirror_mode, clock::Clock, model::Model,
         monitor::switch::integration_bridge, state::StateFile, steering::reconcile::Bridge,
     },
     cli::{
@@ -40,7 +40,7 @@ struct BindingChange {
 
 /// Prints what the agent would write, and writes nothing.
 pub(super) async fn dry_run(
-    config: &AgentConfig,
+    config: &Config,
     detail: Detail,
     output: &mut Output<'_>,
 ) -> anyhow::Result<Finding> {
@@ -64,13 +64,13 @@ pub(super) async fn dry_run(
 }
 
 /// Fails if an agent with these settings would exit at its start, or wait for a database. Writes nothing.
-pub(super) async fn check(config: &AgentConfig) -> anyhow::Result<()> {
+pub(super) async fn check(config: &Config) -> anyhow::Result<()> {
     checked_model(config).await.map(drop)
 }
 
 /// Like [`check`], but also fails if a bridge or the state file cannot be read, or if a bridge lacks an uplink and no
 /// other has a group. A node without gateway routers passes.
-pub(super) async fn check_with_bridges(config: &AgentConfig) -> anyhow::Result<()> {
+pub(super) async fn check_with_bridges(config: &Config) -> anyhow::Result<()> {
     let Some(model) = checked_model(config).await? else {
         return Ok(());
     };
@@ -90,18 +90,18 @@ pub(super) async fn check_with_bridges(config: &AgentConfig) -> anyhow::Result<(
 }
 
 /// Checks the settings and reads the databases; `None` on the host of a DPU, which has none.
-async fn checked_model(config: &AgentConfig) -> anyhow::Result<Option<Model>> {
+async fn checked_model(config: &Config) -> anyhow::Result<Option<Model>> {
     if config.connection.host.mode == NodeMode::DpuHost {
         return agent::observed_interfaces(&config.connection.host).map(|_| None);
     }
     config.nodes.check()?;
     let model = live::model(&config.connection).await?;
     let switch = config.switch();
-    agent::steering::reconcile::refuse_managed(&model, config, &switch).await?;
+    agent::steering::reconcile::ensure_unmanaged(&model, config, &switch).await?;
     Ok(Some(model))
 }
 
-async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
+async fn planned(config: &Config) -> anyhow::Result<DryRun> {
     let state = StateFile::open(&config.state_directory)?;
     if let Some(damage) = state.damage() {
         tracing::warn!(%damage, "the state file is damaged");
@@ -111,7 +111,7 @@ async fn planned(config: &AgentConfig) -> anyhow::Result<DryRun> {
     model.rebuild();
     model.check_bridges()?;
     let switch = config.switch();
-    agent::steering::reconcile::refuse_managed(&model, config, &switch).await?;
+    agent::steering::reconcile::ensure_unmanaged(&model, config, &switch).await?;
     let paused = state.paused();
     let desired = if paused {
         model.unsteered()
@@ -224,7 +224,7 @@ async fn missing_meters(switch: &Switch, bridge: &str, flows: &[Flow]) -> anyhow
 }
 
 /// The mirror's mode for an agent with these settings, if packet-ins work.
-pub(in crate::cli) fn mode(config: &AgentConfig, model: &Model) -> Mode {
+pub(in crate::cli) fn mode(config: &Config, model: &Model) -> Mode {
     Mode {
         setting: config.mirror_to,
         ovn_version: northd_version(model.rows()).cloned(),

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::rows::Rows;
 use crate::{
     agent::{
-        AgentConfig, NodeMode,
+        Config, NodeMode,
         bindings::static_rows::survey::{Survey, gates},
         model::Model,
         state::StateFile,
@@ -51,7 +51,7 @@ pub(super) struct PlannedNodes {
 /// Plans the static bindings from one read of the nodes and the existing rows; `None` without a source of nodes and
 /// without rows of an earlier run. `left_to_others` are the bridges that another program steers.
 pub(super) async fn plan(
-    config: &AgentConfig,
+    config: &Config,
     model: &Model,
     state: &StateFile,
     steering: bool,

@@ -4,14 +4,14 @@ use neighsteer_ovn::shared_lookup;
 
 use super::{BridgeChanges, texts};
 use crate::{
-    agent::{AgentConfig, bindings::shared_lookup::installed::Parts, chain, model::Model},
+    agent::{Config, bindings::shared_lookup::installed::Parts, chain, model::Model},
     topology::BridgeGroup,
 };
 
 /// Adds the shared lookup's flows and meters to the integration bridge's `changes`. `mirrored` has the groups that the
 /// agent would steer.
 pub(super) async fn add_changes(
-    config: &AgentConfig,
+    config: &Config,
     model: &Model,
     mirrored: impl Iterator<Item = &BridgeGroup>,
     changes: &mut BridgeChanges,
