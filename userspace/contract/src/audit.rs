@@ -2,10 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::resubmits::{Limit, RESUBMIT_LIMIT};
 use crate::{First, List, Text, need::Need};
-
-/// The most resubmits that Open vSwitch makes for one frame (`MAX_RESUBMITS`). It drops a frame that needs more.
-pub const RESUBMIT_LIMIT: u16 = 4_096;
 
 /// The audit of one bridge.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,20 +23,6 @@ pub struct Audit<T = Text, F = Finding> {
     pub descriptions: Option<First<T>>,
     /// `None` from an agent of release 0.2.0 or before.
     pub verdict: Option<Verdict<T>>,
-}
-
-/// Where a bridge stands relative to the resubmit limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Limit {
-    Over,
-    Near,
-    Below,
-    /// The bridge is steered, and no traced frame reaches more than one router.
-    Steered,
-    /// The traces do not show what a router costs.
-    #[serde(other)]
-    Unknown,
 }
 
 /// Whether a bridge needs steering. `limit`, `resubmits` and `room` are only about the resubmits of frames that routers

@@ -21,6 +21,7 @@ pub mod manifest;
 pub mod need;
 pub mod neighbors;
 pub mod pause;
+mod resubmits;
 pub mod status;
 mod text;
 pub mod why;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     List, Text,
-    audit::{Limit, RESUBMIT_LIMIT},
+    resubmits::{Limit, RESUBMIT_LIMIT},
 };
 
 const LIMIT: usize = RESUBMIT_LIMIT as usize;

@@ -1,9 +1,6 @@
 //! What the files show of one node, and whether that is all of it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use neighsteer_contract::need::Observed;
 
@@ -12,8 +9,14 @@ use crate::text::Text;
 
 /// The most notes of one node.
 const MAX_NOTES: usize = 20;
-/// The end of the note about an older copy of a database.
-const IGNORED: &str = "is ignored: another copy is newer";
+
+/// The subject of a note.
+#[derive(PartialEq, Eq)]
+pub(crate) enum NoteKind {
+    /// A copy of a database is ignored, because another copy is newer.
+    OlderCopy,
+    Other,
+}
 
 /// The file that a node's rows are from.
 #[derive(Clone)]
@@ -31,7 +34,7 @@ pub(crate) struct Node {
     pub(crate) bindings: Option<(Source, Bindings)>,
     /// Whether each bridge is steered, if there is a dump of its flows.
     pub(crate) steered: BTreeMap<String, bool>,
-    pub(crate) notes: BTreeSet<Text>,
+    pub(crate) notes: BTreeMap<Text, NoteKind>,
     /// What the agent in a bundle has seen go wrong, by bridge.
     pub(crate) observed: BTreeMap<String, Observed>,
     /// The files of two different nodes with this name.
@@ -40,8 +43,12 @@ pub(crate) struct Node {
 
 impl Node {
     pub(super) fn add_note(&mut self, note: impl AsRef<str>) {
+        self.insert_note(note.as_ref(), NoteKind::Other);
+    }
+
+    fn insert_note(&mut self, note: &str, kind: NoteKind) {
         if self.notes.len() < MAX_NOTES {
-            self.notes.insert(Text::new(note));
+            self.notes.insert(Text::new(note), kind);
         }
     }
 
@@ -124,16 +131,19 @@ impl Node {
             self.steered.extend(other.steered);
             self.observed.extend(other.observed);
         }
-        other.notes.iter().for_each(|note| self.add_note(&**note));
+        for (note, kind) in other.notes {
+            self.insert_note(&note, kind);
+        }
         let older = [
             keep_newer(&mut self.routers, other.routers),
             keep_newer(&mut self.bindings, other.bindings),
         ];
         for path in older.into_iter().flatten() {
-            self.add_note(format!("{} {IGNORED}", path.display()));
+            let note = format!("{} is ignored: another copy is newer", path.display());
+            self.insert_note(&note, NoteKind::OlderCopy);
         }
         if self.namesakes.is_some() {
-            self.notes.retain(|note| !note.ends_with(IGNORED));
+            self.notes.retain(|_, kind| *kind != NoteKind::OlderCopy);
         }
     }
 }

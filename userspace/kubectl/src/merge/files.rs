@@ -302,7 +302,7 @@ impl FilesReport {
                 }));
         }
         for (name, node) in &found.nodes {
-            coverage.add_caveats(name, node.notes.iter().cloned());
+            coverage.add_caveats(name, node.notes.keys().cloned());
             for source in node.sources().filter(|source| source.is_cut_off) {
                 let caveat = format!(
                     "{} is cut off: its last record is dropped",

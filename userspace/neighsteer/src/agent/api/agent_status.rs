@@ -323,6 +323,11 @@ impl Default for GroupStatus {
 }
 
 impl GroupStatus {
+    /// Whether the uplink uses DPDK. The agent's JSON shows this only by the text of `not_counted`.
+    pub(crate) fn is_dpdk(&self) -> bool {
+        self.not_counted.as_deref() == Some(crate::topology::UplinkPath::DPDK)
+    }
+
     /// The status of `group`. `no_drop` says why invalid frames cannot be dropped before its
     /// bridge, if so.
     #[must_use]

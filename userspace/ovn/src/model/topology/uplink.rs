@@ -41,6 +41,7 @@ pub(super) fn of_port(
         && view.dpdk_ports().any(|dpdk| dpdk == name)
     {
         let path = path.get_or_insert_with(|| UplinkPath::through(port, members));
+        path.is_dpdk = true;
         path.not_counted = Some(UplinkPath::DPDK.to_owned());
     }
     Ok((uplink, path))
@@ -137,7 +138,10 @@ fn behind_patch(
             outer: port.vlans.clone(),
             ..UplinkPath::through(port, interfaces)
         },
-        None if leads_to_dpdk(rows, own, bridge) => not_counted(UplinkPath::DPDK.to_owned()),
+        None if leads_to_dpdk(rows, own, bridge) => UplinkPath {
+            is_dpdk: true,
+            ..not_counted(UplinkPath::DPDK.to_owned())
+        },
         None if view.has_system_port() => not_counted(format!(
             "the uplink of bridge {name} is not known: name a port of type system in its \
              external_ids:bridge-uplink"
@@ -225,9 +229,7 @@ impl BridgeGroup {
     #[doc(hidden)]
     #[must_use]
     pub fn is_dpdk(&self) -> bool {
-        self.uplink_path
-            .as_ref()
-            .is_some_and(|path| path.not_counted.as_deref() == Some(UplinkPath::DPDK))
+        self.uplink_path.as_ref().is_some_and(|path| path.is_dpdk)
     }
 
     /// The host's representor, unless DPDK hides its frames from an eBPF program.

@@ -22,6 +22,9 @@ pub struct UplinkPath {
     /// Why no eBPF program counts this group's frames; `None` if one does. Steering needs no
     /// program.
     pub not_counted: Option<String>,
+    /// Whether the uplink is a DPDK port, or leads to one.
+    #[serde(skip)]
+    pub(super) is_dpdk: bool,
     /// The members other than the active one, if the bond is on the group's own bridge.
     #[serde(skip)]
     pub(super) other_members: Vec<IngressPort>,
@@ -57,6 +60,7 @@ impl UplinkInterface {
 
 impl UplinkPath {
     /// The value of `not_counted` for DPDK. It is no fault, and has no cure.
+    /// Do not reword it: `status` recognises DPDK by this text in the JSON of any release.
     #[doc(hidden)]
     pub const DPDK: &str = "ports of type dpdk bypass the kernel and its eBPF programs";
 

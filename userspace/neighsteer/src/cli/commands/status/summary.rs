@@ -11,7 +11,6 @@ use crate::{
     },
     plural::count,
     scans::RATE,
-    topology::UplinkPath,
 };
 
 /// The most incidents that are listed without `--details`.
@@ -60,7 +59,9 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
         {
             lines.push(format!("healing {bridge}: {healing}"));
         }
-        if let Some(reason @ UplinkPath::DPDK) = group.not_counted.as_deref() {
+        if let Some(reason) = &group.not_counted
+            && group.is_dpdk()
+        {
             lines.push(format!(
                 "note: frames of {bridge} are not counted: {reason}"
             ));
@@ -130,10 +131,8 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
         }
     }
     for group in &status.groups {
-        if let Some(reason) = group
-            .not_counted
-            .as_deref()
-            .filter(|reason| *reason != UplinkPath::DPDK)
+        if let Some(reason) = &group.not_counted
+            && !group.is_dpdk()
         {
             lines.push(format!(
                 "warning: frames of {} are not counted: {reason}",
