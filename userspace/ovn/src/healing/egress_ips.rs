@@ -80,15 +80,15 @@ fn traffic(ip: IpAddr, node: &impl Node) -> Traffic {
 
 /// Whether another host has recently sent ARP or NDP with this address.
 fn is_claimed(ip: IpAddr, node: &impl Node, now: Millis) -> bool {
-    node.other_claim(ip, node.group().bridge_mac)
-        .is_some_and(|claim| {
-            now.since(claim.at)
-                < if claim.is_local {
-                    BINDING_AGE_MS
-                } else {
-                    OTHER_CLAIM_MS
-                }
-        })
+    let Some(claim) = node.other_claim(ip, node.group().bridge_mac) else {
+        return false;
+    };
+    let max_age_ms = if claim.is_local {
+        BINDING_AGE_MS
+    } else {
+        OTHER_CLAIM_MS
+    };
+    now.since(claim.at) < max_age_ms
 }
 
 impl EgressIps {
@@ -108,7 +108,8 @@ impl EgressIps {
         if !has_room || !node.is_egress_ip(ip) {
             return;
         }
-        let new = |not_before| Entry {
+
+        let new_entry = |not_before| Entry {
             state: State::Stale,
             next_hop,
             reported: now,
@@ -121,12 +122,13 @@ impl EgressIps {
             announced: None,
             next_packet: None,
         };
-        let entry = self.table.entry(ip).or_insert(new(now));
+        let entry = self.table.entry(ip).or_insert(new_entry(now));
         if entry.silent_since != silent_since && entry.state == State::Stale {
             // Packets have come back in between, which ends a longer backoff.
             let excess = backoff_ms(entry.attempts) - REACHABLE_TIME_MS;
-            *entry = new(Millis(entry.not_before.0.saturating_sub(excess)));
+            *entry = new_entry(Millis(entry.not_before.0.saturating_sub(excess)));
         }
+
         entry.next_hop = next_hop;
         entry.reported = now;
         if may_send && entry.state == State::Stale && now >= entry.not_before {
@@ -207,6 +209,7 @@ impl EgressIps {
             entry.state = State::Stale;
             return;
         }
+
         entry.state = State::Announce;
         let announcements = Probe {
             class: Class::Interrupted,
@@ -226,17 +229,18 @@ impl EgressIps {
 
     /// The addresses for which requests have been sent.
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let requested = self.table.iter().filter(|(_, entry)| entry.attempts > 0);
-        requested.map(|(ip, _)| *ip)
+        self.table
+            .iter()
+            .filter(|(_, entry)| entry.attempts > 0)
+            .map(|(ip, _)| *ip)
     }
 
     /// The addresses that are about to be announced. A reply can still prevent that.
     pub(super) fn announcing(&self) -> impl Iterator<Item = IpAddr> {
-        let announcing = self
-            .table
+        self.table
             .iter()
-            .filter(|(_, entry)| entry.state == State::Announce);
-        announcing.map(|(ip, _)| *ip)
+            .filter(|(_, entry)| entry.state == State::Announce)
+            .map(|(ip, _)| *ip)
     }
 
     /// The next hops of the addresses whose first attempt is running, or has announced after `since`.
@@ -308,12 +312,13 @@ impl Entry {
         if self.is_postponed && is_claimed(ip, node, now) {
             return;
         }
+
         let is_interrupted =
             (self.attempts == 0 || self.is_postponed) && traffic(ip, node).answers > 0;
         let (_, mac) = self.next_hop;
         let answered = node.traffic(self.next_hop).answered;
         if answered.is_none_or(|at| now.since(at) > UPLINK_ANSWER_MS) {
-            let hops = neighbours.behind(self.next_hop, node, now);
+            let hops = neighbours.on_path(self.next_hop, node, now);
             if !hops.iter().any(|hop| neighbours.is_reachable((*hop, mac))) {
                 if let Some(hop) = hops.first().filter(|hop| hop.is_ipv4() == ip.is_ipv4()) {
                     neighbours.suspect(*hop, self.next_hop, is_interrupted, node, now);
@@ -321,6 +326,7 @@ impl Entry {
                 return;
             }
         }
+
         self.state = State::Probe;
         self.poll_at = None;
         self.announced = None;
@@ -350,12 +356,14 @@ impl Entry {
         {
             return;
         }
+
         let Some(answered) = traffic.answered.filter(|at| *at > self.silent_since) else {
             if traffic.is_still_silent(self.silent_since, now) {
                 self.poll_at = Some(now.after(POLL_MS));
             }
             return;
         };
+
         let own_mac = node.group().bridge_mac;
         output.outcomes.push(Outcome::Repaired(Repair {
             address: ip,

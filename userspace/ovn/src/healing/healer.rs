@@ -55,7 +55,8 @@ impl Healer {
 
     /// Turns healing on or off. While it is off, only a [`Requester`] causes frames.
     pub fn set_healing(&mut self, is_on: bool) {
-        if mem::replace(&mut self.is_healing, is_on) && !is_on {
+        let was_on = mem::replace(&mut self.is_healing, is_on);
+        if was_on && !is_on {
             for family in [&mut self.ipv4, &mut self.ipv6] {
                 family.neighbours.stop();
                 family.egress_ips.stop();
@@ -70,7 +71,7 @@ impl Healer {
         }
         let (destination, _) = path;
         let (family, _) = self.family(destination);
-        for ip in family.neighbours.behind(path, node, now) {
+        for ip in family.neighbours.on_path(path, node, now) {
             let (family, _) = self.family(ip);
             family.neighbours.suspect(ip, path, false, node, now);
         }
@@ -86,7 +87,7 @@ impl Healer {
     /// Finds out whether `mac` still answers for `ip`. A repeated call joins the running probe.
     pub fn probe(&mut self, ip: IpAddr, mac: Mac, requester: Requester, now: Millis) {
         let (family, output) = self.family(ip);
-        if family.neighbours.serves((ip, mac), output) {
+        if family.neighbours.answer_from_broadcast((ip, mac), output) {
             return;
         }
         let probe = Probe {
@@ -138,6 +139,9 @@ impl Healer {
     /// When [`poll`](Self::poll) is due; `None` at rest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
+        if self.is_sending {
+            return None;
+        }
         let deadlines = [&self.ipv4, &self.ipv6].into_iter().flat_map(|family| {
             [
                 family.prober.next_deadline(),
@@ -145,7 +149,7 @@ impl Healer {
                 family.egress_ips.next_deadline(),
             ]
         });
-        deadlines.flatten().min().filter(|_| !self.is_sending)
+        deadlines.flatten().min()
     }
 
     /// The addresses whose replies [`reply`](Self::reply) needs, each with the MAC whose reply matters most.
@@ -153,12 +157,9 @@ impl Healer {
     pub fn probed(&self) -> BTreeMap<IpAddr, Mac> {
         let mut probed = BTreeMap::new();
         for family in [&self.ipv4, &self.ipv6] {
-            probed.extend(
-                family
-                    .egress_ips
-                    .announcing()
-                    .map(|ip| (ip, Mac::BROADCAST)),
-            );
+            for ip in family.egress_ips.announcing() {
+                probed.insert(ip, Mac::BROADCAST);
+            }
             probed.extend(family.prober.running());
             probed.extend(family.neighbours.probed());
         }
@@ -176,7 +177,7 @@ impl Healer {
             healing.extend(family.moved.keys());
             healing.extend(family.egress_ips.addresses());
             for path in family.egress_ips.healing(since) {
-                healing.extend(family.neighbours.behind(path, node, now));
+                healing.extend(family.neighbours.on_path(path, node, now));
             }
         }
         healing
@@ -216,14 +217,13 @@ impl Family {
                 || node.awaits(ip, mac)
         };
         if let Some((ip, mac)) = prober.take_frame(routine_gap_ms(node), is_needed, now) {
-            output
-                .frames
-                .push(match (is_for_egress_ip, mac == Mac::BROADCAST) {
-                    (true, true) => Frame::OwnerRequest(ip),
-                    (true, false) => Frame::Announcement(ip),
-                    (false, true) => Frame::Request(ip),
-                    (false, false) => Frame::Probe(ip, mac),
-                });
+            let frame = match (is_for_egress_ip, mac == Mac::BROADCAST) {
+                (true, true) => Frame::OwnerRequest(ip),
+                (true, false) => Frame::Announcement(ip),
+                (false, true) => Frame::Request(ip),
+                (false, false) => Frame::Probe(ip, mac),
+            };
+            output.frames.push(frame);
         }
     }
 }

@@ -45,15 +45,15 @@ impl ResultKind {
         successor: Option<Mac>,
         now: Millis,
     ) -> Self {
-        let length = now.since(since);
+        let failed_for_ms = now.since(since);
         let pause = if is_next_hop && successor.is_none() {
-            (length / 32).min(MAX_NEXT_HOP_PAUSE_MS)
+            (failed_for_ms / 32).min(MAX_NEXT_HOP_PAUSE_MS)
         } else if was_two_way {
-            length / 32
+            failed_for_ms / 32
         } else if successor.is_some() {
-            length.max(MIN_REPLACED_PAUSE_MS)
+            failed_for_ms.max(MIN_REPLACED_PAUSE_MS)
         } else {
-            length
+            failed_for_ms
         };
         Self::Failed {
             since,
@@ -83,11 +83,15 @@ impl LastResult {
             }
             ResultKind::Recovered { .. } => has_new_answers,
         };
-        is_due
-            || !self.is_early
-                && node
-                    .other_claim(ip, mac)
-                    .is_some_and(|claim| claim.at > self.at && Some(claim.mac) != self.claimant)
+        if is_due {
+            return true;
+        }
+
+        // A claim by a new MAC allows one early probe.
+        !self.is_early
+            && node
+                .other_claim(ip, mac)
+                .is_some_and(|claim| claim.at > self.at && Some(claim.mac) != self.claimant)
     }
 
     /// Since when the MAC has answered neither a probe nor a packet.
@@ -100,6 +104,12 @@ impl LastResult {
 
     /// Whether a replaced MAC is due for a probe.
     pub(super) fn may_be_back(&self, now: Millis) -> bool {
-        matches!(self.kind, ResultKind::Failed { since, retry_at, .. } if now >= retry_at && now.since(since) < HISTORY_MS)
+        let ResultKind::Failed {
+            since, retry_at, ..
+        } = self.kind
+        else {
+            return false;
+        };
+        now >= retry_at && now.since(since) < HISTORY_MS
     }
 }

@@ -29,17 +29,17 @@ pub enum Frame {
     Probe(IpAddr, Mac),
     /// An ARP request or NS for a neighbour, to all hosts.
     Request(IpAddr),
-    /// The same for an EgressIP of this node.
+    /// An ARP request or NS for an EgressIP of this node, to all hosts.
     OwnerRequest(IpAddr),
     /// A gratuitous ARP or an unsolicited NA for an EgressIP of this node.
     Announcement(IpAddr),
     /// A neighbour's reply for one router. It does not leave the node.
     ReplyToRouter(IpAddr, Mac, OfPort),
-    /// The same for the host.
+    /// A neighbour's reply for the host. It does not leave the node.
     ReplyToHost(IpAddr, Mac),
 }
 
-/// The way of a packet-out.
+/// How a packet-out is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {
     /// Through `NORMAL`, as if the frame had come by this port.
@@ -49,7 +49,7 @@ pub enum Via {
 }
 
 impl Frame {
-    /// The frame's way and bytes; `None` if the node has no address of its family.
+    /// Builds the frame, and chooses how to forward it; `None` if the node has no address of its family.
     #[must_use]
     pub fn build(self, group: &BridgeGroup) -> Option<(Via, Vec<u8>)> {
         let as_source = Via::Normal(group.source.ofport);

@@ -44,9 +44,9 @@ pub(super) enum Turn {
     Started(Millis),
     /// The latest goes first, so that it does not wait for the backlog of a scan.
     Steady(Reverse<Millis>),
-    /// The same for a path with few answers.
+    /// The path has had few answers. The latest probe goes first.
     Answered(Reverse<Millis>),
-    /// The same for the first probe of a path without answers.
+    /// The first probe of a path without answers. The latest goes first.
     First(Reverse<Millis>),
     /// The earliest goes first.
     Repeated(Millis),
@@ -78,9 +78,9 @@ pub(super) struct Prober {
     next_frame: Millis,
     /// The earliest start of a probe of [`Class::Routine`].
     next_routine: Millis,
-    /// Every other routine probe is the earliest, so that a scan which keeps adding addresses buries none.
+    /// Every other routine probe is the earliest, so that a scan which keeps adding addresses starves no probe.
     takes_earliest: bool,
-    served: BTreeMap<Class, Millis>,
+    last_frame_by_class: BTreeMap<Class, Millis>,
 }
 
 impl Prober {
@@ -116,8 +116,10 @@ impl Prober {
 
     /// The probes that wait for a reply.
     pub(super) fn running(&self) -> impl Iterator<Item = Target> {
-        let running = self.table.iter().filter(|(_, entry)| entry.sent > 0);
-        running.map(|(target, _)| *target)
+        self.table
+            .iter()
+            .filter(|(_, entry)| entry.sent > 0)
+            .map(|(target, _)| *target)
     }
 
     /// Removes and returns the probes whose last frame has timed out.
@@ -151,7 +153,7 @@ impl Prober {
                     self.takes_earliest = !self.takes_earliest;
                 }
             }
-            self.served.insert(entry.probe.class, now);
+            self.last_frame_by_class.insert(entry.probe.class, now);
             self.unconfirmed = Some(target);
             return Some(target);
         }
@@ -159,33 +161,36 @@ impl Prober {
     }
 
     fn ready_by_priority(&self, now: Millis) -> Vec<Target> {
-        let entries = self.table.iter();
-        let mut ready: Vec<_> = entries
+        let mut ready: Vec<_> = self
+            .table
+            .iter()
             .filter(|(_, entry)| self.deadline(entry) <= now)
             .collect();
-        let mut addresses = BTreeMap::<Mac, usize>::new();
+        let mut addresses_per_mac = BTreeMap::<Mac, usize>::new();
         for ((_, mac), _) in &ready {
-            *addresses.entry(*mac).or_default() += 1;
+            *addresses_per_mac.entry(*mac).or_default() += 1;
         }
+
         ready.sort_by_cached_key(|((_, mac), entry)| {
             let Probe { class, turn, .. } = entry.probe;
             let rank = match class {
                 Class::NextHop => None,
                 Class::Interrupted => Some(now),
-                _ => Some(
-                    self.served
+                _ => {
+                    let last_frame = self
+                        .last_frame_by_class
                         .get(&class)
                         .copied()
-                        .unwrap_or_default()
-                        .after(MAX_CLASS_WAIT_MS),
-                ),
+                        .unwrap_or_default();
+                    Some(last_frame.after(MAX_CLASS_WAIT_MS))
+                }
             };
             let turn = match turn {
                 Turn::First(Reverse(at)) if self.takes_earliest => Turn::Repeated(at),
                 turn => turn,
             };
             let is_crowded = !matches!(turn, Turn::Started(_))
-                && addresses.get(mac) > Some(&MAX_ADDRESSES_PER_MAC);
+                && addresses_per_mac.get(mac) > Some(&MAX_ADDRESSES_PER_MAC);
             (rank, class, is_crowded, turn)
         });
         ready.into_iter().map(|(target, _)| *target).collect()

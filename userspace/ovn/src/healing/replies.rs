@@ -61,7 +61,7 @@ impl Replies {
 
     /// Forgets all frames but the last reply, because the address has moved again. An earlier MAC may be dead by now.
     pub(super) fn keep_last_reply(&mut self) {
-        self.repliers = self.last_replier.into_iter().collect::<Vec<_>>();
+        self.repliers = self.last_replier.into_iter().collect();
         self.announcer = None;
     }
 
@@ -83,8 +83,9 @@ impl Replies {
         let rows = self.rows_before.iter().flat_map(BTreeMap::values);
         let in_use: BTreeSet<&Mac> = rows.filter(|mac| **mac != self.old).collect();
         let repliers = self.repliers.iter().copied();
-        self.announcer.or(repliers
-            .min_by_key(|mac| (*mac != self.probed, !in_use.contains(mac), is_router(*mac))))
+        let best_replier = repliers
+            .min_by_key(|mac| (*mac != self.probed, !in_use.contains(mac), is_router(*mac)));
+        self.announcer.or(best_replier)
     }
 
     /// The right MAC for each router whose row still has the silent MAC, or has got a wrong one from a reply.
@@ -97,22 +98,24 @@ impl Replies {
         restores_rows: bool,
     ) -> BTreeMap<OfPort, Mac> {
         let restores_rows = restores_rows && owner == self.old && self.announcer.is_none();
-        let before = self.rows_before.as_ref().filter(|_| restores_rows);
+        let before = if restores_rows {
+            self.rows_before.as_ref()
+        } else {
+            None
+        };
+
         let mut corrections = BTreeMap::new();
         let earlier = before.into_iter().flat_map(BTreeMap::values);
-        if earlier
-            .chain(&self.repliers)
-            .chain([&self.old])
-            .all(|mac| *mac == owner)
-        {
+        let mut seen_macs = earlier.chain(&self.repliers).chain([&self.old]);
+        if seen_macs.all(|mac| *mac == owner) {
             return corrections;
         }
+
         for (port, mac) in &rows() {
-            let right = before.and_then(|rows| rows.get(port)).unwrap_or(&owner);
-            if mac != right
-                && ((*mac == self.old && self.healed.is_none()) || self.repliers.contains(mac))
-            {
-                corrections.insert(*port, *right);
+            let correct_mac = before.and_then(|rows| rows.get(port)).unwrap_or(&owner);
+            let has_silent_mac = *mac == self.old && self.healed.is_none();
+            if mac != correct_mac && (has_silent_mac || self.repliers.contains(mac)) {
+                corrections.insert(*port, *correct_mac);
             }
         }
         corrections

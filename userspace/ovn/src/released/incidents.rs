@@ -66,7 +66,7 @@ impl fmt::Display for Cause {
     }
 }
 
-/// The description of one fault, for people.
+/// A human-readable description of one fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnosis {
@@ -112,29 +112,45 @@ macro_rules! convert {
     };
 }
 
-convert!(it: live::Diagnosis => Diagnosis { cause: it.cause.into(), subject: it.subject.into() } bridge what effect advice);
-convert!(it: Diagnosis => live::Diagnosis { cause: it.cause.into(), subject: it.subject.into() } bridge what effect advice);
-convert!(it: Diagnosis => Finding { diagnosis: it, figures: None });
-convert!(it: live::Finding => Finding { diagnosis: it.diagnosis.into() } figures);
-convert!(it: Finding => live::Finding {
-    // `bfd-down` is the only later cause that `Inspection::findings` returns, and only it counts routes.
-    diagnosis: it.diagnosis.or_cause(
-        it.figures.iter().any(|figures| figures.unit == "routes").then_some(live::Cause::BfdDown)
-    )
+convert!(value: live::Diagnosis => Diagnosis {
+    cause: value.cause.into(),
+    subject: value.subject.into()
+} bridge what effect advice);
+convert!(value: Diagnosis => live::Diagnosis {
+    cause: value.cause.into(),
+    subject: value.subject.into()
+} bridge what effect advice);
+convert!(value: Diagnosis => Finding { diagnosis: value, figures: None });
+convert!(value: live::Finding => Finding { diagnosis: value.diagnosis.into() } figures);
+convert!(value: Finding => live::Finding {
+    diagnosis: value.diagnosis.or_cause(later_cause(value.figures.as_ref()))
 } figures);
-convert!(it: live::Incident => Incident {
-    later: Some(it.cause()).filter(|cause| *cause != Cause::from(*cause).into()),
-    issue: it.issue.into()
+convert!(value: live::Incident => Incident {
+    later: Some(value.cause()).filter(|cause| *cause != Cause::from(*cause).into()),
+    issue: value.issue.into()
 } figures since_ms changed_ms last_ms is_over runbook seen);
-convert!(it: Incident => live::Incident {
-    issue: it.issue.or_cause(it.later)
+convert!(value: Incident => live::Incident {
+    issue: value.issue.or_cause(value.later)
 } figures since_ms changed_ms last_ms is_over runbook seen);
+
+/// Infers a cause that [`Cause`] lacks from a finding's figures.
+fn later_cause(figures: Option<&Figures>) -> Option<live::Cause> {
+    // `bfd-down` is the only later cause that `Inspection::findings` returns, and only it counts routes.
+    if figures?.unit == "routes" {
+        Some(live::Cause::BfdDown)
+    } else {
+        None
+    }
+}
 
 impl Diagnosis {
     fn or_cause(self, later: Option<live::Cause>) -> live::Diagnosis {
-        let later = later.filter(|_| self.cause == Cause::Unknown);
+        let cause = match later {
+            Some(later) if self.cause == Cause::Unknown => later,
+            _ => self.cause.into(),
+        };
         live::Diagnosis {
-            cause: later.unwrap_or(self.cause.into()),
+            cause,
             ..self.into()
         }
     }
@@ -275,12 +291,8 @@ impl MeterDrops {
     pub fn issue(&self) -> Option<Issue> {
         let mut history = MeterHistory::default();
         history.read(std::slice::from_ref(self), &[].into(), Millis(0));
-        Some(
-            history
-                .findings(AgentMode::StandingDown, None)
-                .pop()?
-                .diagnosis,
-        )
+        let finding = history.findings(AgentMode::StandingDown, None).pop()?;
+        Some(finding.diagnosis)
     }
 }
 

@@ -21,9 +21,10 @@ impl Mode {
     /// 24.03.7, 24.09.4 and 25.03.2, and ended with 26.09. `None` if the version is not known, or newer than all tested ones.
     #[must_use]
     pub fn probes_unused_rows(&self) -> Option<bool> {
-        let release = self
-            .release_number()
-            .filter(|_| self.untested().is_none())?;
+        if self.untested().is_some() {
+            return None;
+        }
+        let release = self.release_number()?;
         Some(PROBING.iter().any(|range| range.contains(&release)))
     }
 }

@@ -208,10 +208,11 @@ pub fn follow(facts: &Facts<'_>) -> Vec<Step> {
         }
     };
     let port = facts.port.as_ref().map(|(_, port)| Arc::clone(port));
-    let ports = facts
-        .leaves
-        .then(|| Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
-    let ports: Vec<_> = ports.into_iter().collect();
+    let mut ports = Vec::new();
+    if facts.leaves {
+        ports.push(Arc::clone(port.as_ref().unwrap_or(&group.uplink.name)));
+    }
+
     let bindings = [facts.learnt_mac, facts.source_mac];
     let evidence = Evidence {
         group,
@@ -297,13 +298,15 @@ mod tests {
         assert!(steps.iter().all(|step| step.is_right), "{steps:?}");
         assert_eq!(steps.len(), 5);
         let unknown = followed(|facts| {
-            (facts.wire, facts.learnt_mac, facts.port) = (Wire::default(), None, None);
+            facts.wire = Wire::default();
+            facts.learnt_mac = None;
+            facts.port = None;
         });
         assert_eq!(unknown.iter().filter(|step| step.is_right).count(), 5);
     }
 
     #[test]
-    fn the_first_thing_that_is_wrong_ends_the_way() {
+    fn the_checks_stop_at_the_first_failure() {
         type Change = fn(&mut Facts<'_>);
         let cases: [(Part, &str, Change); 8] = [
             (Part::Wire, "no host answers", |facts| {

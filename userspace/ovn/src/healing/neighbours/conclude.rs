@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Neighbours, result};
+use super::{Neighbours, probe_outcome};
 use crate::{
     base::time::Millis,
     healing::{
@@ -12,8 +12,8 @@ use crate::{
     model::gateway::known_macs::are_forwarders,
 };
 
-/// So many routers get a reply in each [`CORRECTION_MS`], which stays below OVN's meter.
-const CORRECTIONS: usize = 5;
+/// The maximum number of routers that get a reply per [`CORRECTION_MS`]. This stays below OVN's meter.
+const MAX_CORRECTIONS: usize = 5;
 const CORRECTION_MS: u64 = 250;
 
 impl Neighbours {
@@ -36,11 +36,12 @@ impl Neighbours {
         let Some(owner) = entry.replies.owner(is_router) else {
             return true;
         };
+
         let former = entry.owner.replace(owner);
         if former.is_none() {
             output
                 .outcomes
-                .push(result((ip, entry.replies.probed), owner));
+                .push(probe_outcome((ip, entry.replies.probed), owner));
         }
         if owner != former.unwrap_or(entry.replies.old) {
             output.outcomes.push(Outcome::Resolved(ip, owner));
@@ -48,6 +49,7 @@ impl Neighbours {
         if entry.replies.take_conflict() {
             output.frames.push(Frame::ReplyToHost(ip, owner));
         }
+
         let corrections = entry
             .replies
             .corrections(owner, || node.rows(ip), !node.is_mirrored());
@@ -55,6 +57,7 @@ impl Neighbours {
             entry.replies.healed.get_or_insert(now);
             return true;
         }
+
         if now < self.next_correction {
             return false;
         }
@@ -63,9 +66,11 @@ impl Neighbours {
             output.outcomes.push(Outcome::Resolved(ip, owner));
             return false;
         }
+
+        // Round-robin: continue after the router that was corrected last.
         let mut corrections: Vec<_> = corrections.into_iter().collect();
         corrections.sort_by_key(|(port, _)| Some(*port) <= entry.corrected);
-        for (port, mac) in corrections.into_iter().take(CORRECTIONS) {
+        for (port, mac) in corrections.into_iter().take(MAX_CORRECTIONS) {
             output.frames.push(Frame::ReplyToRouter(ip, mac, port));
             entry.corrected = Some(port);
         }
@@ -87,8 +92,9 @@ impl Neighbours {
         else {
             return;
         };
+
         let old = entry.replies.old;
-        let kind_of = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
+        let last_result = |mac| self.history.get(&(ip, mac)).map(|last| last.kind);
         let is_answered = node.traffic(entry.path).answered >= Some(entry.silent_since);
         let failed = |successor| {
             ResultKind::failed(
@@ -100,6 +106,7 @@ impl Neighbours {
             )
         };
         let recovered = ResultKind::Recovered { replaced: None };
+
         let results = match entry.owner {
             None if is_answered && entry.failed_since.is_none() => {
                 vec![(old, ResultKind::Healthy(entry.path))]
@@ -111,10 +118,9 @@ impl Neighbours {
                 output
                     .outcomes
                     .push(Outcome::Unreachable(ip, entry.replies.probed));
-                vec![(
-                    entry.replies.probed,
-                    failed(Some(old).filter(|old| *old != entry.replies.probed)),
-                )]
+                let probed = entry.replies.probed;
+                let successor = if old == probed { None } else { Some(old) };
+                vec![(probed, failed(successor))]
             }
             // A reply may have named another MAC, as with load sharing. That MAC must not get a probe at once.
             None => node
@@ -125,7 +131,7 @@ impl Neighbours {
             Some(owner) if owner == old => {
                 let was_answered = node.traffic(entry.path).answered
                     > self.history.get(&(ip, old)).map(|last| last.at);
-                let kind = match kind_of(old) {
+                let kind = match last_result(old) {
                     Some(kind @ ResultKind::Recovered { .. }) if !was_answered => kind,
                     _ if entry.failed_since.is_some() => recovered,
                     _ => ResultKind::Healthy(entry.path),
@@ -137,11 +143,14 @@ impl Neighbours {
                 forwarders.chain([old]).map(|mac| (mac, kind)).collect()
             }
             Some(owner) => {
-                let is_reported = entry.failed_since.is_some()
-                    && matches!(kind_of(old), Some(ResultKind::Failed { successor, .. }) if successor == Some(owner));
-                let is_ours = entry.has_timed_out || entry.replies.announcer.is_none();
+                let last_successor = match last_result(old) {
+                    Some(ResultKind::Failed { successor, .. }) => successor,
+                    _ => None,
+                };
+                let is_reported = entry.failed_since.is_some() && last_successor == Some(owner);
+                let is_our_repair = entry.has_timed_out || entry.replies.announcer.is_none();
                 if let Some(healed) = entry.replies.healed
-                    && is_ours
+                    && is_our_repair
                     && !is_reported
                 {
                     output.outcomes.push(Outcome::Repaired(Repair {
@@ -152,17 +161,18 @@ impl Neighbours {
                         duration_ms: healed.since(entry.silent_since),
                     }));
                 }
-                let replaced = Some(old).filter(|_| {
-                    entry.has_timed_out
-                        && owner != entry.replies.probed
-                        && entry.replies.announcer.is_none()
-                });
+
+                let may_return = entry.has_timed_out
+                    && owner != entry.replies.probed
+                    && entry.replies.announcer.is_none();
+                let replaced = if may_return { Some(old) } else { None };
                 vec![
                     (old, failed(entry.replies.healed.and(Some(owner)))),
                     (owner, ResultKind::Recovered { replaced }),
                 ]
             }
         };
+
         for (mac, kind) in results {
             let claimant = node.other_claim(ip, mac).map(|claim| claim.mac);
             let at = entry.replies.healed.unwrap_or(now);

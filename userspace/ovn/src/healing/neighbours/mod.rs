@@ -102,7 +102,12 @@ pub(super) struct Neighbours {
 
 impl Neighbours {
     /// The neighbours whose binding gives the packets of a path their MAC. The host's own packets have none.
-    pub(super) fn behind(&mut self, (ip, mac): Path, node: &impl Node, now: Millis) -> Vec<IpAddr> {
+    pub(super) fn on_path(
+        &mut self,
+        (ip, mac): Path,
+        node: &impl Node,
+        now: Millis,
+    ) -> Vec<IpAddr> {
         if now >= self.next_hops_expiry {
             self.next_hops_expiry = now.after(NEXT_HOPS_MS);
             self.history
@@ -114,6 +119,7 @@ impl Neighbours {
                 }
             }
         }
+
         if !ip.is_unspecified() && node.macs_in_use(ip).contains(&mac) {
             return vec![ip];
         }
@@ -146,6 +152,7 @@ impl Neighbours {
         if self.table.contains_key(&ip) {
             return;
         }
+
         let last = self.history.get(&(ip, mac));
         let has_new_answers = traffic.answered > last.map(|last| last.at);
         let is_due =
@@ -154,22 +161,21 @@ impl Neighbours {
         if is_forced {
             self.next_forced = now.after(REACHABLE_TIME_MS);
         }
+
+        let may_be_back = |replaced| {
+            self.history
+                .get(&(ip, replaced))
+                .is_some_and(|last| last.may_be_back(now))
+        };
         let probed = match last.map(|last| last.kind) {
             // A proxy may have answered for a host that was only restarting.
             Some(ResultKind::Recovered {
                 replaced: Some(replaced),
-            }) if !has_new_answers
-                && !is_forced
-                && self
-                    .history
-                    .get(&(ip, replaced))
-                    .is_some_and(|last| last.may_be_back(now)) =>
-            {
-                replaced
-            }
+            }) if !has_new_answers && !is_forced && may_be_back(replaced) => replaced,
             _ if is_due || is_forced => mac,
             _ => return,
         };
+
         let failed_since = self
             .history
             .get(&(ip, probed))
@@ -179,16 +185,17 @@ impl Neighbours {
             .get(&mac)
             .is_some_and(|hops| hops.contains(&ip));
         let answers = if has_new_answers { traffic.answers } else { 0 };
-        let (class, room) = if is_next_hop && failed_since.is_none() {
+        let (class, max_entries) = if is_next_hop && failed_since.is_none() {
             (Class::NextHop, usize::MAX)
         } else if answers >= TWO_WAY_ANSWERS {
             (Class::Interrupted, 2 * MAX_ENTRIES)
         } else {
             (Class::Routine, MAX_ENTRIES)
         };
-        if last.is_none() && self.table.len() + self.history.len() >= room {
+        if last.is_none() && self.table.len() + self.history.len() >= max_entries {
             return;
         }
+
         let turn = if is_next_hop || answers >= STEADY_ANSWERS {
             Turn::Steady(Reverse(now))
         } else if answers > 0 {
@@ -212,6 +219,7 @@ impl Neighbours {
                 ONE_WAY_RETRANS_MS
             },
         };
+
         let until = if failed_since.is_some() || is_forced {
             now
         } else {
@@ -233,20 +241,22 @@ impl Neighbours {
         self.table.insert(ip, entry);
     }
 
-    /// Whether an entry needs the next frame for `target`. Ends the entry if its reason is gone.
+    /// Returns the entry for `ip`, if its frames are currently sent to `mac`.
+    fn entry_probing(&mut self, (ip, mac): Target) -> Option<&mut Entry> {
+        self.table
+            .get_mut(&ip)
+            .filter(|entry| entry.destination() == Some(mac))
+    }
+
+    /// Whether an entry needs the next frame for this target. Ends the entry if its reason is gone.
     pub(super) fn needs_frame(
         &mut self,
-        target: Target,
+        (ip, mac): Target,
         node: &impl Node,
         output: &mut Output,
         now: Millis,
     ) -> bool {
-        let (ip, mac) = target;
-        let Some(entry) = self
-            .table
-            .get_mut(&ip)
-            .filter(|entry| entry.destination() == Some(mac))
-        else {
+        let Some(entry) = self.entry_probing((ip, mac)) else {
             return false;
         };
         if entry.is_owner_doubted || entry.is_suspect(ip, node, now) {
@@ -262,11 +272,7 @@ impl Neighbours {
 
     /// Lets an entry that has joined another user's probe take that probe's reply.
     pub(super) fn share_probe(&mut self, (ip, mac): Target) {
-        if let Some(entry) = self
-            .table
-            .get_mut(&ip)
-            .filter(|entry| entry.destination() == Some(mac))
-        {
+        if let Some(entry) = self.entry_probing((ip, mac)) {
             entry.replies.rows_before.get_or_insert_default();
         }
     }
@@ -286,6 +292,7 @@ impl Neighbours {
         else {
             return;
         };
+
         // Routers that share load answer with each other's MACs, and all of them work.
         let mac = if are_forwarders(mac, entry.replies.probed) {
             entry.replies.probed
@@ -318,6 +325,7 @@ impl Neighbours {
             entry.replies.rows_before = Some(BTreeMap::new());
             return;
         }
+
         if !matches!(entry.state, State::Reachable { .. }) {
             prober.stop((ip, Mac::BROADCAST));
             entry.state = State::Reachable {
@@ -336,11 +344,7 @@ impl Neighbours {
         output: &mut Output,
         now: Millis,
     ) -> bool {
-        let Some(entry) = self
-            .table
-            .get_mut(&ip)
-            .filter(|entry| entry.destination() == Some(mac))
-        else {
+        let Some(entry) = self.entry_probing((ip, mac)) else {
             return false;
         };
         if mem::take(&mut entry.is_owner_doubted) {
@@ -348,6 +352,7 @@ impl Neighbours {
             self.correct_rows(ip, node, output, now);
             return false;
         }
+
         entry.has_timed_out = true;
         if mac == entry.replies.old || (mac == entry.replies.probed && entry.was_two_way(node)) {
             entry.state = State::Incomplete;
@@ -376,8 +381,9 @@ impl Neighbours {
         output: &mut Output,
         now: Millis,
     ) {
-        let entries = self.table.iter();
-        let due: BTreeSet<_> = entries
+        let due: BTreeSet<_> = self
+            .table
+            .iter()
             .filter(|(_, entry)| entry.deadline().is_some_and(|at| at <= now))
             .map(|(ip, entry)| (entry.probe.class, *ip))
             .collect();
@@ -390,13 +396,14 @@ impl Neighbours {
                     since,
                     compare_at: now.after(COMPARE_MS),
                 };
-                let is_right = !entry.is_owner_doubted && self.correct_rows(ip, node, output, now);
-                now.since(since)
-                    >= if is_right {
-                        LATE_REPLY_MS
-                    } else {
-                        MAX_CORRECTION_MS
-                    }
+                let are_rows_correct =
+                    !entry.is_owner_doubted && self.correct_rows(ip, node, output, now);
+                let timeout_ms = if are_rows_correct {
+                    LATE_REPLY_MS
+                } else {
+                    MAX_CORRECTION_MS
+                };
+                now.since(since) >= timeout_ms
             } else if entry.is_suspect(ip, node, now) {
                 entry.state = State::Probe;
                 prober.start((ip, entry.replies.probed), entry.probe);
@@ -412,7 +419,7 @@ impl Neighbours {
 
     /// Serves another user's probe from the requests to all hosts, which also reach a host that ignores unicast. Returns
     /// whether the result is in `output`, or will follow.
-    pub(super) fn serves(&self, (ip, mac): Target, output: &mut Output) -> bool {
+    pub(super) fn answer_from_broadcast(&self, (ip, mac): Target, output: &mut Output) -> bool {
         let Some(entry) = self
             .table
             .get(&ip)
@@ -423,7 +430,7 @@ impl Neighbours {
         let is_known = mac == entry.replies.probed
             && (entry.owner == Some(mac) || entry.replies.healed.is_none());
         if is_known && let Some(owner) = entry.owner {
-            output.outcomes.push(result((ip, mac), owner));
+            output.outcomes.push(probe_outcome((ip, mac), owner));
         }
         is_known
     }
@@ -456,11 +463,10 @@ impl Neighbours {
 
     /// The addresses whose replies are needed, each with its probed MAC.
     pub(super) fn probed(&self) -> impl Iterator<Item = Target> {
-        let started = self
-            .table
+        self.table
             .iter()
-            .filter(|(_, entry)| entry.replies.rows_before.is_some());
-        started.map(|(ip, entry)| (*ip, entry.replies.probed))
+            .filter(|(_, entry)| entry.replies.rows_before.is_some())
+            .map(|(ip, entry)| (*ip, entry.replies.probed))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
@@ -468,7 +474,7 @@ impl Neighbours {
     }
 }
 
-fn result((ip, mac): Target, owner: Mac) -> Outcome {
+fn probe_outcome((ip, mac): Target, owner: Mac) -> Outcome {
     if mac == owner {
         Outcome::Reachable(ip, mac)
     } else {

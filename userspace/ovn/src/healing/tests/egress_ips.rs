@@ -16,8 +16,9 @@ fn misdirected() -> World {
 }
 
 fn announcements(world: &World) -> usize {
-    let frames = world.frames().into_iter();
-    frames
+    world
+        .frames()
+        .into_iter()
         .filter(|frame| matches!(frame, Frame::Announcement(_)))
         .count()
 }

@@ -247,6 +247,8 @@ impl World {
         for _ in 0..ms / STEP_MS {
             self.step();
         }
+
+        // At most ten frames may be sent per second.
         for frames in self.wire.windows(11) {
             assert!(frames[10].0.since(frames[0].0) >= 1_000, "{frames:?}");
         }
@@ -261,6 +263,7 @@ impl World {
                 self.send_packet(stream);
             }
         }
+
         let replies: Vec<_> = self.replies.extract_if(.., |(at, ..)| *at <= now).collect();
         for &(_, ip, mac) in &replies {
             self.learn(ip, mac);
@@ -268,6 +271,7 @@ impl World {
                 self.healer.reply(ip, mac, false, now);
             }
         }
+
         if has_packets
             || !replies.is_empty()
             || self.healer.next_deadline().is_some_and(|at| at <= now)
@@ -277,6 +281,7 @@ impl World {
             self.unsent.extend(output.frames);
             assert!(self.healer.next_deadline().is_none_or(|at| at > now));
         }
+
         if !self.is_stalled && !self.unsent.is_empty() {
             for frame in std::mem::take(&mut self.unsent) {
                 self.send_frame(frame);
@@ -329,8 +334,11 @@ impl World {
             }
             Frame::Probe(ip, _) | Frame::Request(ip) | Frame::OwnerRequest(ip) => {
                 for host in self.hosts.get(&ip).into_iter().flatten() {
-                    if !matches!(frame, Frame::Probe(_, mac) if mac != host.mac || host.ignores_unicast)
-                    {
+                    let is_answered = match frame {
+                        Frame::Probe(_, mac) => mac == host.mac && !host.ignores_unicast,
+                        _ => true,
+                    };
+                    if is_answered {
                         self.replies
                             .push((self.now.after(host.delay_ms), ip, host.mac));
                     }

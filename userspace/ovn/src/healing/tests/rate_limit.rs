@@ -1,17 +1,38 @@
 //! Many probes at once, stalls, and the probes of other users.
 
+use std::ops::Range;
+
 use super::*;
+
+/// The host numbers of one rack.
+const RACK: Range<u16> = 100..200;
+
+impl World {
+    /// Adds a neighbour for each host number, and a stream to it.
+    fn add_hosts(&mut self, numbers: Range<u16>, new_host: impl Fn(Mac) -> Host) {
+        for number in numbers {
+            self.add(ip(number), new_host(mac(number)));
+        }
+    }
+
+    /// Adds the rack's hosts, and runs two-way traffic for five seconds.
+    fn start_rack(&mut self) {
+        self.add_hosts(RACK, Host::two_way);
+        self.pass(5_000);
+    }
+
+    fn power_off_rack(&mut self) {
+        for number in RACK {
+            self.hosts.insert(ip(number), Vec::new());
+        }
+    }
+}
 
 #[test]
 fn the_gateway_goes_before_a_rack_that_has_lost_power() {
     let mut world = World::with(GATEWAY, Host::two_way(OLD));
-    for host in 100..200 {
-        world.add(ip(host), Host::two_way(mac(host)));
-    }
-    world.pass(5_000);
-    world
-        .hosts
-        .extend((100..200).map(|host| (ip(host), Vec::new())));
+    world.start_rack();
+    world.power_off_rack();
     world.pass(3_000);
     world.hosts.insert(GATEWAY, vec![Host::two_way(NEW)]);
     world.pass(2_500);
@@ -21,13 +42,11 @@ fn the_gateway_goes_before_a_rack_that_has_lost_power() {
 #[test]
 fn a_hundred_hosts_that_move_at_once_heal_at_the_pace_of_the_limit() {
     let mut world = World::new();
-    for host in 100..200 {
-        world.add(ip(host), Host::two_way(OLD));
-    }
+    world.add_hosts(RACK, |_| Host::two_way(OLD));
     world.pass(5_000);
     world
         .hosts
-        .extend((100..200).map(|host| (ip(host), vec![Host::two_way(NEW)])));
+        .extend(RACK.map(|host| (ip(host), vec![Host::two_way(NEW)])));
     world.pass(45_000);
     assert_eq!(world.repairs().len(), 100);
 }
@@ -40,9 +59,7 @@ fn a_scan_does_not_delay_another_tenant_even_if_it_got_answers_before() {
         (Host::one_way, 0),
     ] {
         let mut world = World::new();
-        for host in 100..400 {
-            world.add(ip(host), scanned(mac(host)));
-        }
+        world.add_hosts(100..400, scanned);
         world.pass(5_000);
         world
             .hosts
@@ -60,9 +77,7 @@ fn routine_probes_are_rare_if_each_reply_reaches_many_routers() {
     let mut world = World::new();
     let followers = &mut world.node.group.followers;
     followers.resize(49, followers[0].clone());
-    for host in 100..200 {
-        world.add(ip(host), Host::one_way(mac(host)));
-    }
+    world.add_hosts(RACK, Host::one_way);
     world.pass(20_000);
     assert_eq!(world.frames().len(), 10);
 }
@@ -80,10 +95,7 @@ fn no_probe_times_out_while_ovs_vswitchd_stalls() {
 #[test]
 fn an_outage_of_the_uplink_changes_no_row_and_its_probes_end_with_it() {
     let mut world = World::new();
-    for host in 100..200 {
-        world.add(ip(host), Host::two_way(mac(host)));
-    }
-    world.pass(5_000);
+    world.start_rack();
     let before = world.node.rows.clone();
     world.is_uplink_down = true;
     world.pass(10_000);
@@ -145,12 +157,10 @@ fn the_unanswered_probes_of_a_former_mac_are_no_incident() {
 }
 
 #[test]
-fn a_scan_that_keeps_adding_addresses_buries_no_other_path() {
+fn a_scan_that_keeps_adding_addresses_starves_no_other_path() {
     let mut world = World::new();
     for step in 0..30 {
-        for host in 100 + 5 * step..105 + 5 * step {
-            world.add(ip(host), Host::one_way(mac(host)));
-        }
+        world.add_hosts(100 + 5 * step..105 + 5 * step, Host::one_way);
         world
             .streams
             .retain(|stream| stream.neighbour == HOST || stream.neighbour >= ip(85 + 5 * step));
@@ -166,13 +176,8 @@ fn a_scan_that_keeps_adding_addresses_buries_no_other_path() {
 #[test]
 fn a_rack_that_has_lost_power_does_not_starve_a_path_with_one_answer() {
     let mut world = World::new();
-    for host in 100..200 {
-        world.add(ip(host), Host::two_way(mac(host)));
-    }
-    world.pass(5_000);
-    world
-        .hosts
-        .extend((100..200).map(|host| (ip(host), Vec::new())));
+    world.start_rack();
+    world.power_off_rack();
     world.add(HOST, Host::two_way(OLD));
     world.pass(PACKET_MS);
     world.hosts.insert(HOST, vec![Host::two_way(NEW)]);

@@ -26,28 +26,32 @@ struct Admitted {
 pub(super) struct Admission {
     /// The limit for admitted neighbours. Next hops are admitted beyond it.
     pub(super) max: usize,
-    held: BTreeMap<IpAddr, Admitted>,
+    admitted: BTreeMap<IpAddr, Admitted>,
     by_mac: BTreeMap<Mac, usize>,
     waiting: BTreeMap<IpAddr, Mac>,
-    /// The next hops among `held`.
+    /// The next hops among `admitted`.
     next_hops: BTreeSet<IpAddr>,
 }
 
 impl Admission {
     /// Whether a neighbour is admitted, so that the mirror may give every follower a row for it.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
-        self.held.contains_key(&ip)
+        self.admitted.contains_key(&ip)
     }
 
     /// The neighbours that the source knows, admitted or not.
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
-        let held = self.held.iter().filter(|(_, entry)| entry.until.is_none());
-        held.map(|(ip, _)| ip).chain(self.waiting.keys()).copied()
+        self.admitted
+            .iter()
+            .filter(|(_, entry)| entry.until.is_none())
+            .map(|(ip, _)| ip)
+            .chain(self.waiting.keys())
+            .copied()
     }
 
     /// How many neighbours are admitted.
     pub(super) fn len(&self) -> usize {
-        self.held.len()
+        self.admitted.len()
     }
 
     /// How many neighbours are not mirrored because of the limit `max`.
@@ -60,7 +64,7 @@ impl Admission {
     pub(super) fn admit(&mut self, ip: IpAddr, mac: Mac, is_next_hop: bool) -> bool {
         let is_admitted = is_next_hop || self.has(ip) || self.has_room_for(mac);
         if is_admitted {
-            self.hold(ip, mac);
+            self.insert(ip, mac);
             if is_next_hop {
                 self.next_hops.insert(ip);
             }
@@ -74,7 +78,7 @@ impl Admission {
     /// against the limit until `until`, which a repeated call does not extend.
     pub(super) fn forget(&mut self, ip: IpAddr, until: Millis) {
         self.waiting.remove(&ip);
-        if let Some(entry) = self.held.get_mut(&ip) {
+        if let Some(entry) = self.admitted.get_mut(&ip) {
             entry.until.get_or_insert(until);
         }
     }
@@ -87,50 +91,55 @@ impl Admission {
         now: Millis,
     ) -> Vec<IpAddr> {
         let mut kept = 0;
-        for (ip, entry) in self.held.clone() {
+        for (ip, entry) in self.admitted.clone() {
             if entry.until.is_some_and(|until| until <= now) {
-                self.take(ip);
+                self.remove(ip);
             } else if kept < self.max || is_next_hop(ip) {
                 kept += usize::from(!is_next_hop(ip));
             } else {
-                self.take(ip);
+                self.remove(ip);
                 if entry.until.is_none() {
                     self.waiting.insert(ip, entry.mac);
                 }
             }
         }
-        let waiting = self.waiting.clone().into_iter();
-        let admitted = waiting.filter(|(ip, mac)| self.admit(*ip, *mac, false));
-        admitted.map(|(ip, _)| ip).collect()
+
+        let mut admitted = Vec::new();
+        for (ip, mac) in self.waiting.clone() {
+            if self.admit(ip, mac, false) {
+                admitted.push(ip);
+            }
+        }
+        admitted
     }
 
     /// Whether the total limit allows one more address with this MAC. The last quarter of `max` is reserved for MACs
     /// that have few addresses.
     fn has_room_for(&self, mac: Mac) -> bool {
-        let of_mac = self.by_mac.get(&mac).copied().unwrap_or(0);
-        let max = if of_mac < (self.max / 32).max(8) {
+        let address_count = self.by_mac.get(&mac).copied().unwrap_or(0);
+        let max = if address_count < (self.max / 32).max(8) {
             self.max
         } else {
             self.max - self.max / 4
         };
-        self.held.len() - self.next_hops.len() < max
+        self.admitted.len() - self.next_hops.len() < max
     }
 
-    fn hold(&mut self, ip: IpAddr, mac: Mac) {
+    fn insert(&mut self, ip: IpAddr, mac: Mac) {
         self.waiting.remove(&ip);
-        self.take(ip);
-        self.held.insert(ip, Admitted { mac, until: None });
+        self.remove(ip);
+        self.admitted.insert(ip, Admitted { mac, until: None });
         *self.by_mac.entry(mac).or_default() += 1;
     }
 
-    fn take(&mut self, ip: IpAddr) {
+    fn remove(&mut self, ip: IpAddr) {
         self.next_hops.remove(&ip);
-        let Some(Admitted { mac, .. }) = self.held.remove(&ip) else {
+        let Some(Admitted { mac, .. }) = self.admitted.remove(&ip) else {
             return;
         };
-        if let Some(of_mac) = self.by_mac.get_mut(&mac) {
-            *of_mac -= 1;
-            if *of_mac == 0 {
+        if let Some(address_count) = self.by_mac.get_mut(&mac) {
+            *address_count -= 1;
+            if *address_count == 0 {
                 self.by_mac.remove(&mac);
             }
         }
@@ -141,7 +150,7 @@ impl Admission {
 mod tests {
     use super::*;
 
-    const LIFE: u64 = 300_000;
+    const ROW_LIFETIME_MS: u64 = 300_000;
 
     fn ip(number: usize) -> IpAddr {
         let number = u32::try_from(number).unwrap();
@@ -184,9 +193,9 @@ mod tests {
             let admitted = self
                 .admission
                 .expire_and_admit(|ip| next_hop == Some(ip), self.now);
-            assert!(self.admission.held.len() <= 100 + usize::from(next_hop.is_some()));
+            assert!(self.admission.admitted.len() <= 100 + usize::from(next_hop.is_some()));
             let counted: usize = self.admission.by_mac.values().sum();
-            assert_eq!(counted, self.admission.held.len());
+            assert_eq!(counted, self.admission.admitted.len());
             admitted
         }
     }
@@ -232,14 +241,20 @@ mod tests {
     fn a_neighbour_that_the_source_forgets_can_come_back_until_its_followers_rows_are_gone() {
         let mut bench = Bench::new();
         bench.admit(ip(1), mac(1));
-        bench.admission.forget(ip(1), bench.now.after(LIFE));
+        bench
+            .admission
+            .forget(ip(1), bench.now.after(ROW_LIFETIME_MS));
         for number in 100..300 {
             bench.admit(ip(number), mac(number));
         }
         bench.pass_a_minute();
         assert!(bench.admit(ip(1), mac(1)));
-        bench.admission.forget(ip(1), bench.now.after(LIFE));
-        (0..5).for_each(|_| drop(bench.pass_a_minute()));
+        bench
+            .admission
+            .forget(ip(1), bench.now.after(ROW_LIFETIME_MS));
+        for _ in 0..5 {
+            bench.pass_a_minute();
+        }
         assert!(!bench.admission.has(ip(1)));
     }
 
@@ -252,7 +267,7 @@ mod tests {
         }
         bench.admission.max = 20;
         bench.pass_a_minute();
-        let left: Vec<IpAddr> = bench.admission.held.keys().copied().collect();
+        let left: Vec<IpAddr> = bench.admission.admitted.keys().copied().collect();
         assert_eq!(left, (0..20).map(ip).collect::<Vec<_>>());
     }
 }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use super::row_key::{Key, Slot, all};
+use super::row_key::{Key, Slot, keys_for};
 use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
 /// How long OVN may take to make a row of a reply, ms.
@@ -23,7 +23,7 @@ const REQUESTS_PER_SECOND: u64 = 20;
 #[derive(Clone, Copy, Debug)]
 struct Budget {
     /// The tokens left, in thousandths of a request.
-    left: u64,
+    tokens: u64,
     at: Millis,
     excess: u64,
 }
@@ -55,23 +55,25 @@ impl Requests {
             request.last = now;
             return Some(request.learns_until);
         }
+
         let full = Budget {
-            left: REQUEST_BURST * 1_000,
+            tokens: REQUEST_BURST * 1_000,
             at: now,
             excess: 0,
         };
         let budget = self.budgets.entry(key.slot).or_insert(full);
-        let earned = now.since(budget.at).saturating_mul(REQUESTS_PER_SECOND);
-        budget.left = budget
-            .left
-            .saturating_add(earned)
+        let refill = now.since(budget.at).saturating_mul(REQUESTS_PER_SECOND);
+        budget.tokens = budget
+            .tokens
+            .saturating_add(refill)
             .min(REQUEST_BURST * 1_000);
         budget.at = now;
-        let Some(left) = budget.left.checked_sub(1_000) else {
+        let Some(tokens) = budget.tokens.checked_sub(1_000) else {
             budget.excess += 1;
             return None;
         };
-        budget.left = left;
+        budget.tokens = tokens;
+
         let request = Request {
             first: now,
             last: now,
@@ -83,8 +85,8 @@ impl Requests {
 
     /// Records that the source has learnt a neighbour. OVN may now be making rows for all routers
     /// that wait for it.
-    pub(super) fn came_up(&mut self, ip: IpAddr, now: Millis) {
-        for (_, request) in self.waiting.range_mut(all(ip)) {
+    pub(super) fn source_learnt(&mut self, ip: IpAddr, now: Millis) {
+        for (_, request) in self.waiting.range_mut(keys_for(ip)) {
             request.learns_until = now.after(LEARNING_MS);
         }
     }
@@ -104,7 +106,7 @@ impl Requests {
     /// Until when a neighbour's copies wait, because OVN is making rows for it. Further routers' requests may be
     /// queued in ovs-vswitchd then, and a copy for one of them would fail ovn-controller's transaction.
     pub(super) fn delay(&self, ip: IpAddr, now: Millis) -> Option<Millis> {
-        let is_learning = self.waiting.range(all(ip)).any(|(_, request)| {
+        let is_learning = self.waiting.range(keys_for(ip)).any(|(_, request)| {
             request.learns_until.since(now) > LEARNING_MS - OTHERS_WAIT_MS
                 && now.since(request.last) < BUFFER_TIMEOUT_MS
         });
@@ -113,12 +115,13 @@ impl Requests {
         } else {
             *self.answered.get(&ip)?
         };
-        Some(last.after(QUIET_MS)).filter(|until| now < *until)
+        let until = last.after(QUIET_MS);
+        if now < until { Some(until) } else { None }
     }
 
     /// Whether any router waits for a neighbour.
-    pub(super) fn wait_for(&self, ip: IpAddr, now: Millis) -> bool {
-        let mut waiting = self.waiting.range(all(ip));
+    pub(super) fn is_awaited(&self, ip: IpAddr, now: Millis) -> bool {
+        let mut waiting = self.waiting.range(keys_for(ip));
         waiting.any(|(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
     }
 
@@ -133,10 +136,10 @@ impl Requests {
 
     /// The rows that routers wait for, each with the time since the first request, ms.
     pub(super) fn waiting(&self, now: Millis) -> impl Iterator<Item = (Key, u64)> {
-        let waiting = self.waiting.iter();
-        let waiting =
-            waiting.filter(move |(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS);
-        waiting.map(move |(key, request)| (*key, now.since(request.first)))
+        self.waiting
+            .iter()
+            .filter(move |(_, request)| now.since(request.last) < BUFFER_TIMEOUT_MS)
+            .map(move |(key, request)| (*key, now.since(request.first)))
     }
 
     /// The number of stored requests, including expired ones until the next `purge`.
@@ -147,9 +150,10 @@ impl Requests {
     /// The routers that have run out of tokens, each with its number of untracked requests since `purge` last removed
     /// its token bucket.
     pub(super) fn excess(&self) -> impl Iterator<Item = (Slot, u64)> {
-        let budgets = self.budgets.iter();
-        let excess = budgets.map(|(slot, budget)| (*slot, budget.excess));
-        excess.filter(|(_, excess)| *excess > 0)
+        self.budgets
+            .iter()
+            .map(|(slot, budget)| (*slot, budget.excess))
+            .filter(|(_, excess)| *excess > 0)
     }
 
     /// Forgets a router.
@@ -181,19 +185,20 @@ mod tests {
     #[test]
     fn a_router_that_scans_the_network_costs_its_own_requests_only() {
         let mut requests = Requests::default();
-        let [scanner, other] = [Slot::FIRST, Slot::FIRST.next()];
+        let scanner = Slot::FIRST;
+        let other = scanner.next();
         let mut now = Millis(1);
-        let mut taken = 0;
+        let mut tracked = 0;
         for number in 0..100_000 {
             now = Millis(1 + u64::from(number) / 10);
-            taken += usize::from(requests.request(key(number, scanner), now).is_some());
+            tracked += usize::from(requests.request(key(number, scanner), now).is_some());
         }
         // Ten seconds at 10,000 a second.
-        assert_eq!(taken, 200 + 10 * 20 - 1);
-        assert_eq!(requests.len(), taken);
+        assert_eq!(tracked, 200 + 10 * 20 - 1);
+        assert_eq!(requests.len(), tracked);
         assert_eq!(
             requests.excess().collect::<Vec<_>>(),
-            [(scanner, 100_000 - taken as u64)]
+            [(scanner, 100_000 - tracked as u64)]
         );
         assert!(requests.request(key(7, other), now).is_some());
         requests.purge(now.after(BUFFER_TIMEOUT_MS));

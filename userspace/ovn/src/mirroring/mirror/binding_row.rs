@@ -50,7 +50,7 @@ impl BindingRow {
     /// Whether the row has this router's port, and either its datapath or a nil one.
     #[must_use]
     pub fn belongs_to(&self, member: &Member) -> bool {
-        self.port == member.port && !is_elsewhere(self.datapath, member.datapath)
+        self.port == member.port && !is_other_datapath(self.datapath, member.datapath)
     }
 
     /// Parses a row. An unreadable MAC is no error: it gives `mac: None`.
@@ -83,7 +83,7 @@ pub(crate) fn logical_port(row: &Row) -> Result<Arc<str>, RowSkip> {
 
 /// Whether a row with the datapath `row` was left by a former router; false if `row` is nil. `member` is the datapath
 /// of the router that has the row's port now.
-pub(super) fn is_elsewhere(row: Uuid, member: Uuid) -> bool {
+pub(super) fn is_other_datapath(row: Uuid, member: Uuid) -> bool {
     row != Uuid::NIL && row != member
 }
 
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unusable_row_says_why() {
+    fn an_unusable_row_is_skipped_with_a_reason() {
         assert_eq!(
             parse("", "10.0.0.1", "02:00:00:00:00:aa"),
             Err(RowSkip::NoPort)
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_of_another_shape_is_no_surprise() {
+    fn a_row_without_columns_is_skipped() {
         let empty = Row::new(Arc::from([]), Vec::new()).unwrap();
         assert_eq!(
             BindingRow::parse(Uuid(uuid::Uuid::nil()), &empty),

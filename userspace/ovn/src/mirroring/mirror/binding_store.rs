@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    binding_row::{BindingRow, SourceBinding, StoredRow, is_elsewhere},
+    binding_row::{BindingRow, SourceBinding, StoredRow, is_other_datapath},
     binding_write::RowWrite,
     row_key::{Key, Slot},
 };
@@ -81,9 +81,10 @@ impl Table {
 
     /// A port's newest row with a readable MAC. If `datapath` is given, rows of another datapath are ignored.
     pub(super) fn binding(&self, key: Key, datapath: Option<Uuid>) -> Option<(&StoredRow, Mac)> {
-        let rows = self.rows.rows_at(key.slot, key.ip);
-        let rows = rows.filter(|row| datapath.is_none_or(|own| !is_elsewhere(row.datapath, own)));
-        rows.filter_map(|row| Some((row, row.mac?)))
+        self.rows
+            .rows_at(key.slot, key.ip)
+            .filter(|row| datapath.is_none_or(|own| !is_other_datapath(row.datapath, own)))
+            .filter_map(|row| Some((row, row.mac?)))
             .max_by_key(|(row, _)| (row.timestamp, row.uuid))
     }
 
@@ -133,8 +134,10 @@ impl Table {
 
     /// The newest timestamp of a port's rows for a neighbour, in ms since the epoch; `None` without a row.
     pub(super) fn timestamp(&self, key: Key) -> Option<i64> {
-        let rows = self.rows.rows_at(key.slot, key.ip);
-        rows.map(|row| row.timestamp).max()
+        self.rows
+            .rows_at(key.slot, key.ip)
+            .map(|row| row.timestamp)
+            .max()
     }
 
     /// The first slot, starting at `from`, whose port has a row for a neighbour.
@@ -146,8 +149,10 @@ impl Table {
 
     /// The slot and the MAC of each row for a neighbour. The MAC is `None` if it cannot be parsed.
     pub(super) fn rows_for(&self, ip: IpAddr) -> impl Iterator<Item = (Slot, Option<Mac>)> {
-        let rows = self.rows.rows_for(ip).iter();
-        rows.map(|(slot, row)| (*slot, row.mac))
+        self.rows
+            .rows_for(ip)
+            .iter()
+            .map(|(slot, row)| (*slot, row.mac))
     }
 
     /// The distinct MACs in the rows for a neighbour.
@@ -163,14 +168,16 @@ impl Table {
     /// The MACs that other ports than the source's have for a neighbour.
     pub(super) fn others(&self, ip: IpAddr) -> impl Iterator<Item = Option<Mac>> {
         let source = self.source.map(|(slot, _)| slot);
-        let rows = self.rows_for(ip);
-        rows.filter_map(move |(slot, mac)| (Some(slot) != source).then_some(mac))
+        self.rows_for(ip)
+            .filter(move |(slot, _)| Some(*slot) != source)
+            .map(|(_, mac)| mac)
     }
 
     /// The slot of each row's port, once for each row.
     fn slots(&self) -> impl Iterator<Item = Slot> {
-        let rows = self.ips().flat_map(|ip| self.rows.rows_for(ip));
-        rows.map(|(slot, _)| *slot)
+        self.ips()
+            .flat_map(|ip| self.rows.rows_for(ip))
+            .map(|(slot, _)| *slot)
     }
 
     /// How many rows each port has. This takes a pass over all rows.
@@ -179,8 +186,8 @@ impl Table {
         for slot in self.slots() {
             *counts.entry(slot).or_default() += 1;
         }
-        let ports = self.ports.iter();
-        ports
+        self.ports
+            .iter()
             .filter_map(|(port, slot)| Some((Arc::clone(port), *counts.get(slot)?)))
             .collect()
     }
@@ -210,7 +217,7 @@ impl Table {
     /// Inserts or replaces a row. Only for a table outside a mirror, because it may forget the slots of ports without
     /// rows.
     pub(crate) fn upsert(&mut self, row: &BindingRow) {
-        // The pass over all rows is paid for by as many ports that have gone.
+        // The pass over all rows is amortised over at least as many removed ports.
         if self.ports.len() > 2 * self.len() {
             self.tidy(|_| false);
         }
@@ -220,8 +227,12 @@ impl Table {
 
     /// Removes and returns the rows of the ports for which `is_taken` is true. Without such a port, it visits no row.
     pub(super) fn take_rows(&mut self, is_taken: impl Fn(&str) -> bool) -> Vec<BindingRow> {
-        let ports = self.ports.iter().filter(|(port, _)| is_taken(port));
-        let ports: HashMap<Slot, &Arc<str>> = ports.map(|(port, slot)| (*slot, port)).collect();
+        let ports: HashMap<Slot, &Arc<str>> = self
+            .ports
+            .iter()
+            .filter(|(port, _)| is_taken(port))
+            .map(|(port, slot)| (*slot, port))
+            .collect();
         if ports.is_empty() {
             return Vec::new();
         }
@@ -273,13 +284,15 @@ mod tests {
         let ip = |bits| IpAddr::from(Ipv4Addr::from_bits(bits));
         let mut deletions = Deletions::default();
         let mut cursor = 0;
-        (0..5_000).for_each(|bits| deletions.push(ip(bits)));
+        for bits in 0..5_000 {
+            deletions.push(ip(bits));
+        }
         let latest = (0..5_000).rev().take(MAX_DELETIONS).map(ip);
         assert!(deletions.since(&mut cursor).eq(latest));
         assert_eq!(deletions.since(&mut cursor).count(), 0);
 
-        let mut of_new_table = Deletions::default();
-        of_new_table.push(ip(7));
-        assert_eq!(of_new_table.since(&mut cursor).collect::<Vec<_>>(), [ip(7)]);
+        let mut after_reset = Deletions::default();
+        after_reset.push(ip(7));
+        assert_eq!(after_reset.since(&mut cursor).collect::<Vec<_>>(), [ip(7)]);
     }
 }

@@ -69,6 +69,7 @@ pub fn compare_rows<'a>(
     for row in rows.iter().copied().filter(|row| !is_source(&row.port)) {
         by_port.entry((&row.port, row.ip)).or_default().push(row);
     }
+
     let mut compared = Vec::new();
     for (ip, source_binding) in source_bindings(rows, members) {
         let source_age = source.and_then(|source| source.age_ms(ip));
@@ -82,6 +83,7 @@ pub fn compare_rows<'a>(
             let rows = rows.into_iter().flatten().copied();
             let row = rows
                 .min_by_key(|row| (row.mac == Some(source_binding.mac), row.timestamp, row.uuid));
+
             let age = follower.age_ms(ip);
             let ages = Ages {
                 source: source_age,
@@ -99,6 +101,7 @@ pub fn compare_rows<'a>(
             if matches!(need, Need::Insert | Need::Refresh(_)) && !members.is_for_all(ip) {
                 need = Need::Nothing(Skip::NotAsked, None);
             }
+
             compared.push(Compared {
                 ip,
                 mac: source_binding.mac,

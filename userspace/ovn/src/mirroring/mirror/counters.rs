@@ -102,7 +102,9 @@ mod tests {
     #[test]
     fn a_histogram_is_read_back_and_keeps_its_percentiles_without_buckets() {
         let mut histogram = Histogram::default();
-        (1..=200).for_each(|sample| histogram.record(sample * sample * 2));
+        for sample in 1..=200 {
+            histogram.record(sample * sample * 2);
+        }
         let mut json = serde_json::to_value(&histogram).unwrap();
         assert_eq!(Histogram::deserialize(&json).unwrap(), histogram);
         json.as_object_mut().unwrap().remove("buckets");

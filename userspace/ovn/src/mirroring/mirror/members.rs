@@ -80,8 +80,12 @@ impl GroupMembers {
     /// all routers share, are added to `node_ips`.
     #[must_use]
     pub fn of(group: &BridgeGroup, node_ips: Arc<BTreeSet<IpAddr>>) -> Self {
-        let own = group.node_addresses.iter().copied();
-        let own: BTreeSet<IpAddr> = own.filter(|ip| !node_ips.contains(ip)).collect();
+        let own: BTreeSet<IpAddr> = group
+            .node_addresses
+            .iter()
+            .copied()
+            .filter(|ip| !node_ips.contains(ip))
+            .collect();
         let node_ips = if own.is_empty() {
             node_ips
         } else {
@@ -99,8 +103,10 @@ impl GroupMembers {
     /// The external ports of the source and the followers.
     #[doc(hidden)]
     pub fn ports(&self) -> impl Iterator<Item = &Arc<str>> {
-        let members = self.source.iter().chain(&self.followers);
-        members.map(|member| &member.port)
+        self.source
+            .iter()
+            .chain(&self.followers)
+            .map(|member| &member.port)
     }
 
     /// Whether a neighbour is meant for every follower: except in mode `all` only a next hop is, and one of `nodes` never.

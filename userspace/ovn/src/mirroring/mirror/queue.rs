@@ -80,7 +80,7 @@ pub(super) struct Waiting {
     pub(super) from: Slot,
     lane: Lane,
     /// The entry's position in its lane.
-    turn: i64,
+    position: i64,
 }
 
 /// How many neighbours wait in each lane of the mirror's queue.
@@ -110,7 +110,7 @@ pub(super) struct Queue {
     lanes: BTreeMap<Lane, BTreeMap<i64, IpAddr>>,
     /// The number of insertions so far. It gives each entry its position, negated at the front of a
     /// lane.
-    turns: i64,
+    insertions: i64,
 }
 
 impl Queue {
@@ -120,13 +120,13 @@ impl Queue {
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(IpAddr) -> bool) {
-        for ip in self
+        let removed: Vec<_> = self
             .waiting
             .keys()
             .copied()
             .filter(|ip| !keeps(*ip))
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for ip in removed {
             self.remove(ip);
         }
     }
@@ -150,7 +150,8 @@ impl Queue {
         self.insert(ip, cause, from, -1);
     }
 
-    fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, end: i64) {
+    /// Queues a neighbour: at the end of its lane if `direction` is 1, at the front if it is -1.
+    fn insert(&mut self, ip: IpAddr, cause: Cause, mut from: Slot, direction: i64) {
         let lane = match cause {
             Cause::NewBinding if self.requests_go_first => Lane::Backfill,
             _ => cause.lane(),
@@ -163,14 +164,14 @@ impl Queue {
             }
             self.remove(ip);
         }
-        self.turns += 1;
-        let turn = self.turns * end;
-        self.lanes.entry(lane).or_default().insert(turn, ip);
+        self.insertions += 1;
+        let position = self.insertions * direction;
+        self.lanes.entry(lane).or_default().insert(position, ip);
         let waiting = Waiting {
             cause,
             from,
             lane,
-            turn,
+            position,
         };
         self.waiting.insert(ip, waiting);
     }
@@ -186,17 +187,17 @@ impl Queue {
     }
 
     /// Records that a neighbour's rows have been evaluated for all followers before `from`.
-    pub(super) fn go_on_from(&mut self, ip: IpAddr, from: Slot) {
+    pub(super) fn resume_from(&mut self, ip: IpAddr, from: Slot) {
         if let Some(waiting) = self.waiting.get_mut(&ip) {
             waiting.from = from;
         }
     }
 
     pub(super) fn remove(&mut self, ip: IpAddr) {
-        if let Some(Waiting { lane, turn, .. }) = self.waiting.remove(&ip)
+        if let Some(Waiting { lane, position, .. }) = self.waiting.remove(&ip)
             && let Some(lane) = self.lanes.get_mut(&lane)
         {
-            lane.remove(&turn);
+            lane.remove(&position);
         }
     }
 }
@@ -254,7 +255,8 @@ mod tests {
     #[test]
     fn a_neighbour_waits_once_and_for_the_most_urgent_cause() {
         let mut queue = Queue::default();
-        let [first, second] = [Slot::FIRST, Slot::FIRST.next()];
+        let first = Slot::FIRST;
+        let second = first.next();
         queue.push(ip(1), Cause::Settle, second);
         queue.push(ip(1), Cause::MacChange, second);
         queue.push(ip(1), Cause::Repair, first);

@@ -55,6 +55,7 @@ impl Group {
         if members == self.members {
             return None;
         }
+
         let nodes = members
             .node_ips
             .symmetric_difference(&self.members.node_ips);
@@ -68,6 +69,7 @@ impl Group {
         };
         let source = members.source.as_ref();
         self.source = source.map(|source| table.slot(&source.port));
+
         let mut former = std::mem::take(&mut self.followers);
         for member in &members.followers {
             let slot = table.slot(&member.port);
@@ -78,7 +80,9 @@ impl Group {
                     }
                 }
                 other => {
-                    change.gone.extend(other.map(|_| slot));
+                    if other.is_some() {
+                        change.gone.push(slot);
+                    }
                     change.added.push(slot);
                 }
             }

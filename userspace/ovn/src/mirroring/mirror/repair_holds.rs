@@ -6,22 +6,22 @@ use std::{collections::BTreeMap, net::IpAddr};
 use super::{
     decide::Need,
     reasons::Reason,
-    row_key::{Key, Slot, all},
+    row_key::{Key, Slot, keys_for},
 };
 use crate::{base::time::Millis, mirroring::writer::MEMORY_MS};
 
 /// The delay before a follower's deleted row is inserted again, ms. It leaves time to learn that
 /// the follower or the source's row is going away too.
-const PUT_BACK_MS: u64 = 200;
+const REINSERT_DELAY_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Hold {
     /// When to insert the row again, if it was deleted while the source's row stayed.
-    lost: Option<Millis>,
+    reinsert_at: Option<Millis>,
     /// When the row was last inserted again after a deletion.
-    put_back: Option<Millis>,
+    reinserted_at: Option<Millis>,
     /// When the row was last corrected.
-    corrected: Option<Millis>,
+    corrected_at: Option<Millis>,
 }
 
 /// The delays before the mirror repairs rows that another client has deleted or changed. Few rows have one at a time.
@@ -36,8 +36,8 @@ impl Holds {
     pub(super) fn until(&self, key: Key, need: Need, pause_ms: u64, now: Millis) -> Option<Millis> {
         let hold = self.rows.get(&key)?;
         let until = match need {
-            Need::Insert => hold.lost?,
-            Need::Correct(_) => hold.corrected?.after(pause_ms),
+            Need::Insert => hold.reinsert_at?,
+            Need::Correct(_) => hold.corrected_at?.after(pause_ms),
             Need::Refresh(_) | Need::Nothing(..) => return None,
         };
         if now < until { Some(until) } else { None }
@@ -45,42 +45,44 @@ impl Holds {
 
     /// Whether a deletion, reinsertion or correction of a row for a neighbour is on record, even if its delay is over.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
-        self.rows.range(all(ip)).next().is_some()
+        self.rows.range(keys_for(ip)).next().is_some()
     }
 
-    pub(super) fn is_lost(&self, key: Key) -> bool {
-        self.rows.get(&key).is_some_and(|hold| hold.lost.is_some())
+    pub(super) fn is_deleted(&self, key: Key) -> bool {
+        self.rows
+            .get(&key)
+            .is_some_and(|hold| hold.reinsert_at.is_some())
     }
 
     /// Records that a follower's row was deleted while the source's stays. Returns when to insert
     /// it again: at least `cooldown` ms after the last such insert.
-    pub(super) fn lost(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
+    pub(super) fn record_deletion(&mut self, key: Key, cooldown: u64, now: Millis) -> Millis {
         let hold = self.rows.entry(key).or_default();
-        let again = hold.put_back.map(|at| at.after(cooldown));
-        let until = now.after(PUT_BACK_MS);
-        let until = until.max(again.max(hold.lost).unwrap_or_default());
-        hold.lost = Some(until);
+        let cooldown_end = hold.reinserted_at.map(|at| at.after(cooldown));
+        let until = now.after(REINSERT_DELAY_MS);
+        let until = until.max(cooldown_end.max(hold.reinsert_at).unwrap_or_default());
+        hold.reinsert_at = Some(until);
         until
     }
 
     /// Records that a row is about to be written. Only a reinsertion or a correction delays the next one of its kind.
-    pub(super) fn taken(&mut self, key: Key, reason: Reason, now: Millis) {
+    pub(super) fn record_write(&mut self, key: Key, reason: Reason, now: Millis) {
         match reason {
             Reason::PutBack => {
                 let hold = self.rows.entry(key).or_default();
-                hold.lost = None;
-                hold.put_back = Some(now);
+                hold.reinsert_at = None;
+                hold.reinserted_at = Some(now);
             }
-            Reason::Correction => self.rows.entry(key).or_default().corrected = Some(now),
+            Reason::Correction => self.rows.entry(key).or_default().corrected_at = Some(now),
             _ => {}
         }
     }
 
     /// Records that a row exists, which cancels a pending insert after a deletion.
-    pub(super) fn there(&mut self, key: Key) {
+    pub(super) fn record_present(&mut self, key: Key) {
         if let Some(hold) = self.rows.get_mut(&key) {
-            hold.lost = None;
-            if hold.put_back.is_none() && hold.corrected.is_none() {
+            hold.reinsert_at = None;
+            if hold.reinserted_at.is_none() && hold.corrected_at.is_none() {
                 self.rows.remove(&key);
             }
         }
@@ -89,7 +91,9 @@ impl Holds {
     /// Ends the delays before the followers' rows for a neighbour are inserted again or corrected. Called when the
     /// source's row was refreshed, has changed or is gone.
     pub(super) fn release(&mut self, ip: IpAddr) {
-        self.rows.extract_if(all(ip), |_, _| true).for_each(drop);
+        self.rows
+            .extract_if(keys_for(ip), |_, _| true)
+            .for_each(drop);
     }
 
     /// The number of rows with a deletion or repair on record, even if their delay is over.
@@ -106,8 +110,10 @@ impl Holds {
     /// Forgets the rows to which nothing has happened for [`MEMORY_MS`].
     pub(super) fn purge(&mut self, now: Millis) {
         self.rows.retain(|_, hold| {
-            let mut at = [hold.lost, hold.put_back, hold.corrected].into_iter();
-            at.any(|at| at.is_some_and(|at| now.since(at) <= MEMORY_MS))
+            [hold.reinsert_at, hold.reinserted_at, hold.corrected_at]
+                .into_iter()
+                .flatten()
+                .any(|at| now.since(at) <= MEMORY_MS)
         });
     }
 }

@@ -49,8 +49,11 @@ impl<'a> RouterRows<'a> {
     fn bindings(&self, ip: IpAddr) -> impl Iterator<Item = (&Router<'a>, Mac, i64)> {
         // A port's rows are adjacent.
         let mut last = None;
-        let slots = self.table.rows_for(ip).map(|(slot, _)| slot);
-        let slots = slots.filter(move |slot| last.replace(*slot) != Some(*slot));
+        let slots = self
+            .table
+            .rows_for(ip)
+            .map(|(slot, _)| slot)
+            .filter(move |slot| last.replace(*slot) != Some(*slot));
         slots.filter_map(move |slot| {
             let router = self.routers.get(&slot)?;
             let (row, mac) = self.table.binding(Key { ip, slot }, router.datapath)?;
@@ -60,16 +63,17 @@ impl<'a> RouterRows<'a> {
 
     /// The addresses for which at least one of the routers has a binding, sorted.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let addresses = self.table.ips();
-        addresses.filter(|ip| self.bindings(*ip).next().is_some())
+        self.table
+            .ips()
+            .filter(|ip| self.bindings(*ip).next().is_some())
     }
 
     /// The MAC that each router has for an address, by its external port and in the order of the routers.
     pub(crate) fn macs(&self, ip: IpAddr) -> Vec<(&'a Arc<str>, Mac)> {
         let mut bindings: Vec<_> = self.bindings(ip).collect();
         bindings.sort_unstable_by_key(|(router, ..)| router.position);
-        let bindings = bindings.into_iter();
         bindings
+            .into_iter()
             .map(|(router, mac, _)| (router.port, mac))
             .collect()
     }

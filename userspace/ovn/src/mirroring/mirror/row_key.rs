@@ -23,7 +23,14 @@ pub(super) struct Key {
 }
 
 /// The range of keys of all routers' rows for a neighbour.
-pub(super) const fn all(ip: IpAddr) -> RangeInclusive<Key> {
-    let [first, last] = [Slot::FIRST, Slot::LAST];
-    Key { ip, slot: first }..=Key { ip, slot: last }
+pub(super) const fn keys_for(ip: IpAddr) -> RangeInclusive<Key> {
+    let first = Key {
+        ip,
+        slot: Slot::FIRST,
+    };
+    let last = Key {
+        ip,
+        slot: Slot::LAST,
+    };
+    first..=last
 }

@@ -96,27 +96,32 @@ impl Lookup {
                 .or_insert(Some(*keys));
         }
         let keys = |cookie| by_cookie.get(cookie).copied().flatten();
-        let routers = groups.iter().filter_map(|(bridge, group)| {
-            let followers = group.followers.iter();
-            let followers =
-                followers.filter_map(|(port, cookie)| Some((keys(cookie)?, Arc::clone(port))));
-            let routers = Routers {
-                source: keys(&group.source)?,
-                followers: followers.collect(),
+
+        self.routers.clear();
+        for (bridge, group) in groups {
+            let Some(source) = keys(&group.source) else {
+                continue;
             };
-            (!routers.followers.is_empty()).then(|| (Arc::clone(bridge), routers))
-        });
-        self.routers = routers.collect();
+            let followers: BTreeMap<_, _> = group
+                .followers
+                .iter()
+                .filter_map(|(port, cookie)| Some((keys(cookie)?, Arc::clone(port))))
+                .collect();
+            if !followers.is_empty() {
+                self.routers
+                    .insert(Arc::clone(bridge), Routers { source, followers });
+            }
+        }
     }
 
     /// The table and the match of a flow monitor that is still to be added.
     pub fn next_monitor(&mut self) -> Option<(u8, Fields)> {
-        let whole = |table| (table, Fields::new());
+        let whole_table = |table| (table, Fields::new());
         let sources = self.routers.values().map(|routers| routers.source.fields());
-        [whole(self.port_table), (self.binding_table, missed())]
+        [whole_table(self.port_table), (self.binding_table, missed())]
             .into_iter()
             .chain(sources.map(|fields| (self.binding_table, fields)))
-            .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole))
+            .chain([FOLLOWER_TABLE, SOURCE_TABLE, REPORT_TABLE, LEASE_TABLE].map(whole_table))
             .find(|monitor| self.monitors.insert(monitor.clone()))
     }
 
@@ -209,6 +214,7 @@ impl Lookup {
                     flows.insert(lookup_flows::report(*keys));
                 }
             }
+
             let mut exceptions = group.exceptions.clone();
             if let Some(bindings) = self.bindings.get(source) {
                 exceptions.extend(bindings.others.iter().map(|(ip, _)| (*ip, None)));
@@ -230,12 +236,13 @@ impl Lookup {
         adds_all: bool,
     ) -> (Vec<&'a PipelineFlow>, Vec<&'a PipelineFlow>) {
         // An addition replaces a flow in place.
-        let place = |flow: &'a PipelineFlow| (flow.table, flow.priority, &flow.fields);
-        let places: BTreeSet<_> = flows.iter().map(place).collect();
+        let flow_key = |flow: &'a PipelineFlow| (flow.table, flow.priority, &flow.fields);
+        let wanted_keys: BTreeSet<_> = flows.iter().map(flow_key).collect();
         let delete = self
             .installed
             .iter()
-            .filter(|flow| !places.contains(&place(flow)));
+            .filter(|flow| !wanted_keys.contains(&flow_key(flow)));
+
         let is_due = |flow: &PipelineFlow| adds_all || !self.installed.contains(flow);
         let has_additions = flows.iter().any(is_due);
         let add = flows
@@ -256,8 +263,9 @@ impl Lookup {
                 .values()
                 .find_map(|routers| routers.followers.get(&keys))
         };
-        let pairs = self.used.take_lasting(now).into_iter();
-        pairs
+        self.used
+            .take_lasting(now)
+            .into_iter()
             .filter_map(|(keys, ip)| Some((Arc::clone(port(keys)?), ip)))
             .collect()
     }
@@ -276,6 +284,7 @@ impl Lookup {
         let lookup = known
             .map(|ip| lookup_fields(*source, *ip, self.ipv6_register))
             .find(|lookup| self.installed.iter().all(|flow| flow.fields != *lookup));
+
         // The first lookup is for the random address, and must reach our flows. The
         // second skips the follower's own rows, and must reach the source's flow.
         let mut actions = format!("resubmit(,{})", self.binding_table);

@@ -29,7 +29,10 @@ impl PortKeys {
 
     /// Like [`of`](Self::of), for a flow that matches nothing else.
     pub(super) fn of_output_flow(flow: &PipelineFlow) -> Option<Self> {
-        Self::of(&flow.fields).filter(|_| flow.fields.len() == 2)
+        if flow.fields.len() != 2 {
+            return None;
+        }
+        Self::of(&flow.fields)
     }
 
     pub(super) fn fields(self) -> Fields {
@@ -68,8 +71,15 @@ pub(super) fn address(fields: &Fields) -> Option<(IpAddr, u8)> {
         let bits = (first..first + 4).try_fold(0, append)?;
         Some((Ipv6Addr::from_bits(bits).into(), first))
     });
-    let ipv4 = register(0).filter(|_| register(1).is_none());
-    ipv6.or(ipv4.map(|bits| (Ipv4Addr::from_bits(bits).into(), 0)))
+    if ipv6.is_some() {
+        return ipv6;
+    }
+
+    // An IPv4 next hop takes only register 0.
+    if register(1).is_some() {
+        return None;
+    }
+    Some((Ipv4Addr::from_bits(register(0)?).into(), 0))
 }
 
 /// The next hop in the registers of a packet-in, which leaves out those that are 0.

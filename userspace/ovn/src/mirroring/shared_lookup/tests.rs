@@ -162,7 +162,9 @@ fn a_stream_that_uses_up_its_meter_needs_a_row_after_two_seconds_and_is_no_exces
 fn a_muted_follower_keeps_the_lookup_and_needs_no_meter() {
     let (lookup, mut groups) = started();
     assert_eq!(meters(&lookup.flows(&groups).unwrap()).len(), 1);
-    groups.values_mut().for_each(Group::end_mirroring);
+    for group in groups.values_mut() {
+        group.end_mirroring();
+    }
     let flows = lookup.flows(&groups).unwrap();
     assert!(meters(&flows).is_empty());
     assert!(flows.contains(&lookup_flows::follower(FOLLOWER, SOURCE)));

@@ -59,9 +59,9 @@ pub fn groups<'a>(bridges: impl Iterator<Item = &'a BridgeGroup>, rows: &Rows) -
     let uuids: HashMap<_, _> = ports.map(|(uuid, row)| (&row.logical_port, uuid)).collect();
     // OVN's cookie is the first 32 bits of the row's UUID.
     let cookie = |router: &GatewayRouter| {
-        Some(Cookie(
-            uuids.get(&router.external_port)?.0.as_fields().0.into(),
-        ))
+        let uuid = uuids.get(&router.external_port)?;
+        let (first_32_bits, ..) = uuid.0.as_fields();
+        Some(Cookie(first_32_bits.into()))
     };
     let follower =
         |router: &GatewayRouter| Some((Arc::clone(&router.external_port), cookie(router)?));

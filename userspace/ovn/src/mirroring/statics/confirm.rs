@@ -65,11 +65,15 @@ impl Confirmations {
         for (bridge, bindings) in &mut planned.bridges {
             let former = former.remove(bridge).unwrap_or_default();
             let families_with = |state| -> BTreeSet<bool> {
-                let addresses = former.iter().filter(|(_, (_, known))| *known == state);
-                addresses.map(|(ip, _)| ip.is_ipv4()).collect()
+                former
+                    .iter()
+                    .filter(|(_, (_, known))| *known == state)
+                    .map(|(ip, _)| ip.is_ipv4())
+                    .collect()
             };
             let indirect = &families_with(State::Contradicted) | &families_with(State::Proxied);
             let direct = &families_with(State::Confirmed) - &indirect;
+
             let addresses = self.bridges.entry(Arc::clone(bridge)).or_default();
             bindings.bindings.retain(|ip, wanted| {
                 let mut state = former.get(ip).map(|(_, state)| *state).unwrap_or_default();
@@ -100,7 +104,8 @@ impl Confirmations {
         for (bridge, addresses) in &mut self.bridges {
             for (ip, (_, state)) in addresses {
                 if state.awaits_rows() && rows.has_our_row(bridge, *ip) {
-                    (*state, is_changed) = (State::Presumed, true);
+                    *state = State::Presumed;
+                    is_changed = true;
                 }
             }
         }
@@ -124,6 +129,7 @@ impl Confirmations {
         };
         let resolved = |ip| resolved(ip).into_iter().flatten();
         let next_hops: BTreeSet<Mac> = next_hops.flat_map(resolved).collect();
+
         // For each MAC that answers in place of nodes, the MACs of these nodes.
         let mut served: BTreeMap<Mac, BTreeSet<Mac>> = BTreeMap::new();
         let mut is_changed = false;
@@ -140,14 +146,15 @@ impl Confirmations {
             };
             is_changed |= std::mem::replace(state, next) != next;
         }
-        for failover in failovers
-            .iter()
-            .filter(|failover| *failover.bridge == *bridge)
-        {
+
+        for failover in failovers {
+            if *failover.bridge != *bridge {
+                continue;
+            }
             let mut others = served.get(&failover.wire).into_iter().flatten();
-            if (next_hops.contains(&failover.wire) || others.any(|node| *node != failover.node))
-                && let Some((_, state)) = addresses.get_mut(&failover.ip)
-            {
+            let is_proxy =
+                next_hops.contains(&failover.wire) || others.any(|node| *node != failover.node);
+            if is_proxy && let Some((_, state)) = addresses.get_mut(&failover.ip) {
                 is_changed |= std::mem::replace(state, State::Proxied) != State::Proxied;
             }
         }
@@ -156,8 +163,10 @@ impl Confirmations {
 
     /// A bridge's addresses whose static bindings wait for the first resolution.
     pub fn unresolved(&self, bridge: &str) -> impl Iterator<Item = IpAddr> {
-        let addresses = self.bridges.get(bridge).into_iter().flatten();
-        addresses
+        self.bridges
+            .get(bridge)
+            .into_iter()
+            .flatten()
             .filter(|(_, known)| matches!(known, (Some(_), State::Unknown)))
             .map(|(ip, _)| *ip)
     }
@@ -167,14 +176,9 @@ impl Confirmations {
     pub fn unconfirmed(&self) -> usize {
         let addresses = self.bridges.values().flat_map(BTreeMap::values);
         addresses
-            .filter(|address| {
-                matches!(
-                    address,
-                    (
-                        Some(_),
-                        State::Unknown | State::Contradicted | State::Proxied
-                    )
-                )
+            .filter(|(mac, _)| mac.is_some())
+            .filter(|(_, state)| {
+                matches!(state, State::Unknown | State::Contradicted | State::Proxied)
             })
             .count()
     }
@@ -214,9 +218,12 @@ mod tests {
             [mac(ip).map(|entry| entry.1), None]
         });
         let planned = confirmations.plan(&wanted, |_| true);
-        let bindings = planned.bridges["breth0"].bindings.iter();
-        let bindings = bindings.filter(|(_, wanted)| **wanted != Wanted::Keep);
-        bindings.map(|(ip, _)| ip.to_string()).collect()
+        planned.bridges["breth0"]
+            .bindings
+            .iter()
+            .filter(|(_, wanted)| **wanted != Wanted::Keep)
+            .map(|(ip, _)| ip.to_string())
+            .collect()
     }
 
     #[test]

@@ -104,19 +104,24 @@ pub(super) fn decide<'a>(
         Rule::Remove(reason) => return delete_all(reason),
         Rule::Ensure { mac, insert } => (mac, insert),
     };
+
     // Another program has a row too. Of two rows for one address OVN may use either, so delete
     // ours.
     if rows.clone().any(|row| row.owner == Owner::Foreign) {
         return delete_all(Reason::Double);
     }
-    let right = ours.clone().find(|row| row.is_ours_with(mac));
-    let Some(first) = right.or_else(|| ours.clone().next()) else {
-        let missing = insert.then_some((RowWrite::Insert { mac }, Reason::Missing));
-        return missing.into_iter().collect();
+
+    let correct_row = ours.clone().find(|row| row.is_ours_with(mac));
+    let Some(first) = correct_row.or_else(|| ours.clone().next()) else {
+        return if insert {
+            vec![(RowWrite::Insert { mac }, Reason::Missing)]
+        } else {
+            Vec::new()
+        };
     };
-    let doubles = ours.clone().filter(|row| row.uuid != first.uuid);
-    let mut writes: Vec<_> = doubles.map(|row| delete(row, Reason::Double)).collect();
-    if right.is_none() {
+    let duplicates = ours.clone().filter(|row| row.uuid != first.uuid);
+    let mut writes: Vec<_> = duplicates.map(|row| delete(row, Reason::Double)).collect();
+    if correct_row.is_none() {
         let reason = if first.mac == Some(mac) {
             Reason::Unmarked
         } else {

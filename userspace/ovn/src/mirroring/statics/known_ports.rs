@@ -29,9 +29,9 @@ pub(super) struct Port {
     /// The number of all rows of the port.
     pub(super) rows: usize,
     /// No row is inserted before this time, because a transaction found the `Logical_Router_Port` row gone or renamed.
-    pub(super) barred_until: Option<Millis>,
+    pub(super) backoff_until: Option<Millis>,
     /// How many consecutive transactions found the `Logical_Router_Port` row gone or renamed.
-    pub(super) barred: u32,
+    pub(super) guard_failures: u32,
 }
 
 impl Port {

@@ -37,7 +37,7 @@ struct Address {
     /// The last other MAC that has claimed the address, until a probe starts.
     claimant: Option<Mac>,
     /// The time of the last recorded claim, or of the Node object's change. Earlier claims are ignored.
-    settled: Option<Millis>,
+    last_change: Option<Millis>,
     /// The earliest time at which a probe for a new claim may start.
     next_probe: Millis,
     /// When the claimant's probe starts.
@@ -112,11 +112,10 @@ impl Failovers {
     ) -> WantedBindings {
         let mut former = std::mem::take(&mut self.addresses);
         let mut wanted = wanted.clone();
-        for (bridge, bindings) in wanted
-            .bridges
-            .iter_mut()
-            .filter(|(bridge, _)| has_rows(bridge))
-        {
+        for (bridge, bindings) in &mut wanted.bridges {
+            if !has_rows(bridge) {
+                continue;
+            }
             for (ip, binding) in &mut bindings.bindings {
                 let Wanted::Binding(mac) = binding else {
                     continue;
@@ -133,7 +132,7 @@ impl Failovers {
                         is_inherited: false,
                         claimant: None,
                         // A Node object that changes is newer than all claims so far.
-                        settled: known.map(|_| now),
+                        last_change: known.map(|_| now),
                         next_probe: now,
                         due: None,
                         retries: 0,
@@ -143,6 +142,7 @@ impl Failovers {
                 self.addresses.insert(key, address);
             }
         }
+
         let is_claimed = |key: &Key| {
             self.addresses
                 .get(key)
@@ -166,7 +166,8 @@ impl Failovers {
             if let Some(address) = address.filter(|address| address.wire.is_none())
                 && let Some(mac) = other_mac(&key.0, key.1, address.node)
             {
-                (address.wire, address.is_inherited) = (Some(mac), true);
+                address.wire = Some(mac);
+                address.is_inherited = true;
                 let claimant = address.claimant.unwrap_or(mac);
                 address.queue(key, claimant, address.next_probe, &mut self.waiting);
                 is_changed = true;
@@ -197,10 +198,10 @@ impl Failovers {
         let Some(address) = self.addresses.get_mut(&key) else {
             return;
         };
-        let is_new = mac != address.wire.unwrap_or(address.node) && Some(at) > address.settled;
+        let is_new = mac != address.wire.unwrap_or(address.node) && Some(at) > address.last_change;
         if is_new && !mac.is_multicast() && !mac.is_zero() {
             address.retries = 0;
-            address.settled = Some(at);
+            address.last_change = Some(at);
             address.queue(key, mac, address.next_probe, &mut self.waiting);
         }
     }
@@ -208,13 +209,17 @@ impl Failovers {
     /// When the next probe is due; `None` if none waits, or too many are running.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
-        let first = self.waiting.first().filter(|_| self.probing < MAX_PROBES);
-        first.map(|(at, _)| *at)
+        if self.probing >= MAX_PROBES {
+            return None;
+        }
+        self.waiting.first().map(|(at, _)| *at)
     }
 
     /// Starts the next probe that is due. Pass its result to [`settle`](Self::settle).
     pub fn take_probe(&mut self, now: Millis) -> Option<Probe> {
-        self.next_deadline().filter(|due| *due <= now)?;
+        if self.next_deadline()? > now {
+            return None;
+        }
         let (_, key) = self.waiting.pop_first()?;
         let address = self.addresses.get_mut(&key)?;
         let mut macs: Vec<_> = std::iter::once(address.node).chain(address.wire).collect();
@@ -248,37 +253,48 @@ impl Failovers {
         let Some(address) = address else {
             return false;
         };
+
         let is_inherited = std::mem::take(&mut address.is_inherited);
         let Some(winner) = winner else {
             // A newer claim has a probe of its own.
-            let claimant = probe.claimant.filter(|_| address.claimant.is_none());
-            if let Some((mac, pause)) = claimant.zip(RETRIES_MS.get(address.retries)) {
+            if address.claimant.is_none()
+                && let Some(mac) = probe.claimant
+                && let Some(pause) = RETRIES_MS.get(address.retries)
+            {
                 let ended = probe.started.after(PROBE_MS);
                 address.retries += 1;
                 address.queue(key, mac, ended.after(*pause), &mut self.waiting);
             }
             // Without a reply, the Node object's MAC replaces the one inherited from an earlier
             // run's rows.
-            return address.wire.take_if(|_| is_inherited).is_some();
+            return is_inherited && address.wire.take().is_some();
         };
+
         // The winner's reply may have counted as a claim, which needs no further probe.
         if address.claimant.take_if(|mac| *mac == winner).is_some()
             && let Some(due) = address.due.take()
         {
             self.waiting.remove(&(due, key));
         }
-        let wire = (winner != address.node).then_some(winner);
+        let wire = if winner == address.node {
+            None
+        } else {
+            Some(winner)
+        };
         std::mem::replace(&mut address.wire, wire) != wire
     }
 
     /// The addresses for which a probe has found another MAC than their Node object's.
     pub fn active(&self) -> impl Iterator<Item = Failover> {
         self.addresses.iter().filter_map(|((bridge, ip), address)| {
+            if address.is_inherited {
+                return None;
+            }
             Some(Failover {
                 bridge: Arc::clone(bridge),
                 ip: *ip,
                 node: address.node,
-                wire: address.wire.filter(|_| !address.is_inherited)?,
+                wire: address.wire?,
             })
         })
     }
@@ -304,7 +320,7 @@ mod tests {
         run(failovers, now, alive)
     }
 
-    /// The same without a claim.
+    /// Runs the probe that is due, which the MACs in `alive` answer. Returns the probed MACs.
     fn run(failovers: &mut Failovers, now: u64, alive: &[Mac]) -> Vec<Mac> {
         let Some(probe) = failovers.take_probe(Millis(now)) else {
             return Vec::new();

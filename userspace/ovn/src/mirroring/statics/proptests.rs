@@ -17,8 +17,8 @@ use crate::{
     ovsdb::Uuid,
 };
 
-/// Spelt in two ways, to be one address; the gateway's; and no address.
-const TEXTS: [&str; 7] = [
+/// Node addresses (one in two spellings), two masquerade addresses, and an invalid address.
+const ADDRESSES: [&str; 7] = [
     "192.0.2.1",
     "192.0.2.2",
     "fd00::1",
@@ -39,7 +39,7 @@ const TREATMENTS: [Treatment; 8] = [
     Treatment::Gone,
 ];
 
-/// What may happen.
+/// One event of a generated history.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// A node's address gets a MAC, is kept as it is, or is no node's.
@@ -47,7 +47,7 @@ enum Step {
     /// The nodes are not known, or known again.
     Inventory,
     /// Another client writes a row; MAC 0 is no MAC at all.
-    Meddle {
+    ForeignWrite {
         port: usize,
         text: usize,
         mac: u8,
@@ -55,9 +55,9 @@ enum Step {
     },
     /// Another client deletes a row.
     Delete { port: usize, text: usize },
-    /// A port is treated otherwise, or recreated.
+    /// A port gets another treatment, or is recreated.
     Port { port: usize, treatment: usize },
-    /// A port goes, and the agent does not know yet.
+    /// A port is deleted, and the agent does not know yet.
     Lose { port: usize },
     /// How static bindings are treated.
     Mode { mode: usize },
@@ -76,13 +76,13 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let text = 0..TEXTS.len();
+    let text = 0..ADDRESSES.len();
     let port = 0..PORTS.len();
     prop_oneof![
         6 => (0..4_usize, 0..4_usize).prop_map(|(text, wanted)| Step::Node { text, wanted }),
         1 => Just(Step::Inventory),
         3 => (port.clone(), text.clone(), 0..3_u8, any::<bool>()).prop_map(
-            |(port, text, mac, overrides)| Step::Meddle { port, text, mac, overrides }
+            |(port, text, mac, overrides)| Step::ForeignWrite { port, text, mac, overrides }
         ),
         3 => (port, text).prop_map(|(port, text)| Step::Delete { port, text }),
         3 => (0..3_usize, 0..TREATMENTS.len())
@@ -103,24 +103,24 @@ struct World {
     nodes: Vec<(IpAddr, Wanted)>,
     inventory: bool,
     treatments: [Treatment; 3],
-    /// How often each port was made.
-    made: [u128; 3],
+    /// Each port's generation, which gives a recreated port a new UUID.
+    generation: [u128; 3],
 }
 
 impl World {
-    fn new(names_faults: bool, chunk_rows: usize) -> Self {
+    fn new(reports_faulty_rows: bool, chunk_rows: usize) -> Self {
         let mut bench = Bench::new(Settings {
             chunk_rows,
             ..Settings::default()
         });
-        bench.server.names_faults = names_faults;
+        bench.server.reports_faulty_rows = reports_faulty_rows;
         bench.machine.synced(bench.now);
         let mut world = Self {
             bench,
             nodes: Vec::new(),
             inventory: true,
             treatments: [Treatment::Follower; 3],
-            made: [0; 3],
+            generation: [0; 3],
         };
         world.retarget();
         world.want();
@@ -130,10 +130,12 @@ impl World {
     /// The ports, as the driver would find them.
     fn targets(&self) -> Vec<Target> {
         let remembered = self.bench.machine.remembered();
-        let ports = self.treatments.iter().zip(PORTS).zip(self.made);
-        let targets = ports.map(|((treatment, port), made)| {
+        let ports = self.treatments.iter().zip(PORTS).zip(self.generation);
+        let targets = ports.map(|((treatment, port), generation)| {
             let mut target = target(port, *treatment);
-            target.port_row = target.port_row.map(|Uuid(row)| uuid(row.as_u128() + made));
+            target.port_row = target
+                .port_row
+                .map(|Uuid(row)| uuid(row.as_u128() + generation));
             target
         });
         let known = |target: &Target| {
@@ -155,10 +157,13 @@ impl World {
     }
 
     fn step(&mut self, step: Step) {
-        let mac = |number: u8| (number != 0).then_some(Mac([2, 0, 0, 0, 0, 9 + number]));
+        let mac = |number: u8| match number {
+            0 => None,
+            _ => Some(Mac([2, 0, 0, 0, 0, 9 + number])),
+        };
         match step {
             Step::Node { text, wanted } => {
-                let ip: IpAddr = TEXTS[text].parse().unwrap();
+                let ip: IpAddr = ADDRESSES[text].parse().unwrap();
                 self.nodes.retain(|(known, _)| *known != ip);
                 let choices = [
                     Some(Wanted::Binding(MAC_A)),
@@ -174,17 +179,17 @@ impl World {
                 self.inventory = !self.inventory;
                 self.want();
             }
-            Step::Meddle {
+            Step::ForeignWrite {
                 port,
                 text,
                 mac: number,
                 overrides,
             } => {
                 let server = &mut self.bench.server;
-                server.put(PORTS[port], TEXTS[text], mac(number), overrides);
+                server.put(PORTS[port], ADDRESSES[text], mac(number), overrides);
             }
             Step::Delete { port, text } => {
-                if let Some(uuid) = self.bench.server.find(PORTS[port], TEXTS[text]) {
+                if let Some(uuid) = self.bench.server.find(PORTS[port], ADDRESSES[text]) {
                     self.bench.server.delete(uuid);
                 }
             }
@@ -192,7 +197,7 @@ impl World {
                 let treatment = TREATMENTS[treatment];
                 let gone = |treatment| treatment == Treatment::Gone;
                 if gone(self.treatments[port]) != gone(treatment) {
-                    self.made[port] += 1;
+                    self.generation[port] += 1;
                 }
                 self.treatments[port] = treatment;
                 if gone(treatment) {
@@ -217,10 +222,10 @@ impl World {
             Step::Overtake => {
                 let outbox = &mut self.bench.server.outbox;
                 let outcome =
-                    |notified: &Notification| matches!(notified, Notification::Outcome(..));
+                    |notification: &Notification| matches!(notification, Notification::Outcome(..));
                 let position = outbox.iter().position(outcome);
-                if let Some(notified) = position.and_then(|at| outbox.remove(at)) {
-                    outbox.push_front(notified);
+                if let Some(notification) = position.and_then(|at| outbox.remove(at)) {
+                    outbox.push_front(notification);
                 }
             }
             Step::Send => {
@@ -267,7 +272,7 @@ impl World {
         }
         let lost = std::mem::take(&mut self.bench.server.outbox);
         self.bench.machine.disconnected();
-        let gone = lost.iter().filter_map(|notified| match notified {
+        let gone = lost.iter().filter_map(|notification| match notification {
             Notification::Gone(uuid) => Some(*uuid),
             _ => None,
         });
@@ -280,14 +285,14 @@ impl World {
         self.bench.machine.synced(self.bench.now);
     }
 
-    /// Reads and sends until neither is left, and does what waits for time to pass.
+    /// Reads notifications and sends transactions until none is left, and runs all timers.
     fn converge(&mut self) {
         self.bench.server.refuse = None;
         for (port, treatment) in PORTS.iter().zip(self.treatments) {
             if treatment != Treatment::Gone && !self.bench.server.ports.contains_key(*port) {
                 // The port was lost: it is recreated.
                 let index = PORTS.iter().position(|name| name == port).unwrap();
-                self.made[index] += 1;
+                self.generation[index] += 1;
             }
         }
         for _ in 0..60 {
@@ -302,8 +307,8 @@ impl World {
     }
 }
 
-fn run(steps: &[Step], names_faults: bool, chunk_rows: usize) -> World {
-    let mut world = World::new(names_faults, chunk_rows);
+fn run(steps: &[Step], reports_faulty_rows: bool, chunk_rows: usize) -> World {
+    let mut world = World::new(reports_faulty_rows, chunk_rows);
     for step in steps {
         world.step(*step);
     }
@@ -323,10 +328,10 @@ proptest! {
     #[test]
     fn any_history_converges_to_the_recomputed_state(
         steps in prop::collection::vec(step(), 1..80),
-        names_faults: bool,
+        reports_faulty_rows: bool,
         chunk_rows in 1..6_usize,
     ) {
-        let mut world = run(&steps, names_faults, chunk_rows);
+        let mut world = run(&steps, reports_faulty_rows, chunk_rows);
         world.converge();
         prop_assert_eq!(world.bench.due(), []);
         prop_assert!(world.bench.machine.is_idle());

@@ -29,8 +29,9 @@ pub fn recompute<'a>(
     for target in targets {
         let mut rows = known.remove(&*target.port).unwrap_or_default();
         let bridge = target.bridge.as_ref();
-        let bindings = wanted.zip(bridge);
-        let bindings = bindings.and_then(|(wanted, bridge)| wanted.bridges.get(bridge));
+        let bindings = wanted
+            .zip(bridge)
+            .and_then(|(wanted, bridge)| wanted.bridges.get(bridge));
         for ip in bindings
             .into_iter()
             .flat_map(|bridge| bridge.bindings.keys())

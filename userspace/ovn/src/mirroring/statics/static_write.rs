@@ -143,7 +143,7 @@ mod tests {
         }
     }
 
-    /// As ovsdb-server 3.1 says it.
+    /// The error text is from ovsdb-server 3.1.
     #[test]
     fn the_row_that_was_there_already_is_named_by_its_values() {
         let details = "Transaction causes multiple rows in \"Static_MAC_Binding\" table to have \

@@ -181,17 +181,17 @@ mod tests {
 
     #[test]
     fn the_reason_is_a_sentence() {
-        let say = |version| {
+        let reason = |version| {
             strategy(Strategy::Static, version, 9_000, 5_000, None)
                 .1
                 .to_string()
         };
         assert_eq!(
-            say(Some("25.03.0-20.41.0-76.8")),
+            reason(Some("25.03.0-20.41.0-76.8")),
             "--node-bindings is static, and OVN 25.03.0-20.41.0-76.8 needs no limit of rows"
         );
         assert_eq!(
-            say(None),
+            reason(None),
             "9000 static bindings are beyond the bound of 5000, and OVN of an unknown version perhaps \
              slows down with the square of their number (OVN 25.03 does not)"
         );

@@ -29,15 +29,20 @@ pub fn claim_earlier(
     masquerade: &Masquerade,
     is_gate_off: impl Fn(&str) -> bool,
 ) {
-    let here = local_routers
+    let recorded_routers: BTreeMap<&str, &LocalRouter> = local_routers
         .iter()
-        .filter(|local| recorded.contains(&local.port));
-    let here: BTreeMap<&str, &LocalRouter> = here.map(|local| (&*local.port, local)).collect();
+        .filter(|local| recorded.contains(&local.port))
+        .map(|local| (&*local.port, local))
+        .collect();
     let mut ports = BTreeMap::<&str, usize>::new();
-    for bridge in here.values().filter_map(|local| local.bridge.as_deref()) {
+    for bridge in recorded_routers
+        .values()
+        .filter_map(|local| local.bridge.as_deref())
+    {
         *ports.entry(bridge).or_default() += 1;
     }
-    let is_on = |local: &LocalRouter, ip| {
+
+    let is_on_link = |local: &LocalRouter, ip| {
         let mut networks = local.networks.iter();
         networks.any(|network| !network.is_host() && network.contains(ip))
     };
@@ -48,17 +53,22 @@ pub fn claim_earlier(
         if !row.override_dynamic_mac || masquerade.contains(ip) || !recorded.contains(&row.port) {
             return None;
         }
-        let Some(local) = here.get(&*row.port) else {
-            let is_external = local_routers.iter().any(|local| is_on(local, ip));
-            return is_external.then_some((None, ip, mac));
+        let Some(local) = recorded_routers.get(&*row.port) else {
+            let is_external = local_routers.iter().any(|local| is_on_link(local, ip));
+            return if is_external {
+                Some((None, ip, mac))
+            } else {
+                None
+            };
         };
         let bridge = local.bridge.as_deref()?;
-        if is_gate_off(bridge) && is_on(local, ip) {
+        if is_gate_off(bridge) && is_on_link(local, ip) {
             Some((Some(bridge), ip, mac))
         } else {
             None
         }
     };
+
     // Marked rows count too: the agent may have stopped while it was replacing the unmarked ones.
     let mut copies = BTreeMap::<_, usize>::new();
     for binding in rows.iter().filter_map(binding) {

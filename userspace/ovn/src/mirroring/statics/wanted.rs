@@ -34,8 +34,8 @@ pub struct BridgeBindings {
 impl BridgeBindings {
     /// The addresses for which every follower gets a row.
     fn bound(&self) -> impl Iterator<Item = IpAddr> {
-        let bindings = self.bindings.iter();
-        bindings
+        self.bindings
+            .iter()
             .filter(|(_, wanted)| **wanted != Wanted::Keep)
             .map(|(ip, _)| *ip)
     }
@@ -49,15 +49,20 @@ impl BridgeBindings {
     /// The addresses that the mirror leaves alone: this node's own, and those that get static bindings.
     #[must_use]
     pub fn not_mirrored(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
-        let bound = self.bound().filter(|_| strategy == Strategy::Static);
-        bound.chain(self.own.iter().copied()).collect()
+        let mut addresses = self.own.clone();
+        if strategy == Strategy::Static {
+            addresses.extend(self.bound());
+        }
+        addresses
     }
 
     /// The nodes' addresses that routers resolve themselves: none with [`Strategy::Static`].
     #[must_use]
     pub fn asked(&self, strategy: Strategy) -> BTreeSet<IpAddr> {
-        let bound = self.bound().filter(|_| strategy == Strategy::Asked);
-        bound.collect()
+        match strategy {
+            Strategy::Asked => self.bound().collect(),
+            Strategy::Static => BTreeSet::new(),
+        }
     }
 }
 
@@ -104,35 +109,43 @@ pub fn wanted(
     let inventory = inventory.filter(|inventory| !inventory.nodes.is_empty())?;
     let own_name = own_node(inventory, topology, own.name);
     let nodes = inventory.nodes.iter();
-    let here = nodes.filter(|(_, node)| is_here(node, topology));
-    let here: BTreeSet<&Arc<str>> = here.map(|(name, _)| name).chain(own_name).collect();
+    let own_names: BTreeSet<&Arc<str>> = nodes
+        .filter(|(_, node)| is_on_this_chassis(node, topology))
+        .map(|(name, _)| name)
+        .chain(own_name)
+        .collect();
+
     let mut warnings = BTreeSet::new();
     match own_name {
-        None => drop(warnings.insert(Warning::OwnNodeUnknown)),
-        Some(chosen) if here.len() > 1 => {
+        None => {
+            warnings.insert(Warning::OwnNodeUnknown);
+        }
+        Some(chosen) if own_names.len() > 1 => {
             warnings.insert(Warning::SameChassis {
-                nodes: here.iter().map(|name| Arc::clone(name)).collect(),
+                nodes: own_names.iter().map(|name| Arc::clone(name)).collect(),
                 chosen: Arc::clone(chosen),
             });
         }
         Some(_) => {}
     }
+
     let own_node = own_name.and_then(|name| inventory.nodes.get(name));
     let annotated = own_node.into_iter().flat_map(|node| &node.masquerade);
     let masquerade = own.masquerade.with(annotated.copied());
     let mut planner = Planner {
         inventory,
         own_name,
-        next_hops: next_hops(inventory, &here),
+        next_hops: next_hops(inventory, &own_names),
         masquerade: &masquerade,
         warnings,
     };
+
     let mut bridges: BTreeMap<Arc<str>, BridgeBindings> = BTreeMap::new();
-    let named: BTreeSet<&Arc<str>> = local_routers
+    let bridge_names: BTreeSet<&Arc<str>> = local_routers
         .iter()
         .filter_map(|local| local.bridge.as_ref())
         .collect();
-    for bridge in named {
+    for bridge in bridge_names {
         let Some(network) = ExternalNetwork::of(bridge, local_routers, topology) else {
             continue;
         };
@@ -142,8 +155,12 @@ pub fn wanted(
             planner.states(bridge)
         };
         match nodes {
-            Ok(nodes) => drop(bridges.insert(Arc::clone(bridge), planner.bindings(network, nodes))),
-            Err(warning) => drop(planner.warnings.insert(warning)),
+            Ok(nodes) => {
+                bridges.insert(Arc::clone(bridge), planner.bindings(network, nodes));
+            }
+            Err(warning) => {
+                planner.warnings.insert(warning);
+            }
         }
     }
     Some(WantedBindings {
@@ -152,7 +169,7 @@ pub fn wanted(
     })
 }
 
-fn is_here(node: &Node, topology: &Topology) -> bool {
+fn is_on_this_chassis(node: &Node, topology: &Topology) -> bool {
     topology.chassis.is_some() && node.chassis == topology.chassis
 }
 
@@ -164,7 +181,7 @@ pub fn own_node<'a>(
     topology: &Topology,
     name: Option<&str>,
 ) -> Option<&'a Arc<str>> {
-    let on_chassis = |node: &Node| is_here(node, topology);
+    let on_chassis = |node: &Node| is_on_this_chassis(node, topology);
     let mut same = inventory.nodes.iter().filter(|(_, node)| on_chassis(node));
     let configured = name.and_then(|name| inventory.nodes.get_key_value(name));
     match configured {
@@ -175,10 +192,14 @@ pub fn own_node<'a>(
 
 /// The next hops in this node's Node and `UplinkState` objects. If several nodes claim to be this one, the next hops of
 /// all of them count: a false claim removes none.
-fn next_hops(inventory: &Inventory, here: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAddr> {
-    let nodes = here.iter().filter_map(|name| inventory.nodes.get(*name));
-    let uplinks = inventory.uplinks.values();
-    let uplinks = uplinks.filter(|state| here.contains(&state.node));
+fn next_hops(inventory: &Inventory, own_names: &BTreeSet<&Arc<str>>) -> BTreeSet<IpAddr> {
+    let nodes = own_names
+        .iter()
+        .filter_map(|name| inventory.nodes.get(*name));
+    let uplinks = inventory
+        .uplinks
+        .values()
+        .filter(|state| own_names.contains(&state.node));
     let by_uplink = uplinks.flat_map(|state| &state.next_hops);
     let next_hops = nodes.flat_map(|node| &node.next_hops).chain(by_uplink);
     next_hops.copied().collect()
@@ -196,25 +217,28 @@ struct ExternalNetwork {
 
 impl ExternalNetwork {
     fn of(bridge: &Arc<str>, local_routers: &[LocalRouter], topology: &Topology) -> Option<Self> {
-        let is_here = |local: &&LocalRouter| local.bridge.as_ref() == Some(bridge);
-        let here = || local_routers.iter().filter(is_here);
-        let is_default = here().any(|local| local.network.is_none());
-        if !is_default && !here().any(|local| local.has_uplink) {
+        let is_on_bridge = |local: &&LocalRouter| local.bridge.as_ref() == Some(bridge);
+        let routers = || local_routers.iter().filter(is_on_bridge);
+        let is_default = routers().any(|local| local.network.is_none());
+        if !is_default && !routers().any(|local| local.has_uplink) {
             // The default network's router is gone: which addresses count here is not known.
             return None;
         }
+
         let group = topology.group(bridge);
-        let decides = |local: &&LocalRouter| {
+        let defines_subnets = |local: &&LocalRouter| {
             if is_default {
                 local.network.is_none()
             } else {
                 local.has_uplink && group.is_none_or(|group| group.source.name == local.router)
             }
         };
-        let networks = here().filter(decides).flat_map(|local| &local.networks);
+        let networks = routers()
+            .filter(defines_subnets)
+            .flat_map(|local| &local.networks);
         // A host prefix is either a masquerade address, or among the group's `node_addresses`.
-        let own = here().flat_map(|local| &local.networks);
-        let own = own
+        let own = routers()
+            .flat_map(|local| &local.networks)
             .filter(|network| !network.is_host())
             .map(|network| network.address);
         let node_addresses = group.iter().flat_map(|group| &group.node_addresses);
@@ -268,18 +292,21 @@ impl<'a> Planner<'a> {
     /// If this node's UplinkStates do not say which uplink that is.
     fn states(&self, bridge: &Arc<str>) -> Result<Vec<Claimant<'a>>, Warning> {
         let states = self.inventory.uplinks.iter();
-        let is_here = |state: &UplinkState| {
+        let is_on_bridge = |state: &UplinkState| {
             Some(&state.node) == self.own_name && state.bridge.as_ref() == Some(bridge)
         };
-        let named = states.clone().filter(|(_, state)| is_here(state));
-        let named: BTreeSet<&Arc<str>> = named.map(|(_, state)| &state.uplink).collect();
-        if named.len() != 1 {
+        let own_uplinks: BTreeSet<&Arc<str>> = states
+            .clone()
+            .filter(|(_, state)| is_on_bridge(state))
+            .map(|(_, state)| &state.uplink)
+            .collect();
+        if own_uplinks.len() != 1 {
             return Err(Warning::UplinkUnknown {
                 bridge: Arc::clone(bridge),
-                count: named.len(),
+                count: own_uplinks.len(),
             });
         }
-        let states = states.filter(|(_, state)| named.contains(&state.uplink));
+        let states = states.filter(|(_, state)| own_uplinks.contains(&state.uplink));
         let states = states.map(|(object, state)| Claimant {
             node: &state.node,
             name: format!("{} (UplinkState {object})", state.node).into(),
@@ -320,17 +347,21 @@ impl<'a> Planner<'a> {
                 }
                 Ok(_) => {}
             }
+
             let mac = claimant.mac.ok();
             for ip in claimant.ips {
                 if !network.subnets.iter().any(|subnet| subnet.contains(ip)) {
                     continue;
                 }
                 match self.refuse(ip, mac, claimant.node, &network) {
-                    Some(warning) => drop(self.warnings.insert(warning)),
+                    Some(warning) => {
+                        self.warnings.insert(warning);
+                    }
                     None => claims.add(ip, mac, claimant.node),
                 }
             }
         }
+
         // This node's real addresses are those of its routers. Any other that it reports may be
         // another node's.
         for claimant in own {
@@ -375,6 +406,8 @@ pub fn rows_wanted(targets: &[Target], wanted: &WantedBindings) -> usize {
     let followers = targets
         .iter()
         .filter(|target| matches!(target.treatment, Treatment::Follower | Treatment::Held));
-    let bridges = followers.filter_map(|target| wanted.bridges.get(target.bridge.as_ref()?));
-    bridges.map(BridgeBindings::rows).sum()
+    followers
+        .filter_map(|target| wanted.bridges.get(target.bridge.as_ref()?))
+        .map(BridgeBindings::rows)
+        .sum()
 }

@@ -23,7 +23,7 @@ pub struct Writes {
 
 impl Writes {
     pub(super) const fn count(&mut self, write: RowWrite, reason: Reason) {
-        *match (write, reason) {
+        let counter = match (write, reason) {
             _ if write.makes_room(reason) => return,
             (RowWrite::Update { .. }, _) | (_, Reason::WrongMac | Reason::Unmarked) => {
                 &mut self.updated
@@ -32,7 +32,8 @@ impl Writes {
             (RowWrite::Delete { .. }, Reason::Leaving | Reason::Gone) => &mut self.deleted_urgently,
             (RowWrite::Delete { .. }, Reason::Withdrawn) => &mut self.withdrawn,
             (RowWrite::Delete { .. }, _) => &mut self.deleted,
-        } += 1;
+        };
+        *counter += 1;
     }
 
     /// The sum of all kinds of writes.

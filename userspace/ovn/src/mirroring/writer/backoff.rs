@@ -77,7 +77,12 @@ impl<K: Ord> Holds<K> {
 
     /// Starts a row's next backoff, and returns its end. `pause` gives its length from the number
     /// of backoffs in a row.
-    pub(crate) fn again(&mut self, key: K, pause: impl FnOnce(u32) -> u64, now: Millis) -> Millis {
+    pub(crate) fn back_off(
+        &mut self,
+        key: K,
+        pause: impl FnOnce(u32) -> u64,
+        now: Millis,
+    ) -> Millis {
         let hold = self.0.entry(key).or_default();
         if now.since(hold.last) > MEMORY_MS {
             hold.times = 0;

@@ -20,7 +20,7 @@ type Row<K, W, R> = (K, RowOperation<W, R>);
 #[derive(Clone, Debug)]
 struct Sent<K, W, R> {
     urgent: bool,
-    taken: Millis,
+    built_at: Millis,
     guards: usize,
     /// One entry for each operation; empty once the transaction is committed.
     rows: Vec<Row<K, W, R>>,
@@ -66,7 +66,7 @@ pub(crate) enum Origin {
 /// Tracks each transaction until the OVSDB monitor reports its changes, and the backoff of refused rows. Does no I/O.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer<K, W, R> {
-    next: u64,
+    next_id: u64,
     sent: BTreeMap<BatchId, Sent<K, W, R>>,
     /// The rows that are being written, or whose committed write the OVSDB monitor has not shown yet.
     busy: BTreeMap<K, BatchId>,
@@ -83,7 +83,7 @@ pub(crate) struct Writer<K, W, R> {
 impl<K, W, R> Default for Writer<K, W, R> {
     fn default() -> Self {
         Self {
-            next: 0,
+            next_id: 0,
             sent: BTreeMap::new(),
             busy: BTreeMap::new(),
             halves: VecDeque::new(),
@@ -101,14 +101,14 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     }
 
     /// For each transaction without an outcome, whether it is urgent.
-    pub(crate) fn under_way(&self) -> impl Iterator<Item = bool> {
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = bool> {
         let sent = self.sent.values();
         sent.filter(|sent| sent.unseen_until.is_none())
             .map(|sent| sent.urgent)
     }
 
     /// Whether a transaction of this urgency has no outcome yet, or has changes that the OVSDB monitor has not shown.
-    pub(crate) fn has(&self, urgent: bool) -> bool {
+    pub(crate) fn has_pending(&self, urgent: bool) -> bool {
         self.sent.values().any(|sent| sent.urgent == urgent)
     }
 
@@ -145,7 +145,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .min()
     }
 
-    pub(crate) fn has_halves(&self) -> bool {
+    /// Whether parts of a refused transaction still have to be retried to find the row at fault.
+    pub(crate) fn is_bisecting(&self) -> bool {
         !self.halves.is_empty()
     }
 
@@ -156,7 +157,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Marks a row as busy, because it will be in the next transaction.
     pub(crate) fn take(&mut self, key: K) {
-        self.busy.insert(key, BatchId(self.next));
+        self.busy.insert(key, BatchId(self.next_id));
     }
 
     /// Builds a transaction and records it as under way; the caller sends it. `None` if `rows` is empty.
@@ -170,8 +171,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         if rows.is_empty() {
             return None;
         }
-        let id = BatchId(self.next);
-        self.next += 1;
+        let id = BatchId(self.next_id);
+        self.next_id += 1;
         self.busy.extend(rows.iter().map(|(key, _)| (*key, id)));
         let operations = rows
             .iter()
@@ -179,7 +180,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .collect();
         let sent = Sent {
             urgent,
-            taken: now,
+            built_at: now,
             guards: guards.len(),
             rows,
             unseen: BTreeMap::new(),
@@ -202,8 +203,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
     /// static binding that another program has taken over.
     pub(crate) fn missed(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
         let rows = self.rows(id);
-        let missed = missed.iter().filter_map(|position| rows.get(*position));
         missed
+            .iter()
+            .filter_map(|position| rows.get(*position))
             .filter_map(|(_, operation)| operation.write.row())
             .collect()
     }
@@ -223,10 +225,14 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             return None;
         }
         self.refusals = 0;
+
         let mut settled: BTreeSet<K> = sent.rows.iter().map(|(key, _)| *key).collect();
-        let rows = std::mem::take(&mut sent.rows).into_iter().enumerate();
-        let rows = rows.filter(|(position, _)| !missed.contains(position));
-        let rows: Vec<_> = rows.map(|(_, row)| row).collect();
+        let rows: Vec<_> = std::mem::take(&mut sent.rows)
+            .into_iter()
+            .enumerate()
+            .filter(|(position, _)| !missed.contains(position))
+            .map(|(_, row)| row)
+            .collect();
         for (key, operation) in &rows {
             self.refused.release(key);
             if !shows(*key, &operation.write) {
@@ -235,9 +241,10 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
                 unseen.push(operation.write.clone());
             }
         }
+
         let committed = Committed {
             urgent: sent.urgent,
-            took_ms: now.since(sent.taken),
+            took_ms: now.since(sent.built_at),
             written: rows,
             settled,
         };
@@ -274,11 +281,13 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
 
     /// Stops waiting for committed changes that the OVSDB monitor has not shown in time, and returns their rows.
     pub(crate) fn expire(&mut self, errors: &mut Errors, now: Millis) -> Vec<K> {
-        let is_over = |_: &BatchId, sent: &mut Sent<K, W, R>| {
+        let is_expired = |_: &BatchId, sent: &mut Sent<K, W, R>| {
             sent.unseen_until.is_some_and(|until| until <= now)
         };
-        let over = self.sent.extract_if(.., is_over);
-        let keys: Vec<K> = over.flat_map(|(_, sent)| sent.unseen.into_keys()).collect();
+        let expired = self.sent.extract_if(.., is_expired);
+        let keys: Vec<K> = expired
+            .flat_map(|(_, sent)| sent.unseen.into_keys())
+            .collect();
         for key in &keys {
             self.busy.remove(key);
             errors.unseen += 1;
@@ -296,24 +305,28 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         errors: &mut Errors,
         now: Millis,
     ) -> Option<Refused<K, R>> {
-        self.sent
-            .get(&id)
-            .filter(|sent| sent.unseen_until.is_none())?;
+        let is_committed = self.unseen_until(id).is_some();
+        if is_committed {
+            return None;
+        }
         let Sent { rows, guards, .. } = self.sent.remove(&id)?;
         errors.count(failure.kind);
-        let at_fault = failure
+
+        let at_fault: BTreeSet<K> = failure
             .at_fault
             .iter()
-            .filter_map(|position| rows.get(*position));
-        let at_fault: BTreeSet<K> = at_fault.map(|(key, _)| *key).collect();
-        let rows = rows
+            .filter_map(|position| rows.get(*position))
+            .map(|(key, _)| *key)
+            .collect();
+        let mut rows: Vec<(K, R)> = rows
             .into_iter()
-            .map(|(key, operation)| (key, operation.reason));
-        let mut rows: Vec<(K, R)> = rows.collect();
+            .map(|(key, operation)| (key, operation.reason))
+            .collect();
         rows.dedup_by_key(|(key, _)| *key);
         for (key, _) in &rows {
             self.busy.remove(key);
         }
+
         let mut refused = Refused {
             at_fault: Vec::new(),
             others: Vec::new(),
@@ -341,7 +354,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
                     }
                     errors.rows_at_fault += 1;
                     let pause = |times| retry.pause(times, salt);
-                    let until = self.refused.again(key, pause, now);
+                    let until = self.refused.back_off(key, pause, now);
                     refused.at_fault.push((key, until));
                 }
             }

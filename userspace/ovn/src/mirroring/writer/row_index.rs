@@ -58,9 +58,9 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
 
     /// A row by its UUID, with its port and address.
     pub(crate) fn find(&self, uuid: Uuid) -> Option<(P, IpAddr, &R)> {
-        let (id, at) = self.locate(uuid)?;
+        let (id, index) = self.locate(uuid)?;
         let address = self.addresses.get(&id)?;
-        let (port, row) = address.rows.get(at)?;
+        let (port, row) = address.rows.get(index)?;
         Some((*port, address.ip, row))
     }
 
@@ -93,8 +93,8 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
             rows: Vec::with_capacity(1),
         };
         let rows = &mut self.addresses.entry(id).or_insert_with(new).rows;
-        let at = rows.partition_point(|(other, row)| (*other, row.uuid()) < (port, uuid));
-        rows.insert(at, (port, row));
+        let index = rows.partition_point(|(other, row)| (*other, row.uuid()) < (port, uuid));
+        rows.insert(index, (port, row));
         let entry = (hash(uuid), id);
         self.by_uuid
             .insert_unique(spread(entry.0), entry, |(hash, _)| spread(*hash));
@@ -103,14 +103,14 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
 
     /// Removes a row, and returns its port and address.
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<(P, IpAddr)> {
-        let (id, at) = self.locate(uuid)?;
+        let (id, index) = self.locate(uuid)?;
         let entry = (hash(uuid), id);
         let found = self
             .by_uuid
             .find_entry(spread(entry.0), |other| *other == entry);
         found.ok()?.remove();
         let address = self.addresses.get_mut(&id)?;
-        let (port, _) = address.rows.remove(at);
+        let (port, _) = address.rows.remove(index);
         let ip = address.ip;
         if address.rows.is_empty() {
             self.addresses.remove(&id);
@@ -144,6 +144,7 @@ fn hash(uuid: Uuid) -> u32 {
     u32::try_from(spread(high ^ low) >> 32).unwrap_or(0)
 }
 
+/// Mixes bits by Fibonacci hashing: the factor is 2^64 divided by the golden ratio.
 fn spread(bits: impl Into<u64>) -> u64 {
     bits.into().wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -202,13 +203,13 @@ mod tests {
             .map(|(port, _)| *port)
             .collect();
         assert_eq!(ports, [1, 2, 2, 3]);
-        let at = |table: &Table<u32, Known>, port| -> Vec<Uuid> {
+        let uuids_at = |table: &Table<u32, Known>, port| -> Vec<Uuid> {
             table.rows_at(port, ip(1)).map(|row| row.uuid).collect()
         };
-        assert_eq!(at(&table, 2), [uuid(20), uuid(21)]);
+        assert_eq!(uuids_at(&table, 2), [uuid(20), uuid(21)]);
         assert_eq!(table.find(uuid(30)), Some((3, ip(1), &row(30))));
         assert_eq!(table.remove(uuid(20)), Some((2, ip(1))));
-        assert_eq!(at(&table, 2), [uuid(21)]);
+        assert_eq!(uuids_at(&table, 2), [uuid(21)]);
         assert_eq!(table.remove(uuid(20)), None);
         assert_eq!(table.len(), 3);
     }

@@ -141,14 +141,15 @@ pub struct Errors {
 
 impl Errors {
     pub(super) const fn count(&mut self, kind: FailureKind) {
-        *match kind {
+        let counter = match kind {
             FailureKind::DuplicateIndex => &mut self.duplicate_index,
             FailureKind::MissingReference => &mut self.missing_reference,
             FailureKind::GuardFailed => &mut self.guard_failed,
             FailureKind::Constraint => &mut self.constraint,
             FailureKind::Refused => &mut self.refused,
             FailureKind::Unavailable => &mut self.unavailable,
-        } += 1;
+        };
+        *counter += 1;
     }
 }
 
@@ -168,8 +169,10 @@ impl<W: RowChange, R> Batch<W, R> {
     /// The positions in `operations` of the updates and deletions that matched no row. `results` includes the guards'.
     #[must_use]
     pub fn missed(&self, results: &[OperationResult]) -> Vec<usize> {
-        let results = results.iter().skip(self.guards.len()).enumerate();
         results
+            .iter()
+            .skip(self.guards.len())
+            .enumerate()
             .filter(|(_, result)| matches!(result, OperationResult::Count(0)))
             .map(|(position, _)| position)
             .collect()
@@ -216,12 +219,13 @@ impl<W: RowChange, R> Batch<W, R> {
         let missing = nonexistent_row(details).and_then(|row| row.parse().ok());
         let is_named = |operation: &RowOperation<W, R>| {
             let is_ip = |value: &&str| value.parse() == Ok(operation.ip);
-            let is_double = values.contains(&*operation.port) && values.iter().any(is_ip);
-            let is_broken = missing.is_some() && operation.write.reference() == missing;
-            operation.write.row().is_none() && (is_double || is_broken)
+            let is_duplicate = values.contains(&*operation.port) && values.iter().any(is_ip);
+            let has_missing_reference = missing.is_some() && operation.write.reference() == missing;
+            operation.write.row().is_none() && (is_duplicate || has_missing_reference)
         };
-        let operations = self.operations.iter().enumerate();
-        operations
+        self.operations
+            .iter()
+            .enumerate()
             .filter(|(_, operation)| is_named(operation))
             .map(|(position, _)| position)
             .collect()

@@ -22,7 +22,7 @@ impl<K> Default for Wakes<K> {
 
 impl<K: Copy + Ord> Wakes<K> {
     /// Sets a key's timer to `at`, unless it is already set to an earlier time.
-    pub(crate) fn no_later(&mut self, key: K, at: Millis) {
+    pub(crate) fn schedule(&mut self, key: K, at: Millis) {
         if self.at.get(&key).is_none_or(|known| at < *known) {
             self.cancel(key);
             self.at.insert(key, at);

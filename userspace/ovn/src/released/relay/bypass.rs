@@ -54,10 +54,13 @@ impl SourceCorrections {
             return Vec::new();
         }
         let gateway = Gateway::of(group);
-        let accepted = announcements.iter();
-        let accepted = accepted.filter(|frame| frame.is_accepted(group, &gateway));
+        let accepted = announcements
+            .iter()
+            .filter(|frame| frame.is_accepted(group, &gateway));
         let last: BTreeMap<_, _> = accepted.map(|frame| (frame.sender().0, frame)).collect();
-        let offers = last.into_values().filter_map(|frame| {
+
+        let mut offers = Vec::new();
+        for frame in last.into_values() {
             let (ip, mac) = frame.sender();
             let key = (Arc::clone(&group.bridge), ip);
             let former = self.0.get(&key).map(|correction| correction.mac);
@@ -71,20 +74,21 @@ impl SourceCorrections {
                         && is_wrong(mirror, ip, mac)
                 }
             };
-            is_needed.then(|| {
-                let is_contested = former.is_some();
-                self.0.insert(
-                    key,
-                    Correction {
-                        mac,
-                        at: now,
-                        is_contested,
-                    },
-                );
-                offer(group, ip, mac)
-            })?
-        });
-        offers.collect()
+            if !is_needed {
+                continue;
+            }
+            let is_contested = former.is_some();
+            self.0.insert(
+                key,
+                Correction {
+                    mac,
+                    at: now,
+                    is_contested,
+                },
+            );
+            offers.extend(offer(group, ip, mac));
+        }
+        offers
     }
 
     /// Forgets the corrections that are at least `IN_FLIGHT_MS` old. Returns a new reply, with its bridge, for each
@@ -100,7 +104,10 @@ impl SourceCorrections {
         let offers = arrived.filter_map(|((bridge, ip), last)| {
             let (group, mirror) = routers(&bridge)?;
             let is_needed = last.is_contested && is_wrong(mirror, ip, last.mac);
-            Some((bridge, is_needed.then(|| offer(group, ip, last.mac))??))
+            if !is_needed {
+                return None;
+            }
+            Some((bridge, offer(group, ip, last.mac)?))
         });
         offers.collect()
     }

@@ -59,12 +59,15 @@ pub fn corrections(
 ) -> impl Iterator<Item = Offer> {
     claims.into_iter().filter_map(|(ip, (mac, frame))| {
         let wrong: BTreeSet<_> = mirror.contradicted(ip, mac).collect();
+        if wrong.is_empty() {
+            return None;
+        }
         let routers = group
             .followers
             .iter()
             .filter(|router| wrong.contains(&router.external_port));
-        (!wrong.is_empty())
-            .then(|| Offer::Forward(routers.map(|router| router.ofport).collect(), frame))
+        let ports = routers.map(|router| router.ofport).collect();
+        Some(Offer::Forward(ports, frame))
     })
 }
 
@@ -78,10 +81,12 @@ pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
     counted: impl Fn(IpAddr) -> I,
     now: Now,
 ) -> Claims {
-    let claims = mirror.unknown_to_source().filter_map(|(ip, stamped)| {
+    let claims = mirror.unknown_to_source().filter_map(|(ip, timestamp)| {
         let (mac, at) = counted(ip).max_by_key(|(_, at)| *at)?;
         // A newer row may come from a frame on a port that no program counts.
-        let mac = (now.wall_ms_of(at) > stamped).then_some(mac)?;
+        if now.wall_ms_of(at) <= timestamp {
+            return None;
+        }
         Some((ip, (mac, reply(group, ip, mac)?)))
     });
     claims.collect()

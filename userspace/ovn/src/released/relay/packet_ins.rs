@@ -95,7 +95,10 @@ impl Inbox {
             self.claims
                 .insert(ip, (Mac(sender.mac), Arc::clone(&frame)));
         }
-        (sender.act != Act::Asks).then(|| (self.relay.reply(ip, &frame, now), frame))
+        if sender.act == Act::Asks {
+            return None;
+        }
+        Some((self.relay.reply(ip, &frame, now), frame))
     }
 
     /// The packet-out for an offer; its port list may be empty. `None` for `Offer::Known` outside a flood of replies.

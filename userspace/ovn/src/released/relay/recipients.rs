@@ -65,12 +65,14 @@ impl Relay {
         }
         let mut recent = self.recent.iter_mut().rev();
         let early = recent.find(|reply| reply.ip == ip && now.since(reply.at) < REORDER_MS);
-        let early = early
-            .filter(|reply| !reply.sent_to.contains(&port))
-            .map(|reply| {
+        let early = match early {
+            Some(reply) if !reply.sent_to.contains(&port) => {
                 reply.sent_to.push(port);
-                Arc::clone(&reply.frame)
-            });
+                Some(Arc::clone(&reply.frame))
+            }
+            _ => None,
+        };
+
         let request = Request {
             at: now,
             reply: early.clone(),
@@ -126,14 +128,15 @@ impl Relay {
         wanted: impl Fn(&Request) -> bool,
     ) -> Vec<OfPort> {
         let requests = self.requests.get_mut(&ip).into_iter().flatten();
-        let waiting = requests
-            .filter(|(_, request)| now.since(request.at) < BUFFER_TIMEOUT_MS && wanted(request));
-        let served = waiting.map(|(port, request)| {
-            request.reply = Some(Arc::clone(frame));
-            request.replies += 1;
-            *port
-        });
-        served.collect()
+        let mut served = Vec::new();
+        for (port, request) in requests {
+            if now.since(request.at) < BUFFER_TIMEOUT_MS && wanted(request) {
+                request.reply = Some(Arc::clone(frame));
+                request.replies += 1;
+                served.push(*port);
+            }
+        }
+        served
     }
 
     /// Counts one announcement to one follower, and returns whether it is within the limit per second.
@@ -217,7 +220,7 @@ mod tests {
         relay.request(port(1), ip(1), NOW);
         let relayed =
             (0..=255).filter(|number| !relay.reply(ip(1), &frame(*number), NOW).is_empty());
-        assert_eq!(relayed.into_iter().collect::<Vec<_>>(), [0, 1, 2]);
+        assert_eq!(relayed.collect::<Vec<_>>(), [0, 1, 2]);
     }
 
     #[test]
@@ -265,7 +268,9 @@ mod tests {
         let mut relay = Relay::default();
         for (step, is_flood) in [(10, false), (2, true)] {
             let start = NOW.after(100_000 / step);
-            (0..1_000).for_each(|number| relay.count_unicast(start.after(number * step)));
+            for number in 0..1_000 {
+                relay.count_unicast(start.after(number * step));
+            }
             let end = start.after(1_000 * step);
             assert_eq!(relay.is_flooded(end), is_flood);
             assert!(!relay.is_flooded(end.after(1_000)));

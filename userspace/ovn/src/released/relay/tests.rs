@@ -92,8 +92,10 @@ fn request(inbox: &mut Inbox, from: i64, host: u16) {
 
 /// The ports that get a frame that a host sends from outside.
 fn ingress(inbox: &mut Inbox, message: Message, host: u16) -> Vec<OfPort> {
-    let out = inbox.ingress(packet_in(port(1), message, ip(host), ip(3)), NOW.at);
-    out.map(|(ports, _)| ports).unwrap_or_default()
+    inbox
+        .ingress(packet_in(port(1), message, ip(host), ip(3)), NOW.at)
+        .map(|(ports, _)| ports)
+        .unwrap_or_default()
 }
 
 fn reply(group: &BridgeGroup, mac: Mac) -> Frame {
@@ -117,7 +119,9 @@ fn a_reply_is_relayed_and_a_request_from_outside_is_only_a_claim() {
 #[test]
 fn a_port_that_requests_everything_leaves_room_for_the_others() {
     let mut inbox = Inbox::default();
-    (0..10_000).for_each(|host| request(&mut inbox, 1, host));
+    for host in 0..10_000 {
+        request(&mut inbox, 1, host);
+    }
     request(&mut inbox, 2, 9);
     let requests = inbox.take_requests().unwrap();
     assert_eq!(requests[&port(1)].len(), MAX_REQUESTS_PER_PORT);
@@ -276,13 +280,11 @@ fn a_request_that_bypasses_the_source_corrects_its_row_and_a_later_frame_goes_be
     ] {
         let frames = [request(mac, target)];
         let offers = corrections.offers((&group, &before), &[service].into(), &frames, Millis(0));
-        assert_eq!(
-            offers,
-            is_sent
-                .then(|| expected(mac))
-                .into_iter()
-                .collect::<Vec<_>>()
-        );
+        if is_sent {
+            assert_eq!(offers, [expected(mac)]);
+        } else {
+            assert_eq!(offers, []);
+        }
     }
     let mut settle = |ms| corrections.settle(|_| Some((&group, &after)), Millis(ms));
     assert_eq!(settle(100), []);

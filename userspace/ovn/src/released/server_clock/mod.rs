@@ -20,11 +20,11 @@ const WINDOW_MS: u64 = 600_000;
 /// An estimate of the server's clock, from the timestamps in the database.
 ///
 /// A timestamp seen at some instant proves that its writer's clock had reached it by then, so the
-/// newest one plus the monotonic time since is a lower bound for that clock. It gets sharp as soon as
+/// newest one plus the monotonic time since is a lower bound for that clock. The bound is tight as soon as
 /// a fresh row is seen.
 ///
-/// One wrong timestamp must not move it. One that is too low never does; one that is ahead of the
-/// node's own clock counts once a second one of the source's, written at another time, confirms it.
+/// A single wrong timestamp must not change the estimate. A low timestamp never does. A timestamp ahead of the
+/// node's clock counts only after a second, different timestamp of the source confirms it.
 #[derive(Clone, Debug, Default)]
 pub struct ServerClock {
     current: Window,
@@ -65,7 +65,7 @@ impl Window {
     }
 
     /// Merges two windows.
-    fn and(mut self, later: Self) -> Self {
+    fn merge(mut self, later: Self) -> Self {
         self.plausible = self.plausible.max(later.plausible);
         for reading in later.ahead.into_iter().flatten() {
             self.add_ahead(reading);
@@ -95,7 +95,7 @@ impl ServerClock {
     }
 
     fn estimate(&self, now: Now) -> Option<i64> {
-        let window = self.previous.and(self.current);
+        let window = self.previous.merge(self.current);
         // A timestamp ahead of the node's clock counts only if a second one has reached it too.
         let [_, confirmed] = window.ahead;
         let offset = window

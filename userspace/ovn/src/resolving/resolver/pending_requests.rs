@@ -14,7 +14,7 @@ use crate::{base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS
 pub(super) const MAX_PER_PORT: usize = 256;
 /// The most different requests for one address that others can be merged with, such as a broadcast
 /// and a probe of each MAC.
-const MAX_FORMS: usize = 4;
+const MAX_DISTINCT_REQUESTS: usize = 4;
 /// The longest request that others are merged with, in bytes. An NS with a VLAN tag and its option has 90.
 const MAX_REQUEST_BYTES: usize = 128;
 /// For one request, a follower gets at most this many replies that OVN may not learn from.
@@ -27,7 +27,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    const fn waits(&self, now: Millis) -> bool {
+    const fn is_waiting(&self, now: Millis) -> bool {
         now.since(self.last_request) < BUFFER_TIMEOUT_MS
     }
 }
@@ -77,7 +77,7 @@ impl Pending {
             if address.waiters.is_empty() {
                 self.addresses.remove(&oldest);
             }
-            return displaced.is_some_and(|waiter| waiter.waits(now));
+            return displaced.is_some_and(|waiter| waiter.is_waiting(now));
         }
         false
     }
@@ -96,7 +96,7 @@ impl Pending {
             self.resends.insert((equal.at.after(RETRY_MS), ip));
             return true;
         }
-        if sent.len() < MAX_FORMS && frame.len() <= MAX_REQUEST_BYTES {
+        if sent.len() < MAX_DISTINCT_REQUESTS && frame.len() <= MAX_REQUEST_BYTES {
             sent.push(Sent {
                 frame: Arc::clone(frame),
                 at: now,
@@ -118,8 +118,10 @@ impl Pending {
         while self.next_resend().is_some_and(|at| at <= now)
             && let Some((_, ip)) = self.resends.pop_first()
         {
-            let address = self.addresses.get_mut(&ip).into_iter();
-            for sent in address.flat_map(|address| &mut address.sent) {
+            let Some(address) = self.addresses.get_mut(&ip) else {
+                continue;
+            };
+            for sent in &mut address.sent {
                 if now.since(sent.at) >= RETRY_MS
                     && let Some(port) = sent.merged.take()
                 {
@@ -134,34 +136,37 @@ impl Pending {
     /// Ends the wait for an address, and returns the ports that waited.
     pub(super) fn answer(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
         let waiters = self.addresses.remove(&ip).unwrap_or_default().waiters;
-        let waiters = waiters.into_iter().filter(|(_, waiter)| waiter.waits(now));
-        waiters.map(|(port, _)| port).collect()
+        waiters
+            .into_iter()
+            .filter(|(_, waiter)| waiter.is_waiting(now))
+            .map(|(port, _)| port)
+            .collect()
     }
 
     /// Returns the waiting ports that are to get a reply which OVN may discard. They go on waiting.
     pub(super) fn answer_doubtfully(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
-        let address = self.addresses.get_mut(&ip).into_iter();
-        let waiters = address.flat_map(|address| &mut address.waiters);
-        let served = waiters.filter_map(|(port, waiter)| {
+        let Some(address) = self.addresses.get_mut(&ip) else {
+            return Vec::new();
+        };
+        let mut ports = Vec::new();
+        for (port, waiter) in &mut address.waiters {
             waiter.doubtful_replies = waiter.doubtful_replies.saturating_add(1);
-            if waiter.waits(now) && waiter.doubtful_replies <= MAX_DOUBTFUL_REPLIES {
-                Some(*port)
-            } else {
-                None
+            if waiter.is_waiting(now) && waiter.doubtful_replies <= MAX_DOUBTFUL_REPLIES {
+                ports.push(*port);
             }
-        });
-        served.collect()
+        }
+        ports
     }
 
     /// Ends each wait whose last request is `BUFFER_TIMEOUT_MS` old: OVN has dropped the buffered packet by then.
     pub(super) fn purge(&mut self, now: Millis) {
         self.addresses.retain(|_, address| {
-            address.waiters.retain(|_, waiter| waiter.waits(now));
+            address.waiters.retain(|_, waiter| waiter.is_waiting(now));
             !address.waiters.is_empty()
         });
         self.by_port.retain(|port, requested| {
-            let waits = |address: &Address| address.waiters.contains_key(port);
-            requested.retain(|ip| self.addresses.get(ip).is_some_and(waits));
+            let is_waiting = |address: &Address| address.waiters.contains_key(port);
+            requested.retain(|ip| self.addresses.get(ip).is_some_and(is_waiting));
             !requested.is_empty()
         });
     }

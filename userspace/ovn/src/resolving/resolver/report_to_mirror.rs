@@ -91,17 +91,18 @@ impl Report {
     /// The senders whose last frame was a unicast reply, which may answer a probe of the agent.
     #[doc(hidden)]
     pub fn replies(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
-        let replies = self
-            .claims
+        self.claims
             .values()
-            .filter(|claim| claim.is_unicast_reply());
-        replies.map(Announcement::sender)
+            .filter(|claim| claim.is_unicast_reply())
+            .map(Announcement::sender)
     }
 
     /// The senders whose last frame was no unicast reply, and so answered no probe of the agent.
     pub fn unsolicited(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
-        let claims = self.claims.values();
-        let claims = claims.filter(|claim| !claim.is_unicast_reply());
+        let claims = self
+            .claims
+            .values()
+            .filter(|claim| !claim.is_unicast_reply());
         let strays = self.strays.iter().map(|(ip, (mac, _))| (*ip, *mac));
         claims.map(Announcement::sender).chain(strays)
     }
@@ -116,13 +117,17 @@ impl Report {
         now: Now,
     ) -> Vec<(IpAddr, Mac)> {
         let requests = group.followers.iter().flat_map(|router| {
-            let targets = self.requests.get(&router.ofport).into_iter().flatten();
-            targets.map(move |(ip, is_probe)| (router, *ip, *is_probe))
+            self.requests
+                .get(&router.ofport)
+                .into_iter()
+                .flatten()
+                .map(move |(ip, is_probe)| (router, *ip, *is_probe))
         });
-        let requests: Vec<_> = requests.into_iter().collect();
+        let requests: Vec<_> = requests.collect();
         for (router, ip, _) in &requests {
             mirror.expect_replies(&router.external_port, *ip, now);
         }
+
         for claim in self.claims.values() {
             let (ip, mac) = claim.sender();
             if claim.is_unicast_reply() {
@@ -137,6 +142,7 @@ impl Report {
         for (ip, mac) in &self.solicitors {
             mirror.mac_event(*ip, MacEvent::Solicitation(*mac), now);
         }
+
         let mut known = Vec::new();
         for (router, ip, is_probe) in requests {
             // A next hop that is down is not a tenant's fault.
@@ -146,8 +152,9 @@ impl Report {
             {
                 scanners.request(&router.name, ip);
             }
-            let mac = mirror.request(&router.external_port, ip, is_probe, now);
-            known.extend(mac.map(|mac| (ip, mac)));
+            if let Some(mac) = mirror.request(&router.external_port, ip, is_probe, now) {
+                known.push((ip, mac));
+            }
         }
         known
     }

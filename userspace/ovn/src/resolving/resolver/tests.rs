@@ -1,3 +1,5 @@
+//! Tests how the resolver merges requests, and caches and relays replies.
+
 use std::{
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
@@ -83,7 +85,7 @@ impl Rig {
         self.request(number, ip, ms) == Some(Request(port(number), self.routers_request(ip)))
     }
 
-    /// The ports that get the reply.
+    /// Injects a reply from the uplink, and returns the ports that get a copy.
     fn reply(&mut self, ip: IpAddr, mac: Mac, ms: u64) -> Vec<u16> {
         let frame = self.reply_frame(ip, mac);
         ports(self.resolver.ingress(port(1).into(), frame, NOW.after(ms)))
@@ -150,7 +152,7 @@ fn a_reply_keeps_no_row_alive_twice_and_none_after_five_seconds() {
 }
 
 #[test]
-fn a_probe_of_an_old_mac_neither_gets_a_fresh_reply_nor_stands_in_for_a_broadcast() {
+fn a_probe_of_an_old_mac_neither_gets_a_fresh_reply_nor_replaces_a_broadcast() {
     let mut rig = rig();
     rig.reply(IPV4, B, 0);
     let probe: Frame = [&A.0, &rig.routers_request(IPV4)[6..]].concat().into();
@@ -161,7 +163,7 @@ fn a_probe_of_an_old_mac_neither_gets_a_fresh_reply_nor_stands_in_for_a_broadcas
 }
 
 #[test]
-fn a_reply_is_not_handed_on_after_another_mac_or_a_deleted_row() {
+fn a_reply_is_not_relayed_after_another_mac_or_a_deleted_row() {
     let mut rig = rig();
     rig.reply(IPV4, A, 0);
     let announcement = rig.request_frame((IPV4, B), IPV4);
@@ -186,7 +188,7 @@ fn an_announcement_of_a_router_and_an_unreadable_frame_go_out_as_they_are() {
 }
 
 #[test]
-fn without_the_lease_replies_are_handed_on_and_no_request_is_sent() {
+fn without_the_lease_replies_are_relayed_and_no_request_is_sent() {
     let mut rig = rig();
     let request = rig.routers_request(IPV4);
     for number in [3, 4] {
@@ -205,11 +207,11 @@ fn replies_that_ovn_may_discard_are_bounded_and_do_not_keep_the_good_one_away() 
         ..Neighbour::answer(&rig.group, IPV4, B)
     };
     let other_vlan: Frame = other_vlan.to_frame().unwrap().into();
-    let handed = (0..100).flat_map(|_| {
+    let relayed = (0..100).flat_map(|_| {
         rig.resolver
             .ingress(port(1).into(), other_vlan.clone(), NOW)
     });
-    assert_eq!(handed.count(), 3);
+    assert_eq!(relayed.count(), 3);
     assert_eq!(rig.claimed(), []);
     assert_eq!(rig.reply(IPV4, A, 1), [3]);
 }
@@ -239,7 +241,7 @@ fn a_scan_displaces_its_own_requests_only_and_a_flood_of_replies_takes_bounded_m
 }
 
 #[test]
-fn an_older_row_of_the_source_stands_in_for_a_reply_only_in_a_flood() {
+fn an_older_row_of_the_source_replaces_a_reply_only_in_a_flood() {
     let mut rig = rig();
     let known = RowEvent::Known(IPV4, A);
     rig.request(3, IPV4, 0);
@@ -289,7 +291,8 @@ fn a_late_packet_in_from_the_uplink_does_not_undo_what_the_program_has_reported(
 #[test]
 fn a_multicast_ns_for_another_host_claims_its_sender_only_if_it_has_a_packet_in() {
     let mut rig = rig();
-    let [sender, target] = ["fd00::9", "fd00::1"].map(|ip| ip.parse().unwrap());
+    let sender = "fd00::9".parse().unwrap();
+    let target = "fd00::1".parse().unwrap();
     let solicitation = rig.request_frame((sender, B), target);
     rig.resolver.mac_change(&solicitation, NOW);
     assert_eq!(rig.claimed(), []);

@@ -82,7 +82,7 @@ pub struct Counters {
 
 /// A neighbour's cached reply, which answers further requests for that neighbour for up to `FRESH_MS`.
 #[derive(Debug)]
-struct Fresh {
+struct CachedReply {
     frame: Frame,
     mac: Mac,
     at: Millis,
@@ -105,7 +105,7 @@ pub struct Resolver {
     /// Whether ovnkube-node keeps requests for the node, and all floods, from the followers (after v1.3).
     filters_requests: bool,
     pending: Pending,
-    fresh: BTreeMap<IpAddr, Fresh>,
+    fresh: BTreeMap<IpAddr, CachedReply>,
     order: Order,
     floods: Floods,
     report: Report,
@@ -218,7 +218,8 @@ impl Resolver {
             }
         }
         self.fresh.remove(&ip);
-        self.counters.displaced += u64::from(self.pending.wait(port, ip, now));
+        let has_displaced = self.pending.wait(port, ip, now);
+        self.counters.displaced += u64::from(has_displaced);
         Served::Later
     }
 
@@ -227,7 +228,10 @@ impl Resolver {
     pub fn ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
         let [_, unicasts] = &mut self.unicasts;
-        *unicasts = unicasts.saturating_add(unicast_destination(&frame).is_some().into());
+        if unicast_destination(&frame).is_some() {
+            *unicasts = unicasts.saturating_add(1);
+        }
+
         let bytes = Bytes::from(&*frame);
         let Some(sender) = Recognised::in_frame(&bytes).sender(&bytes) else {
             return Vec::new();
@@ -241,6 +245,7 @@ impl Resolver {
         } else {
             sender.act.into()
         };
+
         let claim = Announcement::parse(&frame);
         let is_last = claim.is_some_and(|claim| self.claim(claim, origin, now));
         let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
@@ -278,6 +283,7 @@ impl Resolver {
         if !self.order.admit((ip, mac), origin, now) {
             return false;
         }
+
         let is_for_node = claim
             .target()
             .is_some_and(|target| self.group.node_addresses.contains(&target));
@@ -285,9 +291,11 @@ impl Resolver {
         let is_for_other_host =
             origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node;
         if is_for_other_host && !self.filters_requests {
-            self.counters.unreported_claims += u64::from(!self.report.add_solicitor(ip, mac));
+            let has_room = self.report.add_solicitor(ip, mac);
+            self.counters.unreported_claims += u64::from(!has_room);
             return true;
         }
+
         if self.fresh.get(&ip).is_some_and(|fresh| fresh.mac != mac) {
             self.fresh.remove(&ip);
         }
@@ -312,7 +320,7 @@ impl Resolver {
         served.retain(|_, at| now.since(*at) < RETRY_MS);
         served.extend(ports.iter().map(|port| (*port, now)));
         if self.fresh.len() < MAX_FRESH {
-            let fresh = Fresh {
+            let fresh = CachedReply {
                 frame: Arc::clone(frame),
                 mac,
                 at: now,
@@ -366,9 +374,11 @@ impl Resolver {
     /// Returns the requests to send again: others were merged with them, and no reply has come in
     /// time.
     pub fn resend(&mut self, now: Millis) -> Vec<PacketOut> {
-        let requests = self.pending.resend(now).into_iter();
-        let requests = requests.map(|(port, frame)| PacketOut::Request(port, frame));
-        requests.collect()
+        self.pending
+            .resend(now)
+            .into_iter()
+            .map(|(port, frame)| PacketOut::Request(port, frame))
+            .collect()
     }
 
     /// Whether [`take_report`](Self::take_report) would return anything.
@@ -417,9 +427,10 @@ impl Resolver {
 }
 
 fn replies(ports: Vec<OfPort>, frame: &Frame) -> Vec<PacketOut> {
-    let ports = ports.into_iter();
-    let replies = ports.map(|port| PacketOut::Reply(port, Arc::clone(frame)));
-    replies.collect()
+    ports
+        .into_iter()
+        .map(|port| PacketOut::Reply(port, Arc::clone(frame)))
+        .collect()
 }
 
 fn unicast_destination(frame: &[u8]) -> Option<Mac> {

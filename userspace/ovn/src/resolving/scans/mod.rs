@@ -24,11 +24,11 @@ pub use next_hop_requests::next_hop_requests;
 pub const RATE: u8 = 5;
 /// The rate of unanswered ARP requests per second, of all unlimited routers together, from which routers can get a
 /// limit: too little of OVN's shared ARP meter is left then.
-const TOO_MANY: usize = 15;
+const OVERLOAD_RATE: usize = 15;
 /// Unanswered requests per second that exhaust a limited router's meter.
-const USED_UP: usize = RATE as usize - 1;
+const SATURATED_RATE: usize = RATE as usize - 1;
 /// A router gets a limit only if it has exceeded [`RATE`] in this many seconds of the window, while the total reached
-/// `TOO_MANY`. Each new or ended limit makes northd recompute everything.
+/// `OVERLOAD_RATE`. Each new or ended limit makes northd recompute everything.
 const MIN_BUSY_S: usize = 3;
 /// The length of the window in which requests count, s. It is long enough to see a scan with pauses
 /// as one scan.
@@ -92,19 +92,20 @@ impl Scanners {
         for (requests, elapsed) in &mut self.history {
             requests.retain(|router, targets| {
                 targets.retain(|ip| !has_answered((*ip).into()));
-                let Some(left) = self.limited.get_mut(router) else {
+                let Some(seconds_left) = self.limited.get_mut(router) else {
                     return !targets.is_empty();
                 };
-                if rate(targets, *elapsed) >= USED_UP {
-                    *left = HOLD_S;
+                if rate(targets, *elapsed) >= SATURATED_RATE {
+                    *seconds_left = HOLD_S;
                 }
                 false
             });
         }
+
         self.limit();
-        self.limited.retain(|_, left| {
-            *left -= 1;
-            *left > 0
+        self.limited.retain(|_, seconds_left| {
+            *seconds_left -= 1;
+            *seconds_left > 0
         });
         self.limited.keys().cloned().collect()
     }
@@ -118,15 +119,16 @@ impl Scanners {
             let rates = requests
                 .iter()
                 .map(|(router, targets)| (router, rate(targets, *elapsed)));
-            if rates.clone().map(|(_, rate)| rate).sum::<usize>() >= TOO_MANY {
+            if rates.clone().map(|(_, rate)| rate).sum::<usize>() >= OVERLOAD_RATE {
                 for (router, rate) in rates.filter(|(_, rate)| *rate > RATE.into()) {
                     excesses.entry(router).or_default().push(rate);
                 }
             }
         }
         excesses.retain(|_, rates| rates.len() >= MIN_BUSY_S);
-        let sums = excesses.iter();
-        let mut scanners: Vec<_> = sums
+
+        let mut scanners: Vec<_> = excesses
+            .iter()
             .map(|(router, rates)| (*router, rates.iter().sum()))
             .collect();
         scanners.sort_by_key(|(_, sent): &(_, usize)| Reverse(*sent));
@@ -143,8 +145,8 @@ impl Scanners {
     /// its next hops.
     #[must_use]
     pub fn is_saturated(&self, router: &str) -> bool {
-        let left = self.limited.get(router);
-        left.is_some_and(|left| HOLD_S - left <= PAUSE_S)
+        let seconds_left = self.limited.get(router);
+        seconds_left.is_some_and(|seconds_left| HOLD_S - seconds_left <= PAUSE_S)
     }
 
     /// Forgets the requests and limits of all routers that are not in `routers`.

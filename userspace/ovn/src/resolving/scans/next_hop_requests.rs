@@ -18,8 +18,10 @@ const MAX_NEXT_HOPS: usize = 16;
 /// hop is left out: it has a static binding, and never answers.
 #[must_use]
 pub fn next_hop_requests(group: &BridgeGroup, masquerade: &Masquerade) -> Vec<Vec<u8>> {
-    let next_hops = group.on_link.next_hops();
-    let next_hops = next_hops.filter(|ip| ip.is_ipv4() && !masquerade.contains(*ip));
+    let next_hops = group
+        .on_link
+        .next_hops()
+        .filter(|ip| ip.is_ipv4() && !masquerade.contains(*ip));
     let requests = next_hops.filter_map(|next_hop| {
         let request = Neighbour {
             message: Message::ArpRequest,

@@ -51,18 +51,22 @@ pub fn difference(
     wanted: &Routers,
     mut new_uuid: impl FnMut() -> Uuid,
 ) -> Difference {
-    let is_ours = |row: &Row| id(row, CHASSIS).is_some_and(|owner| *owner == *chassis);
+    let is_ours = |row: &Row| external_id(row, CHASSIS).is_some_and(|owner| *owner == *chassis);
     let ours = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
     let mut additions = Vec::new();
     let mut removals = Vec::new();
+
     // A policy of ours has the name of its meter.
     let mut kept = BTreeSet::new();
     for (router, row) in rows.rows(ROUTER) {
         if !wanted.contains(&name(row)) {
             continue;
         }
-        let has = row.uuids("copp").unwrap_or_default();
-        match rows.rows(POLICY).find(|(uuid, _)| has.contains(uuid)) {
+        let router_policies = row.uuids("copp").unwrap_or_default();
+        match rows
+            .rows(POLICY)
+            .find(|(uuid, _)| router_policies.contains(uuid))
+        {
             // A policy of ours without its meter is removed, and the next comparison recreates
             // both.
             Some((_, policy)) if is_ours(policy) => {
@@ -76,22 +80,27 @@ pub fn difference(
             _ => {}
         }
     }
+
     let mut removed = BTreeSet::new();
     for table in [POLICY, METER] {
         for (uuid, row) in ours(table).filter(|(_, row)| !kept.contains(&name(row))) {
-            let former = id(row, FORMER)
+            let former = external_id(row, FORMER)
                 .and_then(|former| rows.rows(POLICY).find(|(_, policy)| name(policy) == former));
-            let router = id(row, LIMITED).and_then(|uuid| uuid.parse().ok());
+            let router = external_id(row, LIMITED).and_then(|uuid| uuid.parse().ok());
             if let (Some(router), Some((former, _))) = (router, former) {
                 // The column is a weak reference: it is empty if another client has deleted our policy.
-                let has = Clause::equal("copp", Datum::set((table == POLICY).then_some(uuid)));
-                let router = Operation::update(ROUTER).by_uuid(router).filter(has);
+                let expected = if table == POLICY { Some(uuid) } else { None };
+                let is_unchanged = Clause::equal("copp", Datum::set(expected));
+                let router = Operation::update(ROUTER)
+                    .by_uuid(router)
+                    .filter(is_unchanged);
                 removals.push(router.set("copp", former).into());
             }
             removals.push(Operation::delete(table).by_uuid(uuid).into());
             removed.insert(name(row));
         }
     }
+
     Difference {
         operations: if removals.is_empty() {
             additions
@@ -102,6 +111,7 @@ pub fn difference(
     }
 }
 
+/// Builds the operations that give a router its own meter and a copy of its `former` policy.
 fn limit(
     router: Uuid,
     (former, row): (Uuid, &Row),
@@ -147,14 +157,18 @@ fn limit(
 #[must_use]
 pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
     let policies = rows.rows(POLICY);
-    let ours = policies.filter(|(_, row)| id(row, CHASSIS).is_some_and(|owner| *owner == *chassis));
-    let ours: BTreeSet<Uuid> = ours.map(|(uuid, _)| uuid).collect();
+    let ours: BTreeSet<Uuid> = policies
+        .filter(|(_, row)| external_id(row, CHASSIS).is_some_and(|owner| *owner == *chassis))
+        .map(|(uuid, _)| uuid)
+        .collect();
     let has_ours = |row: &Row| {
-        let has = row.uuids("copp").unwrap_or_default();
-        has.iter().any(|policy| ours.contains(policy))
+        let router_policies = row.uuids("copp").unwrap_or_default();
+        router_policies.iter().any(|policy| ours.contains(policy))
     };
-    let routers = rows.rows(ROUTER).filter(|(_, row)| has_ours(row));
-    routers.map(|(_, row)| name(row)).collect()
+    rows.rows(ROUTER)
+        .filter(|(_, row)| has_ours(row))
+        .map(|(_, row)| name(row))
+        .collect()
 }
 
 /// The meter names of a `Copp` row, by protocol.
@@ -166,6 +180,6 @@ fn name(row: &Row) -> Arc<str> {
     row.string("name").unwrap_or_default()
 }
 
-fn id(row: &Row, key: &str) -> Option<Arc<str>> {
+fn external_id(row: &Row, key: &str) -> Option<Arc<str>> {
     row.string_map("external_ids").ok()?.remove(key)
 }

@@ -1,3 +1,5 @@
+//! Tests which routers get a rate limit for their ARP requests.
+
 use super::*;
 use crate::{
     fixtures::{Network, Node},
@@ -7,11 +9,12 @@ use crate::{
     },
 };
 
-const THERE: [u8; 4] = [10, 0, 0, 1];
+const PRESENT: [u8; 4] = [10, 0, 0, 1];
 const ABSENT: [u8; 4] = [10, 0, 0, 2];
 
-/// Each router sends so many requests a second for an address. Returns those that are limited in the end.
-fn after(
+/// Sends `requests`, given as (router, requests per second, target), for `seconds`.
+/// Returns the routers that are limited at the end.
+fn limited_after(
     scanners: &mut Scanners,
     seconds: u32,
     requests: &[(&str, usize, [u8; 4])],
@@ -19,9 +22,11 @@ fn after(
     let mut limited = Routers::new();
     for _ in 0..seconds {
         for (router, times, ip) in requests {
-            (0..*times).for_each(|_| scanners.request(&(*router).into(), (*ip).into()));
+            for _ in 0..*times {
+                scanners.request(&(*router).into(), (*ip).into());
+            }
         }
-        limited = scanners.tick(|ip| ip == IpAddr::from(THERE));
+        limited = scanners.tick(|ip| ip == IpAddr::from(PRESENT));
     }
     limited.iter().map(ToString::to_string).collect()
 }
@@ -29,39 +34,39 @@ fn after(
 #[test]
 fn only_the_router_that_keeps_sending_unanswered_requests_is_limited() {
     let scanners = &mut Scanners::default();
-    let requests = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, THERE)];
-    assert!(after(scanners, 2, &requests).is_empty());
-    assert!(after(scanners, 10, &[]).is_empty());
-    assert!(after(scanners, 2, &requests).is_empty());
-    // A short pause does not hide it.
-    assert!(after(scanners, 9, &[]).is_empty());
-    assert_eq!(after(scanners, 3, &requests), ["a"]);
+    let requests = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, PRESENT)];
+    assert!(limited_after(scanners, 2, &requests).is_empty());
+    assert!(limited_after(scanners, 10, &[]).is_empty());
+    assert!(limited_after(scanners, 2, &requests).is_empty());
+    // A short pause does not hide the scan.
+    assert!(limited_after(scanners, 9, &[]).is_empty());
+    assert_eq!(limited_after(scanners, 3, &requests), ["a"]);
 }
 
 #[test]
 fn routers_that_share_a_scan_are_limited_and_one_that_leaves_room_is_not() {
     let scanners = &mut Scanners::default();
-    assert!(after(scanners, 60, &[("a", 12, ABSENT)]).is_empty());
+    assert!(limited_after(scanners, 60, &[("a", 12, ABSENT)]).is_empty());
     let both = [("a", 12, ABSENT), ("b", 13, ABSENT)];
-    assert_eq!(after(scanners, 5, &both), ["a", "b"]);
+    assert_eq!(limited_after(scanners, 5, &both), ["a", "b"]);
 }
 
 #[test]
 fn a_limit_lasts_while_it_is_used_up_and_five_minutes_more() {
     let scanners = &mut Scanners::default();
-    after(scanners, 5, &[("a", 25, ABSENT)]);
-    assert_eq!(after(scanners, 1_000, &[("a", 5, ABSENT)]), ["a"]);
+    limited_after(scanners, 5, &[("a", 25, ABSENT)]);
+    assert_eq!(limited_after(scanners, 1_000, &[("a", 5, ABSENT)]), ["a"]);
     assert!(scanners.is_saturated("a"));
-    assert_eq!(after(scanners, 295, &[("a", 1, ABSENT)]), ["a"]);
+    assert_eq!(limited_after(scanners, 295, &[("a", 1, ABSENT)]), ["a"]);
     assert!(!scanners.is_saturated("a"));
-    assert!(after(scanners, 5, &[("a", 1, ABSENT)]).is_empty());
+    assert!(limited_after(scanners, 5, &[("a", 1, ABSENT)]).is_empty());
 }
 
-/// Each of 500 routers sends so many unanswered requests a second.
+/// Counts the limited routers if each of 500 sends `rate` unanswered requests a second.
 fn limited_of_many(rate: usize) -> usize {
     let names: Vec<_> = (0..500).map(|number| number.to_string()).collect();
     let requests: Vec<_> = names.iter().map(|name| (&**name, rate, ABSENT)).collect();
-    after(&mut Scanners::default(), 20, &requests).len()
+    limited_after(&mut Scanners::default(), 20, &requests).len()
 }
 
 #[test]
@@ -77,23 +82,25 @@ fn few_routers_are_limited_if_all_scan() {
 #[test]
 fn a_burst_during_another_routers_scan_gets_no_limit() {
     let scanners = &mut Scanners::default();
-    after(scanners, 1, &[("a", 20, ABSENT), ("b", 64, ABSENT)]);
-    assert_eq!(after(scanners, 20, &[("a", 20, ABSENT)]), ["a"]);
+    limited_after(scanners, 1, &[("a", 20, ABSENT), ("b", 64, ABSENT)]);
+    assert_eq!(limited_after(scanners, 20, &[("a", 20, ABSENT)]), ["a"]);
 }
 
 #[test]
 fn requests_that_are_answered_late_are_no_scan() {
     let scanners = &mut Scanners::default();
-    assert!(after(scanners, 4, &[("a", 25, ABSENT)]).is_empty());
+    assert!(limited_after(scanners, 4, &[("a", 25, ABSENT)]).is_empty());
     assert!(scanners.tick(|_| true).is_empty());
-    assert!(after(scanners, 20, &[]).is_empty());
+    assert!(limited_after(scanners, 20, &[]).is_empty());
 }
 
 #[test]
 fn the_requests_that_a_late_tick_finds_are_spread_over_its_time() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
-        (0..20).for_each(|_| scanners.request(&"a".into(), ABSENT.into()));
+        for _ in 0..20 {
+            scanners.request(&"a".into(), ABSENT.into());
+        }
         let limited = scanners.tick_after(Duration::from_secs(10), |_| false);
         assert!(limited.is_empty());
     }
@@ -103,7 +110,9 @@ fn the_requests_that_a_late_tick_finds_are_spread_over_its_time() {
 fn neighbor_solicitations_do_not_count() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
-        (0..50).for_each(|_| scanners.request(&"a".into(), "fd00::9".parse().unwrap()));
+        for _ in 0..50 {
+            scanners.request(&"a".into(), "fd00::9".parse().unwrap());
+        }
         assert!(scanners.tick(|_| false).is_empty());
     }
 }
@@ -119,7 +128,7 @@ fn only_real_ipv4_next_hops_are_resolved_by_broadcast_from_the_nodes_address() {
     group.on_link = Arc::new(OnLink::new([], next_hops));
     group.node_addresses = vec![[10, 0, 0, 3].into()];
     let [request] = &*next_hop_requests(&group, &Masquerade::default()) else {
-        panic!("not one request");
+        panic!("expected exactly one request");
     };
     assert_eq!(request[..6], [0xff; 6]);
     assert_eq!(request[28..32], [10, 0, 0, 3]);

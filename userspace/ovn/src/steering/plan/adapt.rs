@@ -23,13 +23,14 @@ impl BridgePlan {
         if pops_tag {
             fdb.vlan = 0;
         }
+
         let tracks_all_ipv6 = manager.relies_on_floods() && !manager.has(Sign::ConntrackByMac);
         let is_above_fan_out =
             |flow: &&mut Flow| flow.table == 0 && flow.priority >= SHADOW_PRIORITY;
         for flow in plan.flows.iter_mut().filter(is_above_fan_out) {
             if flow.matches.dl_dst == Some(fdb.mac) {
                 if pops_tag {
-                    before_normal(flow, Action::PopVlan);
+                    insert_before_normal(flow, Action::PopVlan);
                 }
                 continue;
             }
@@ -37,12 +38,13 @@ impl BridgePlan {
             if is_tracked {
                 flow.priority = CONNTRACK_PRIORITY + 1;
             }
+
             // A localnet network can use up the resubmits before `NORMAL` comes to the source. If ovnkube-node's flow has
             // another order than `NORMAL`, the source may get the frame without us, and so must get it first.
             let has_other_order = is_tracked || manager.uses_no_flood();
             let source = scope.source.into();
             if scope.has_localnet && has_other_order && flow.matches.in_port != Some(source) {
-                before_normal(flow, Action::Output(source));
+                insert_before_normal(flow, Action::Output(source));
             }
         }
         plan
@@ -50,8 +52,12 @@ impl BridgePlan {
 }
 
 /// Inserts an action before the flow's `NORMAL`, if it has one.
-fn before_normal(flow: &mut Flow, action: Action) {
-    if let Some(normal) = flow.actions.iter().position(|it| *it == Action::Normal) {
+fn insert_before_normal(flow: &mut Flow, action: Action) {
+    if let Some(normal) = flow
+        .actions
+        .iter()
+        .position(|other| *other == Action::Normal)
+    {
         flow.actions.insert(normal, action);
     }
 }

@@ -64,13 +64,14 @@ impl BridgePlan {
         if manager.uses_no_flood() || self.no_flood.is_empty() {
             return vec![pcp_flow(OVERRIDE_COOKIE)];
         }
+
         let mut flows = vec![pcp_flow(FALLBACK_COOKIE)];
         let multicast = Match {
             dl_vlan: scope.vlan,
             ..Match::multicast()
         };
-        let [ns, na] =
-            [NEIGHBOR_SOLICITATION, NEIGHBOR_ADVERTISEMENT].map(|kind| icmpv6(&multicast, kind));
+        let ns = icmpv6(&multicast, NEIGHBOR_SOLICITATION);
+        let na = icmpv6(&multicast, NEIGHBOR_ADVERTISEMENT);
         let to_all = self.normal_and_followers(scope);
         let flood = |table, matches| {
             overridden(
@@ -85,6 +86,7 @@ impl BridgePlan {
             flows.extend(flood(0, ns.clone()));
             flows.extend(flood(0, na.clone()));
         }
+
         // `ALL` has the order of `FLOOD`, so it reaches the same ports beyond the resubmit limit.
         let untracked = |matches| {
             fallback(
@@ -122,6 +124,7 @@ impl BridgePlan {
             // The host's floods stay untagged, so the routers discard them.
             return Vec::new();
         }
+
         let from_host = Match {
             in_port: Some(host.leads_to),
             dl_src: Some(host.mac),
@@ -137,6 +140,7 @@ impl BridgePlan {
         };
         let flood =
             |priority, matches| overridden(fallback(0, priority, matches, &to_all), Action::Normal);
+
         let mut flows = Vec::new();
         if scope.ipv4 && scope.vlan.is_some() {
             flows.extend(flood(ABOVE_CATCH_ALL, arp(&from_host)));

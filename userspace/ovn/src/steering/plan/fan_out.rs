@@ -61,18 +61,21 @@ fn output(port: OfPort) -> Action {
 }
 
 fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<Item = Action> {
-    let ports = std::iter::once(source).chain(followers.iter().copied());
-    ports.map(output)
+    std::iter::once(source)
+        .chain(followers.iter().copied())
+        .map(output)
 }
 
 /// The fan-out of broadcast ARP and multicast NA from the uplink. OVN-Kubernetes has none for
 /// secondary localnet ports.
-fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item = Flow> {
+fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> Vec<Flow> {
+    if user_defined.is_empty() {
+        return Vec::new();
+    }
     let actions = [&[Action::Normal], user_defined].concat();
-    let matches = steering_flows::announcements(group, &group.uplink);
-    matches
-        .filter(|_| !user_defined.is_empty())
-        .map(move |matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
+    steering_flows::announcements(group, &group.uplink)
+        .map(|matches| flow(ANNOUNCEMENT_PRIORITY, matches, actions.clone()))
+        .collect()
 }
 
 /// The flows that send ARP requests and NS for the node's addresses, from any port, only to the source and `NORMAL`.
@@ -100,15 +103,18 @@ fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
     })
 }
 
-fn untracked(group: &BridgeGroup, user_defined: &[Action]) -> impl Iterator<Item = Flow> {
+fn untracked(group: &BridgeGroup, user_defined: &[Action]) -> Vec<Flow> {
+    if !group.ipv6 {
+        return Vec::new();
+    }
     let actions = [&[Action::Flood], user_defined].concat();
-    let types = [ROUTER_ADVERTISEMENT, NEIGHBOR_ADVERTISEMENT].into_iter();
-    types.filter(|_| group.ipv6).map(move |icmpv6_type| {
+    let mut flows = Vec::new();
+    for icmpv6_type in [ROUTER_ADVERTISEMENT, NEIGHBOR_ADVERTISEMENT] {
         let matches = icmpv6(&Match::default(), icmpv6_type);
-        let untracked = flow(UNTRACKED_PRIORITY, matches, actions.clone());
-        Flow {
+        flows.push(Flow {
             table: 1,
-            ..untracked
-        }
-    })
+            ..flow(UNTRACKED_PRIORITY, matches, actions.clone())
+        });
+    }
+    flows
 }

@@ -33,6 +33,7 @@ pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
 /// An ARP frame for Ethernet and IPv4, whose operation selects a lease.
 pub(super) fn renewal_frame(operation: u8) -> [u8; 42] {
     let mut frame = [0; 42];
+    // EtherType, hardware type, protocol type, the two address lengths, and the operation.
     frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, operation]);
     frame
 }

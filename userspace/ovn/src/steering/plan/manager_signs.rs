@@ -126,8 +126,9 @@ impl ManagerSigns {
     #[must_use]
     pub fn routers_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
         let known: BTreeSet<OfPort> = group.routers().map(|router| router.ofport).collect();
-        let others = self.routers.difference(&known).copied();
-        others
+        self.routers
+            .difference(&known)
+            .copied()
             .filter(|port| Port::from(*port) != host_port(&group.host))
             .collect()
     }

@@ -77,27 +77,30 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     if !is_steered && install == Install::Overlay {
         return empty;
     }
+
     let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
     let source = group.source.ofport;
     let ingress = ingress_ports(group);
-    let ingress = || ingress.iter().copied();
-    let mut flows: Vec<Flow> = if is_steered {
-        let steering = ingress().flat_map(|ingress| steering_flows::steering(group, ingress));
-        steering
-            .chain(steering_flows::from_inside(group))
-            .chain(request_flows::request_flows(group))
-            .collect()
-    } else {
-        fan_out::fan_out(group, &followers)
-    };
+
+    let mut flows = Vec::new();
     if is_steered {
-        flows.extend(ingress().flat_map(|ingress| steering_flows::shadows(group, ingress)));
+        for port in &ingress {
+            flows.extend(steering_flows::steering(group, port));
+        }
+        flows.extend(steering_flows::from_inside(group));
+        flows.extend(request_flows::request_flows(group));
+        for port in &ingress {
+            flows.extend(steering_flows::shadows(group, port));
+        }
+    } else {
+        flows.extend(fan_out::fan_out(group, &followers));
     }
     if install == Install::Complete {
         let patch_ports = std::iter::once(source).chain(followers.iter().copied());
         flows.extend(steering_flows::egress_validation(group, patch_ports));
         flows.push(steering_flows::catch_all());
     }
+
     // Without steering, the routers of an uplink's own bridge get multicast by the flood.
     let (no_flood, flood) = if is_steered || is_default {
         (followers, BTreeSet::from([source]))

@@ -22,8 +22,11 @@ pub fn port_changes(plan: &BridgePlan, ports: &[PortDescription]) -> PortChanges
         .iter()
         .map(|port| (port.ofport, port.no_flood))
         .collect();
-    let wanted = plan.no_flood.iter().map(|port| (*port, true));
-    let wanted = wanted.chain(plan.flood.iter().map(|port| (*port, false)));
+    let wanted = plan
+        .no_flood
+        .iter()
+        .map(|port| (*port, true))
+        .chain(plan.flood.iter().map(|port| (*port, false)));
     let mut changes = PortChanges::default();
     for (port, want) in wanted {
         match flags.get(&port) {

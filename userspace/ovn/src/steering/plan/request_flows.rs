@@ -96,7 +96,7 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
     });
     // An agent without the lease still hands the reply to all waiting followers; the learnt flow
     // serves only the last one.
-    let by_itself = vec![learn, to_agent(CONTROLLER_ID), Action::Normal];
+    let without_lease = vec![learn, to_agent(CONTROLLER_ID), Action::Normal];
     let mut flows = vec![
         flow(FOLLOWER_PRIORITY, from(None), to_tables.into()),
         in_table(
@@ -105,7 +105,7 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
             Lease::held(matches.clone()),
             vec![to_agent(RESOLVER_CONTROLLER_ID)],
         ),
-        in_table(REQUESTS_TABLE, 1, matches.clone(), by_itself),
+        in_table(REQUESTS_TABLE, 1, matches.clone(), without_lease),
     ];
     let exempt = exempt_ports(group).into_iter();
     flows.extend(exempt.map(|port| flow(EXEMPT_PRIORITY, from(Some(port)), vec![Action::Normal])));

@@ -70,15 +70,16 @@ impl BridgePlan {
             .iter()
             .filter_map(|flow| target(&flow.matches))
             .collect();
-        let others = others
+        let others: BTreeSet<_> = others
             .iter()
-            .map(|flow| (flow.matches.protocol, target(&flow.matches)));
-        let others: BTreeSet<_> = others.collect();
+            .map(|flow| (flow.matches.protocol, target(&flow.matches)))
+            .collect();
+
         let is_follower =
             |port: &Port| matches!(port, Port::Number(number) if self.no_flood.contains(number));
         let mut by_address = BTreeMap::new();
-        for theirs in flows().filter(|flow| scope.depends_on(flow)) {
-            let Some(mut bypass) = scope.read(theirs) else {
+        for their_flow in flows().filter(|flow| scope.depends_on(flow)) {
+            let Some(mut bypass) = scope.parse_bypass(their_flow) else {
                 continue;
             };
             let overlaps = |target| others.contains(&(bypass.matches.protocol, target));
@@ -87,9 +88,12 @@ impl BridgePlan {
                 && !overlaps(Some(bypass.address))
             {
                 bypass.ports.retain(|port| !is_follower(port));
-                by_address.insert((!ours.contains(&bypass.address), bypass.address), bypass);
+                // Addresses that already have our flows sort first.
+                let is_new = !ours.contains(&bypass.address);
+                by_address.insert((is_new, bypass.address), bypass);
             }
         }
+
         let addresses = by_address.len().min(MAX_SERVICE_ADDRESSES);
         let chosen = by_address.values().take(addresses);
         let bypassed = chosen
@@ -111,8 +115,8 @@ impl BridgePlan {
 impl ServiceScope {
     /// Parses an ARP bypass flow. `None` if it has a field or an action that ovnkube-node does not
     /// write.
-    fn read(self, theirs: &Flow) -> Option<Bypass> {
-        let address = target(&theirs.matches)?;
+    fn parse_bypass(self, their_flow: &Flow) -> Option<Bypass> {
+        let address = target(&their_flow.matches)?;
         let from_uplink = Match {
             in_port: Some(self.uplink.into()),
             dl_vlan: self.vlan,
@@ -129,15 +133,17 @@ impl ServiceScope {
                 ..icmpv6(&from_uplink, NEIGHBOR_SOLICITATION)
             },
         };
+
         // Ours needs no ICMPv6 code: Open vSwitch reads a target only if the code is 0.
-        let mut known = theirs.matches.clone();
+        let mut known = their_flow.matches.clone();
         known
             .other
             .retain(|field| !matches!(&**field, "icmp_code=0" | "icmpv6_code=0"));
-        if theirs.priority != BYPASS_PRIORITY || known != matches {
+        if their_flow.priority != BYPASS_PRIORITY || known != matches {
             return None;
         }
-        let (pops_vlan, outputs) = match theirs.actions.as_slice() {
+
+        let (pops_vlan, outputs) = match their_flow.actions.as_slice() {
             [Action::PopVlan, outputs @ ..] if self.vlan.is_some() => (true, outputs),
             outputs => (false, outputs),
         };
@@ -171,11 +177,15 @@ impl Bypass {
     fn flows(&self, source: OfPort) -> impl Iterator<Item = Flow> {
         let actions = |first: Option<Port>| {
             let others = self.ports.iter().filter(|port| Some(**port) != first);
-            std::iter::once(packet_in(BROADCAST_METER))
-                .chain(first.map(Action::Output))
-                .chain(self.pops_vlan.then_some(Action::PopVlan))
-                .chain(others.copied().map(Action::Output))
-                .collect()
+            let mut actions = vec![packet_in(BROADCAST_METER)];
+            if let Some(port) = first {
+                actions.push(Action::Output(port));
+            }
+            if self.pops_vlan {
+                actions.push(Action::PopVlan);
+            }
+            actions.extend(others.copied().map(Action::Output));
+            actions
         };
         let announcement = self.matches.arp_tpa.map(|address| {
             let matches = Match {

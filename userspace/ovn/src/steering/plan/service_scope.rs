@@ -79,13 +79,20 @@ impl ServiceScope {
     #[doc(hidden)]
     #[must_use]
     pub fn service_address(self, flow: &Flow) -> Option<IpAddr> {
-        target(&flow.matches).filter(|_| flow.priority == BYPASS_PRIORITY && self.contains(flow))
+        if flow.priority != BYPASS_PRIORITY || !self.contains(flow) {
+            return None;
+        }
+        target(&flow.matches)
     }
 
     fn protocols(self) -> [Option<Protocol>; 2] {
         [
-            self.ipv4.then_some(Protocol::Arp),
-            self.ipv6.then_some(Protocol::Icmp6),
+            if self.ipv4 { Some(Protocol::Arp) } else { None },
+            if self.ipv6 {
+                Some(Protocol::Icmp6)
+            } else {
+                None
+            },
         ]
     }
 

@@ -105,10 +105,17 @@ pub(crate) const fn is_for_followers(action: &Action) -> bool {
 pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
     let to_bridge = arriving(group, ingress, group.bridge_mac);
     let source = Action::Output(group.source.ofport.into());
-    let arp = group.ipv4.then(|| arp(&to_bridge));
-    let ndp = STEERED_ICMPV6_TYPES.into_iter().filter(|_| group.ipv6);
-    let ndp = ndp.map(move |icmpv6_type| icmpv6(&to_bridge, icmpv6_type));
-    arp.into_iter().chain(ndp).map(move |matches| {
+    let mut steered = Vec::new();
+    if group.ipv4 {
+        steered.push(arp(&to_bridge));
+    }
+    if group.ipv6 {
+        for icmpv6_type in STEERED_ICMPV6_TYPES {
+            steered.push(icmpv6(&to_bridge, icmpv6_type));
+        }
+    }
+
+    steered.into_iter().map(move |matches| {
         let mut actions = match matches.icmpv6_type {
             // OVN makes no binding from an RA.
             Some(ROUTER_ADVERTISEMENT) => Vec::new(),
@@ -122,6 +129,9 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
 /// Steers ARP to the shared MAC from all ports but the ingress ports, mainly the host's replies; `None` without IPv4.
 /// NDP needs no such flow: ovnkube-node sends the host's NAs to `NORMAL`.
 pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
+    if !group.ipv4 {
+        return None;
+    }
     let to_bridge = Match {
         dl_vlan: group.gateway_vlan,
         dl_dst: Some(group.bridge_mac),
@@ -129,9 +139,7 @@ pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
     };
     let mut actions = to_followers(UNICAST_METER);
     actions.extend([Action::Output(group.source.ofport.into()), Action::Normal]);
-    group
-        .ipv4
-        .then(|| flow(INSIDE_PRIORITY, arp(&to_bridge), actions))
+    Some(flow(INSIDE_PRIORITY, arp(&to_bridge), actions))
 }
 
 /// The flows that shadow OVN-Kubernetes' fan-out of broadcast ARP and multicast NA on one ingress
@@ -155,9 +163,14 @@ pub(super) fn announcements(
     ingress: &IngressPort,
 ) -> impl Iterator<Item = Match> + use<> {
     let to_all = |mac| arriving(group, ingress, mac);
-    let arp = group.ipv4.then(|| arp(&to_all(Mac::BROADCAST)));
-    let advertisement = || icmpv6(&to_all(Mac::ALL_NODES), NEIGHBOR_ADVERTISEMENT);
-    arp.into_iter().chain(group.ipv6.then(advertisement))
+    let mut matches = Vec::new();
+    if group.ipv4 {
+        matches.push(arp(&to_all(Mac::BROADCAST)));
+    }
+    if group.ipv6 {
+        matches.push(icmpv6(&to_all(Mac::ALL_NODES), NEIGHBOR_ADVERTISEMENT));
+    }
+    matches.into_iter()
 }
 
 /// The flows that drop a gateway router's frames unless they come from the shared MAC. They are not

@@ -84,6 +84,7 @@ impl Active {
         if self.has_old_rows {
             self.idle_readings = 0;
         }
+
         if self.idle_readings >= IDLE_READINGS {
             return Some(End::Followed);
         }
@@ -144,6 +145,7 @@ impl Redirects {
         if announcements.is_empty() && self.active.is_empty() {
             return Vec::new();
         }
+
         let gateway = Gateway::of(group);
         let mut events = Vec::new();
         self.active.retain(|ip, active| {
@@ -152,28 +154,38 @@ impl Redirects {
             } else {
                 Some(End::Withdrawn)
             };
-            events.extend(end.map(|end| ended(active, end)));
+            if let Some(end) = end {
+                events.push(ended(active, end));
+            }
             end.is_none()
         });
+
         let is_next_hop = |ip| group.on_link.is_next_hop(ip) || routing.is_next_hop(ip);
         self.next_hops.retain(|ip, _| is_next_hop(*ip));
         let mut started = BTreeSet::new();
-        let accepted = announcements.iter();
-        for announcement in accepted.filter(|frame| frame.is_accepted(group, &gateway)) {
+        for announcement in announcements {
+            if !announcement.is_accepted(group, &gateway) {
+                continue;
+            }
             let (ip, mac) = announcement.sender();
             if is_next_hop(ip) {
                 self.next_hops.insert(ip, (mac, now));
             }
             match self.announce(group, ip, mac, &rows, now) {
                 Outcome::Unchanged => {}
-                Outcome::Started => drop(started.insert(ip)),
+                Outcome::Started => {
+                    started.insert(ip);
+                }
                 Outcome::Skipped(end) => {
                     self.skipped += 1;
-                    events.extend(self.active.remove(&ip).map(|active| ended(&active, end)));
+                    if let Some(active) = self.active.remove(&ip) {
+                        events.push(ended(&active, end));
+                    }
                 }
             }
         }
-        self.route(group, &gateway, routing, &rows, now);
+
+        self.update_routed(group, &gateway, routing, &rows, now);
         let started = started.iter().filter_map(|ip| self.active.get(ip));
         events.extend(started.map(|active| Event {
             redirect: active.redirect.clone(),
@@ -202,27 +214,30 @@ impl Redirects {
             overtaken.extend(active.overtaken.iter().chain([&active.redirect.to]));
             from.extend(active.redirect.from.iter().chain([&active.redirect.to]));
         }
+
         let rows = rows(ip);
         from.extend(&rows.macs);
         from.remove(&mac);
         if from.is_empty() || rows.is_static {
             return Outcome::Unchanged;
         }
+
         let is_next_hop = group.on_link.is_next_hop(ip);
         if !self.count_move(ip, is_next_hop, now) {
             return Outcome::Skipped(End::Flapping);
         }
-        let is_hosts =
+        let is_host_mac =
             |mac: &Mac| !mac.is_multicast() && !mac.is_zero() && *mac != group.bridge_mac;
         let others = || self.active.keys().filter(|other| **other != ip);
         let hosts = others().filter(|other| !group.on_link.is_next_hop(**other));
-        if !from.iter().chain([&mac]).all(is_hosts)
+        if !from.iter().chain([&mac]).all(is_host_mac)
             || from.len() > MAX_OLD_MACS
             || others().count() >= MAX_REDIRECTS
             || (!is_next_hop && hosts.count() >= MAX_HOST_REDIRECTS)
         {
             return Outcome::Skipped(End::Superseded);
         }
+
         let mut active = Active {
             redirect: Redirect {
                 ip,
@@ -261,7 +276,7 @@ impl Redirects {
     /// Sets `routed` of each redirect. A routed packet does not name its next hop. So packets to an
     /// old MAC are redirected only if all next hops that routers may have at that MAC are
     /// redirected to the same new one.
-    fn route(
+    fn update_routed(
         &mut self,
         group: &BridgeGroup,
         gateway: &Gateway,
@@ -269,25 +284,32 @@ impl Redirects {
         rows: impl Fn(IpAddr) -> Bindings,
         now: Millis,
     ) {
-        let others = routing.next_hops();
-        let others = others.filter(|(hop, _)| gateway.role(*hop).is_neighbor());
-        let usual = gateway.next_hops().map(|hop| (hop, hop.is_ipv4()));
-        let hops: BTreeSet<_> = usual.chain(others).collect();
-        let is_needed = hops.iter().any(|(hop, _)| self.active.contains_key(hop));
-        let known = hops.iter().filter(|_| is_needed).map(|(hop, is_ipv4)| {
-            let mut rows = rows(*hop);
-            let last = self.next_hops.get(hop);
-            let last = last.filter(|(_, at)| now.since(*at) < WINDOW_MS);
-            rows.macs.extend(last.map(|(mac, _)| mac));
-            let redirect = self.active.get(hop).map(|active| active.redirect.clone());
-            let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
-            let may_have_any = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
-            (*is_ipv4, rows.macs, redirect, may_have_any)
-        });
-        let known: Vec<_> = known.collect();
+        let others = routing
+            .next_hops()
+            .filter(|(hop, _)| gateway.role(*hop).is_neighbor());
+        let gateway_hops = gateway.next_hops().map(|hop| (hop, hop.is_ipv4()));
+        let hops: BTreeSet<_> = gateway_hops.chain(others).collect();
+        let is_any_hop_redirected = hops.iter().any(|(hop, _)| self.active.contains_key(hop));
+
+        let mut hop_states = Vec::new();
+        if is_any_hop_redirected {
+            for (hop, is_ipv4) in &hops {
+                let mut rows = rows(*hop);
+                let last = self
+                    .next_hops
+                    .get(hop)
+                    .filter(|(_, at)| now.since(*at) < WINDOW_MS);
+                rows.macs.extend(last.map(|(mac, _)| mac));
+                let redirect = self.active.get(hop).map(|active| active.redirect.clone());
+                let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
+                let may_have_any = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
+                hop_states.push((*is_ipv4, rows.macs, redirect, may_have_any));
+            }
+        }
+
         for (ip, Active { redirect, .. }) in &mut self.active {
             let is_unambiguous = |old: &&Mac| {
-                let mut family = known
+                let mut family = hop_states
                     .iter()
                     .filter(|(is_ipv4, ..)| *is_ipv4 == ip.is_ipv4());
                 family.all(|(_, macs, other, may_have_any)| match other {
@@ -298,8 +320,16 @@ impl Redirects {
             };
             let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
                 && !routing.has_untraceable_route(group, ip.is_ipv4());
-            let olds = redirect.from.iter().filter(|_| is_routed);
-            redirect.routed = olds.filter(is_unambiguous).copied().collect();
+            redirect.routed = if is_routed {
+                redirect
+                    .from
+                    .iter()
+                    .filter(is_unambiguous)
+                    .copied()
+                    .collect()
+            } else {
+                BTreeSet::new()
+            };
         }
     }
 
@@ -318,8 +348,10 @@ impl Redirects {
 
     /// Ends all redirects.
     pub fn withdraw(&mut self) -> Vec<Event> {
-        let all = mem::take(&mut self.active).into_values();
-        all.map(|active| ended(&active, End::Withdrawn)).collect()
+        mem::take(&mut self.active)
+            .into_values()
+            .map(|active| ended(&active, End::Withdrawn))
+            .collect()
     }
 
     /// When the next redirect times out; `None` if there is none.

@@ -14,7 +14,7 @@ enum Step {
     Announce(u8),
     /// The source learns the oldest announcement that it has not seen.
     Learn,
-    /// OVN's meter drops that one.
+    /// OVN's meter drops the oldest announcement that the source has not seen.
     Drop,
     /// The follower gets the source's row.
     Mirror,
@@ -64,7 +64,7 @@ proptest! {
             }
             node.set_rows(address, rows);
             for (index, address) in ADDRESSES.into_iter().enumerate() {
-                let routed = (index < 2).then_some(REMOTE);
+                let routed = if index < 2 { Some(REMOTE) } else { None };
                 for row in node.rows[&ip(address)].into_iter().flatten() {
                     for to in routed.into_iter().chain([address]) {
                         let sent = node.send(to, row);

@@ -83,11 +83,9 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
             flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
             if redirect.routed.contains(old) {
                 flows.insert(flow(ROUTED_PRIORITY, &to_old, None, rewrite));
-                let exempt = not_routed(group, redirect.ip);
-                flows
-                    .extend(exempt.map(|prefix| {
-                        flow(ON_LINK_PRIORITY, &to_old, Some(prefix), Rewrite::Keep)
-                    }));
+                for prefix in not_routed(group, redirect.ip) {
+                    flows.insert(flow(ON_LINK_PRIORITY, &to_old, Some(prefix), Rewrite::Keep));
+                }
             }
         }
     }
@@ -122,17 +120,21 @@ fn not_routed(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item = Pre
             .chain(on_link.masquerade())
             .chain([LINK_LOCAL])
     };
-    let outside = on_link.next_hops();
-    let outside = outside.filter(move |hop| !subnets().any(|subnet| subnet.contains(*hop)));
-    let all = subnets().chain(outside.map(host));
-    all.filter(move |prefix| prefix.address.is_ipv4() == next_hop.is_ipv4())
+    let outside = on_link
+        .next_hops()
+        .filter(move |hop| !subnets().any(|subnet| subnet.contains(*hop)));
+    subnets()
+        .chain(outside.map(host))
+        .filter(move |prefix| prefix.address.is_ipv4() == next_hop.is_ipv4())
 }
 
 /// The flows that exempt packets from the host and from outside. The host shares the routers' MAC
 /// but has its own neighbour table, and hosts outside can forge that MAC.
 fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = RewriteFlow> {
-    let ports = group.ingress_ports().map(|port| port.ofport.into());
-    let ports = ports.chain([host_port(&group.host)]);
+    let ports = group
+        .ingress_ports()
+        .map(|port| port.ofport.into())
+        .chain([host_port(&group.host)]);
     ports.map(move |port| RewriteFlow {
         table: 0,
         priority: BYPASS_PRIORITY,

@@ -13,12 +13,18 @@ use crate::{
 };
 
 /// A node whose gateway and one more host are at one MAC, and its northbound rows.
-struct Northbound(Node, Rows);
+struct Northbound {
+    node: Node,
+    rows: Rows,
+}
 
 impl Northbound {
     fn new() -> Self {
         let node = Node::with(&[(GATEWAY, mac(1)), (HOST, mac(1)), (HOST6, mac(1))]);
-        Self(node, Rows::default())
+        Self {
+            node,
+            rows: Rows::default(),
+        }
     }
 
     /// Inserts a row, or deletes it if there are no columns. Returns the conditions that change, as JSON.
@@ -29,14 +35,20 @@ impl Northbound {
             table: table.into(),
             uuid: uuid(id),
             old: None,
-            new: Row::new(names, values).ok().filter(|_| !columns.is_empty()),
+            new: if columns.is_empty() {
+                None
+            } else {
+                Row::new(names, values).ok()
+            },
         };
         if let Some(table) = Table::ALL.into_iter().find(|known| known.name() == table) {
-            self.1.apply(table, change.uuid, change.new.as_ref());
+            self.rows.apply(table, change.uuid, change.new.as_ref());
         }
-        self.0.routing.apply(&[change]);
-        let conditions = self.0.routing.update(&self.1).into_iter();
-        conditions
+        self.node.routing.apply(&[change]);
+        self.node
+            .routing
+            .update(&self.rows)
+            .into_iter()
             .map(|(_, condition)| serde_json::to_string(&condition).unwrap())
             .collect()
     }
@@ -58,9 +70,9 @@ impl Northbound {
 
     /// Moves the gateway, and returns whether packets for off-link addresses follow.
     fn is_routed(&mut self) -> bool {
-        self.0.announce(GATEWAY, mac(2));
-        assert_eq!(self.0.send(GATEWAY, mac(1)), mac(2));
-        self.0.send(REMOTE, mac(1)) == mac(2)
+        self.node.announce(GATEWAY, mac(2));
+        assert_eq!(self.node.send(GATEWAY, mac(1)), mac(2));
+        self.node.send(REMOTE, mac(1)) == mac(2)
     }
 }
 
@@ -123,10 +135,13 @@ fn a_policy_counts_for_the_families_that_it_may_match_and_with_a_port_for_any_ne
 
 #[test]
 fn a_next_hop_of_a_policy_that_moves_takes_along_what_is_routed() {
-    let mut northbound = Northbound(Node::with(&[(HOST, mac(1))]), Rows::default());
+    let mut northbound = Northbound {
+        node: Node::with(&[(HOST, mac(1))]),
+        rows: Rows::default(),
+    };
     northbound.policy("reroute", "nexthops", HOST);
-    northbound.0.announce(HOST, mac(2));
-    assert_eq!(northbound.0.send(REMOTE, mac(1)), mac(2));
+    northbound.node.announce(HOST, mac(2));
+    assert_eq!(northbound.node.send(REMOTE, mac(1)), mac(2));
 }
 
 #[test]

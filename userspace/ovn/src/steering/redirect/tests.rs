@@ -157,10 +157,10 @@ impl Node {
                     && flow.destination.is_none_or(is_in)
             });
             let highest = matching.clone().map(|flow| flow.priority).max()?;
-            let actions = matching
+            let actions: BTreeSet<_> = matching
                 .filter(|flow| flow.priority == highest)
-                .map(|flow| flow.action);
-            let actions: BTreeSet<_> = actions.into_iter().collect();
+                .map(|flow| flow.action)
+                .collect();
             assert_eq!(actions.len(), 1, "the switch may choose any of {actions:?}");
             actions.first().copied()
         };
@@ -182,8 +182,8 @@ fn only_packets_for_the_address_that_has_moved_are_redirected() {
     let mut node = Node::with(&[(HOST, A), (OTHER_HOST, A), (GATEWAY, A), (HOST6, A)]);
     node.announce(HOST, B);
     assert_eq!(node.send(HOST, A), B);
-    for stays in [OTHER_HOST, GATEWAY, REMOTE, HOST6] {
-        assert_eq!(node.send(stays, A), A, "{stays}");
+    for unaffected in [OTHER_HOST, GATEWAY, REMOTE, HOST6] {
+        assert_eq!(node.send(unaffected, A), A, "{unaffected}");
     }
     assert_eq!(node.send(HOST, C), C);
     for port in [Port::Local, GROUP.uplink.ofport.into()] {
@@ -196,8 +196,8 @@ fn a_next_hop_takes_along_what_is_routed_in_its_family_and_nothing_on_link() {
     let mut node = Node::with(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
     node.announce(GATEWAY, B);
     assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B; 2]);
-    for stays in [HOST, "169.254.0.2", FAR_GATEWAY, "2001:db8::7"] {
-        assert_eq!(node.send(stays, A), A, "{stays}");
+    for unaffected in [HOST, "169.254.0.2", FAR_GATEWAY, "2001:db8::7"] {
+        assert_eq!(node.send(unaffected, A), A, "{unaffected}");
     }
     node.announce(GATEWAY6, B);
     assert_eq!([GATEWAY6, "2001:db8::7"].map(|to| node.send(to, A)), [B; 2]);
@@ -256,11 +256,17 @@ fn a_redirect_ends_once_all_rows_have_followed_and_no_packet_needs_it() {
     let mut node = Node::with(&[(HOST, A)]);
     node.announce(HOST, B);
     node.set_rows(HOST, [Some(B), Some(A)]);
-    (0..20).for_each(|_| node.read_counters(&[]));
+    for _ in 0..20 {
+        node.read_counters(&[]);
+    }
     node.set_rows(HOST, [Some(B); 2]);
     // ovn-controller is behind.
-    (0..20).for_each(|_| node.read_counters(&[A]));
-    (0..2).for_each(|_| node.read_counters(&[C]));
+    for _ in 0..20 {
+        node.read_counters(&[A]);
+    }
+    for _ in 0..2 {
+        node.read_counters(&[C]);
+    }
     assert_eq!(node.send(HOST, A), B);
     node.read_counters(&[]);
     assert_eq!((node.flows().len(), &*node.ends), (0, &[End::Followed][..]));
@@ -269,12 +275,12 @@ fn a_redirect_ends_once_all_rows_have_followed_and_no_packet_needs_it() {
 
 #[test]
 fn a_redirect_times_out_soon_if_ovn_does_not_learn_the_mac_and_later_in_any_case() {
-    for (source, life) in [(A, UNCONFIRMED_MS), (B, MAX_LIFE_MS)] {
+    for (source, lifetime_ms) in [(A, UNCONFIRMED_MS), (B, MAX_LIFE_MS)] {
         let mut node = Node::with(&[(HOST, A)]);
         node.announce(HOST, B);
         node.set_rows(HOST, [Some(source), Some(A)]);
-        assert_eq!(node.redirects.next_deadline(), Some(Millis(life)));
-        node.wait(life - 1);
+        assert_eq!(node.redirects.next_deadline(), Some(Millis(lifetime_ms)));
+        node.wait(lifetime_ms - 1);
         assert_eq!(node.send(HOST, A), B);
         node.wait(1);
         assert_eq!(node.ends, [End::Timeout]);
@@ -335,12 +341,12 @@ fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
         };
         request.to_frame().unwrap()
     };
-    let with = |address, at: usize, bytes: &[u8]| {
+    let patched = |address, at: usize, bytes: &[u8]| {
         let mut frame = frame(address, B);
         frame[at..at + bytes.len()].copy_from_slice(bytes);
         frame
     };
-    let starts = |frame: &[u8]| {
+    let starts_redirect = |frame: &[u8]| {
         let addresses = [
             HOST,
             HOST6,
@@ -354,21 +360,21 @@ fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
         !node.flows().is_empty()
     };
     for good in [request(HOST), frame(HOST6, B), frame(FAR_GATEWAY, B)] {
-        assert!(starts(&good), "{good:x?}");
+        assert!(starts_redirect(&good), "{good:x?}");
     }
     for (what, bad) in [
-        ("another VLAN", with(HOST, 15, &[7])),
-        ("another destination", with(HOST, 0, &C.0)),
-        ("a multicast source", with(HOST, 6, &[3])),
+        ("another VLAN", patched(HOST, 15, &[7])),
+        ("another destination", patched(HOST, 0, &C.0)),
+        ("a multicast source", patched(HOST, 6, &[3])),
         (
             "the routers' MAC as source",
-            with(HOST, 6, &GROUP.bridge_mac.0),
+            patched(HOST, 6, &GROUP.bridge_mac.0),
         ),
-        ("another hardware type", with(HOST, 19, &[6])),
+        ("another hardware type", patched(HOST, 19, &[6])),
         ("a request from outside the network", request(FAR_GATEWAY)),
-        ("hop limit 254", with(HOST6, 25, &[254])),
-        ("ICMPv6 code 1", with(HOST6, 59, &[1])),
-        ("the option of an NS in an NA", with(HOST6, 82, &[1])),
+        ("hop limit 254", patched(HOST6, 25, &[254])),
+        ("ICMPv6 code 1", patched(HOST6, 59, &[1])),
+        ("the option of an NS in an NA", patched(HOST6, 82, &[1])),
         ("a cut frame", frame(HOST6, B)[..86].to_vec()),
         ("a remote address", frame(REMOTE, B)),
         ("the node's address", frame("172.18.0.3", B)),
@@ -376,20 +382,20 @@ fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
         ("an address without a row", frame(OTHER_HOST, B)),
         ("the known MAC", frame(HOST, A)),
     ] {
-        assert!(!starts(&bad), "{what}");
+        assert!(!starts_redirect(&bad), "{what}");
     }
 }
 
 #[test]
 fn no_redirect_leads_from_or_to_a_mac_that_is_no_hosts_or_past_a_static_binding() {
-    for odd in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
-        let mut node = Node::with(&[(HOST, A), (GATEWAY, odd)]);
+    for unusable in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
+        let mut node = Node::with(&[(HOST, A), (GATEWAY, unusable)]);
         node.announce(GATEWAY, B);
         node.announce(HOST, B);
-        let mut claim = frame(HOST, odd);
+        let mut claim = frame(HOST, unusable);
         claim[6..12].copy_from_slice(&C.0);
         node.receive(&claim);
-        assert_eq!(node.redirects.active(), [], "{odd}");
+        assert_eq!(node.redirects.active(), [], "{unusable}");
     }
     let mut node = Node::with(&[(HOST, A)]);
     node.statics.insert(ip(HOST));

@@ -7,7 +7,7 @@ mod tests;
 use std::net::IpAddr;
 
 use super::{
-    binding_row::{SourceBinding, StoredRow, is_elsewhere},
+    binding_row::{SourceBinding, StoredRow, is_other_datapath},
     members::{GroupMembers, Member, Recipients},
     reasons::Skip,
 };
@@ -64,7 +64,7 @@ pub(super) fn decide(
             Need::Insert
         };
     };
-    if is_elsewhere(row.datapath, datapath) {
+    if is_other_datapath(row.datapath, datapath) {
         return Need::Nothing(Skip::OtherDatapath, None);
     }
     if expired {

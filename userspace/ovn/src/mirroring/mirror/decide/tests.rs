@@ -1,16 +1,16 @@
-//! Every combination of what the source says and what the follower has.
+//! Every combination of the source's row and the follower's row.
 
 use super::*;
 use crate::{base::time::Millis, ids::Mac};
 
-const T: u64 = 300_000;
+const MAX_AGE_MS: u64 = 300_000;
 const NOW: i64 = 1_700_000_000_000;
 const RIGHT: Mac = Mac([2, 0, 0, 0, 0, 1]);
 const WRONG: Mac = Mac([2, 0, 0, 0, 0, 2]);
 const ROW: Uuid = Uuid(uuid::Uuid::from_u128(7));
 const DATAPATH: Uuid = Uuid(uuid::Uuid::from_u128(8));
 
-/// Ages of the source's and the follower's row, in ms before now.
+/// Calls `decide` for a source's and a follower's row of the given ages, in ms.
 fn need(source_age: i64, row: Option<(Option<Mac>, i64)>, ages: Ages) -> Need {
     let source_binding = SourceBinding {
         row: ROW,
@@ -35,14 +35,14 @@ fn now() -> Now {
 }
 
 const EQUAL: Ages = Ages {
-    source: Some(T),
-    follower: Some(T),
-    cooldown: T / 2,
+    source: Some(MAX_AGE_MS),
+    follower: Some(MAX_AGE_MS),
+    cooldown: MAX_AGE_MS / 2,
 };
 const NEITHER_AGES: Ages = Ages {
     source: None,
     follower: None,
-    cooldown: T / 2,
+    cooldown: MAX_AGE_MS / 2,
 };
 const ONLY_FOLLOWER_AGES: Ages = Ages {
     source: None,
@@ -57,32 +57,37 @@ const ONLY_SOURCE_AGES: Ages = Ages {
 fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
     let right = |age| Some((Some(RIGHT), age));
     let wrong = |age| Some((Some(WRONG), age));
-    let rest = |skip| Need::Nothing(skip, None);
+    let skipped = |skip| Need::Nothing(skip, None);
     let due = |age| Need::Nothing(Skip::Cooldown, Some(NOW - age + 150_000));
     for (source_age, row, ages, expected) in [
-        // Missing: put in, unless the source's row is about to go.
+        // Missing: inserted, unless the source's row has expired.
         (0, None, EQUAL, Need::Insert),
         (299_999, None, EQUAL, Need::Insert),
-        (300_000, None, EQUAL, rest(Skip::SourceExpiring)),
+        (300_000, None, EQUAL, skipped(Skip::SourceExpiring)),
         (300_000, None, NEITHER_AGES, Need::Insert),
         // No timestamp at all: no age either.
         (NOW, None, EQUAL, Need::Insert),
-        (NOW, right(200_000), EQUAL, rest(Skip::Fresh)),
+        (NOW, right(200_000), EQUAL, skipped(Skip::Fresh)),
         // Wrong or unreadable: corrected, unless the source's row has expired.
         (0, wrong(0), EQUAL, Need::Correct(ROW)),
-        (300_000, wrong(0), EQUAL, rest(Skip::SourceExpiring)),
+        (300_000, wrong(0), EQUAL, skipped(Skip::SourceExpiring)),
         (0, Some((None, 0)), NEITHER_AGES, Need::Correct(ROW)),
         // Right: refreshed if it would expire first, and is old enough.
-        (0, right(0), EQUAL, rest(Skip::Fresh)),
-        (50_000, right(49_000), EQUAL, rest(Skip::Fresh)),
+        (0, right(0), EQUAL, skipped(Skip::Fresh)),
+        (50_000, right(49_000), EQUAL, skipped(Skip::Fresh)),
         (0, right(1), EQUAL, due(1)),
         (0, right(149_999), EQUAL, due(149_999)),
         (0, right(150_000), EQUAL, Need::Refresh(ROW)),
         (200_000, right(250_000), EQUAL, Need::Refresh(ROW)),
-        (300_000, right(350_000), EQUAL, rest(Skip::SourceExpiring)),
+        (
+            300_000,
+            right(350_000),
+            EQUAL,
+            skipped(Skip::SourceExpiring),
+        ),
         // Rows that do not age need no refresh; those that do need it as long as the source lives.
-        (0, right(999_000), NEITHER_AGES, rest(Skip::Fresh)),
-        (0, right(999_000), ONLY_SOURCE_AGES, rest(Skip::Fresh)),
+        (0, right(999_000), NEITHER_AGES, skipped(Skip::Fresh)),
+        (0, right(999_000), ONLY_SOURCE_AGES, skipped(Skip::Fresh)),
         (900_000, right(1_000), ONLY_FOLLOWER_AGES, due(1_000)),
         (
             900_000,
@@ -90,8 +95,8 @@ fn what_a_row_needs_follows_from_the_two_rows_and_their_ages() {
             ONLY_FOLLOWER_AGES,
             Need::Refresh(ROW),
         ),
-        // The future: nothing is written over something newer.
-        (0, right(-5_000), EQUAL, rest(Skip::Fresh)),
+        // A timestamp in the future is not overwritten.
+        (0, right(-5_000), EQUAL, skipped(Skip::Fresh)),
     ] {
         assert_eq!(
             need(source_age, row, ages),

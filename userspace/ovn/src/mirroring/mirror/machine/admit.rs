@@ -40,7 +40,8 @@ impl Mirror {
                 refused
             }
             None if self.admission.admit(ip, mac, is_next_hop) => None,
-            None => self.group.members.is_for_all(ip).then_some(Skip::NoPlace),
+            None if self.group.members.is_for_all(ip) => Some(Skip::NoPlace),
+            None => None,
         };
         if let Some(skip) = skip {
             let rows = self.group.followers.len();
@@ -53,7 +54,7 @@ impl Mirror {
     /// Lets a neighbour stop counting against the mirror's limit after one age threshold, because the source has lost
     /// its row or it is no longer mirrored.
     pub(super) fn dismiss(&mut self, ip: IpAddr, now: Now) {
-        let until = now.at.after(self.life(ip));
+        let until = now.at.after(self.row_lifetime_ms(ip));
         self.admission.forget(ip, until);
     }
 
@@ -78,10 +79,10 @@ impl Mirror {
     /// Admits waiting neighbours in place of expired ones, and queues their rows.
     pub(super) fn admit_waiting(&mut self, now: Now) {
         let on_link = &self.group.members.on_link;
-        for ip in self
+        let admitted = self
             .admission
-            .expire_and_admit(|ip| on_link.is_next_hop(ip), now.at)
-        {
+            .expire_and_admit(|ip| on_link.is_next_hop(ip), now.at);
+        for ip in admitted {
             self.queue.push(ip, Cause::Repair, Slot::FIRST);
         }
     }
@@ -114,7 +115,7 @@ impl Mirror {
     }
 
     /// The source's age threshold for a neighbour in ms, or `LIFE_WITHOUT_AGING_MS` if there is none.
-    fn life(&self, ip: IpAddr) -> u64 {
+    fn row_lifetime_ms(&self, ip: IpAddr) -> u64 {
         let source = self.group.members.source.as_ref();
         let age = source.and_then(|source| source.age_ms(ip));
         age.unwrap_or(LIFE_WITHOUT_AGING_MS)

@@ -19,8 +19,10 @@ impl Mirror {
     /// A lookup of the source's and the followers' MAC bindings by address; empty if the group has no source.
     pub(crate) fn router_rows(&self) -> RouterRows<'_> {
         let members = &self.group.members;
-        let routers = members.source.iter();
-        let routers = routers.flat_map(|source| std::iter::once(source).chain(&members.followers));
+        let routers = members
+            .source
+            .iter()
+            .flat_map(|source| std::iter::once(source).chain(&members.followers));
         RouterRows::new(
             &self.table,
             routers.map(|member| (&member.port, Some(member.datapath))),
@@ -32,8 +34,11 @@ impl Mirror {
     pub fn bindings(&self, ip: IpAddr) -> Bindings {
         let source = self.table.source_binding(ip).map(|binding| binding.mac);
         // Nearly every row has the source's MAC, and needs no lookup.
-        let others = self.table.rows_for(ip).filter(|(_, mac)| *mac != source);
-        let others = others.filter(|(slot, _)| self.group.followers.contains_key(slot));
+        let others = self
+            .table
+            .rows_for(ip)
+            .filter(|(_, mac)| *mac != source)
+            .filter(|(slot, _)| self.group.followers.contains_key(slot));
         Bindings {
             source,
             macs: others.filter_map(|(_, mac)| mac).chain(source).collect(),
@@ -48,8 +53,9 @@ impl Mirror {
 
     /// The MAC that each router has for a neighbour, by its external port.
     pub fn macs_by_router(&self, ip: IpAddr) -> impl Iterator<Item = (&Arc<str>, Mac)> {
-        let rows = self.table.rows_for(ip);
-        rows.filter_map(|(slot, mac)| Some((self.member(slot)?, mac?)))
+        self.table
+            .rows_for(ip)
+            .filter_map(|(slot, mac)| Some((self.member(slot)?, mac?)))
     }
 
     /// The timestamp of the source's row for a neighbour, ms since the epoch.
@@ -63,17 +69,20 @@ impl Mirror {
     /// Why the mirror does not correct the followers' rows for a neighbour; `None` if it does.
     #[must_use]
     pub fn refuses(&self, ip: IpAddr, now: Now) -> Option<Skip> {
-        let disputed = self.macs.is_disputed(ip).then_some(Skip::HeldBack);
-        self.view(ip, now).err().or(disputed)
+        match self.view(ip, now) {
+            Err(skip) => Some(skip),
+            Ok(_) if self.macs.is_disputed(ip) => Some(Skip::HeldBack),
+            Ok(_) => None,
+        }
     }
 
     /// The neighbours that routers wait for, with each router's external port and how long it has waited, ms.
     #[must_use]
     pub fn unanswered(&self, now: Now) -> Vec<(IpAddr, Arc<str>, u64)> {
-        let waiting = self.requests.waiting(now.at);
-        let waiting = waiting
-            .filter_map(|(key, waited)| Some((key.ip, Arc::clone(self.member(key.slot)?), waited)));
-        waiting.collect()
+        self.requests
+            .waiting(now.at)
+            .filter_map(|(key, waited)| Some((key.ip, Arc::clone(self.member(key.slot)?), waited)))
+            .collect()
     }
 
     /// By external port, the number of a router's ARP requests and NS that the mirror did not track, because the router
@@ -81,9 +90,9 @@ impl Mirror {
     #[must_use]
     pub fn ignored_requests(&self) -> BTreeMap<Arc<str>, u64> {
         let excess = self.requests.excess();
-        let excess =
-            excess.filter_map(|(slot, excess)| Some((Arc::clone(self.member(slot)?), excess)));
-        excess.collect()
+        excess
+            .filter_map(|(slot, excess)| Some((Arc::clone(self.member(slot)?), excess)))
+            .collect()
     }
 
     /// The number of neighbours not copied because of `Settings::neighbours` (only in mode `all`), and that limit.

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Mirror, evaluate::Judgement};
+use super::{Mirror, evaluate::Decision};
 use crate::{
     base::time::Now,
     mirroring::{
         mirror::{
             binding_write::RowWrite,
             reasons::{Reason, Skip},
-            row_key::{Key, all},
+            row_key::{Key, keys_for},
         },
         writer::{BatchId, Failure},
     },
@@ -27,24 +27,27 @@ impl Mirror {
             self.counters.errors.rows_missed += 1;
             self.remove(row, now);
         }
+
         let until = now.at.after(UNSEEN_MS);
         let shows = |key, write: &RowWrite| self.table.shows(key, write);
         let committed = self.writer.committed(id, missed, now.at, |_| until, shows);
         let Some(committed) = committed else {
             return;
         };
+
         self.counters.transaction.record(committed.took_ms);
         let mut ips: BTreeSet<IpAddr> = committed.settled.iter().map(|key| key.ip).collect();
         for (key, operation) in &committed.written {
             self.counters.writes.count(operation.reason, 1);
-            if let Some((_, is_written)) = self.unserved.get_mut(&key.ip) {
+            if let Some((_, is_written)) = self.pending_copies.get_mut(&key.ip) {
                 *is_written = true;
             }
             ips.insert(key.ip);
         }
+
         for ip in &ips {
             let view = self.view(*ip, now).ok();
-            for key in committed.settled.range(all(*ip)) {
+            for key in committed.settled.range(keys_for(*ip)) {
                 if let Some(view) = &view
                     && (self.group.source != Some(key.slot) || self.writable(*key).is_some())
                 {
@@ -53,7 +56,7 @@ impl Mirror {
             }
         }
         for ip in ips {
-            self.finish(ip, now);
+            self.record_latency(ip, now);
         }
     }
 
@@ -67,8 +70,8 @@ impl Mirror {
         };
         self.requeue(refused.others);
         for (key, until) in refused.at_fault {
-            self.wakes.no_later(key.ip, until);
-            self.finish(key.ip, now);
+            self.wakes.schedule(key.ip, until);
+            self.record_latency(key.ip, now);
         }
     }
 
@@ -81,28 +84,29 @@ impl Mirror {
 
     /// Whether some copies of a neighbour wait until OVN has made the requested rows.
     pub(super) fn has_delayed_copies(&self, ip: IpAddr, now: Now) -> bool {
-        let is_delayed = |view| {
-            let mut keys = self
-                .group
-                .followers
-                .keys()
-                .map(|slot| Key { ip, slot: *slot });
-            keys.any(|key| matches!(self.judge(key, &view), Judgement::Rest(Skip::HeldBack, _)))
+        if !self.is_for_all(ip) || self.requests.delay(ip, now.at).is_none() {
+            return false;
+        }
+        let Ok(view) = self.view(ip, now) else {
+            return false;
         };
-        self.is_for_all(ip)
-            && self.requests.delay(ip, now.at).is_some()
-            && self.view(ip, now).is_ok_and(is_delayed)
+        self.group.followers.keys().any(|&slot| {
+            let decision = self.decide_row(Key { ip, slot }, &view);
+            matches!(decision, Decision::Skip(Skip::HeldBack, _))
+        })
     }
 
     /// Records how long a neighbour's new binding took to reach the followers, if any row was written. Does nothing
     /// while the neighbour is queued as urgent or its rows are being written.
-    pub(super) fn finish(&mut self, ip: IpAddr, now: Now) {
-        let waits = self.queue.get(ip);
-        let waits = waits.is_some_and(|waiting| waiting.cause.is_urgent());
-        if !waits
+    pub(super) fn record_latency(&mut self, ip: IpAddr, now: Now) {
+        let is_queued_as_urgent = self
+            .queue
+            .get(ip)
+            .is_some_and(|waiting| waiting.cause.is_urgent());
+        if !is_queued_as_urgent
             && !self.has_delayed_copies(ip, now)
-            && !self.writer.is_writing(all(ip))
-            && let Some((seen, true)) = self.unserved.remove(&ip)
+            && !self.writer.is_writing(keys_for(ip))
+            && let Some((seen, true)) = self.pending_copies.remove(&ip)
         {
             self.counters.latency.record(now.at.since(seen));
         }

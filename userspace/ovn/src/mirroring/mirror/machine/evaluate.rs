@@ -23,18 +23,19 @@ pub(super) struct View {
     pub(super) has_source_row: bool,
     pub(super) source_age: Option<u64>,
     /// Until when no row is inserted, because OVN is making rows for the neighbour.
-    inserts_wait: Option<Millis>,
+    inserts_delayed_until: Option<Millis>,
     pub(super) now: Now,
 }
 
 /// The write that a row needs now, or why it gets none and when to evaluate it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Judgement {
+pub(super) enum Decision {
     Write(Need),
-    Rest(Skip, Option<Millis>),
+    Skip(Skip, Option<Millis>),
 }
 
 impl Mirror {
+    /// Collects what a neighbour's rows are compared with, or returns why it is not mirrored.
     pub(super) fn view(&self, ip: IpAddr, now: Now) -> Result<View, Skip> {
         let binding = self.binding(ip);
         let has_source_row = binding.is_some();
@@ -50,6 +51,7 @@ impl Mirror {
         if let Some(decided) = self.macs.decided(ip) {
             source_binding.timestamp = source_binding.timestamp.max(now.wall_ms_of(decided));
         }
+
         let members = &self.group.members;
         if let Some(skip) = members.refuse(ip, source_binding.mac) {
             return Err(skip);
@@ -59,7 +61,7 @@ impl Mirror {
             source_binding,
             has_source_row,
             source_age: source.age_ms(ip),
-            inserts_wait: self.requests.delay(ip, now.at),
+            inserts_delayed_until: self.requests.delay(ip, now.at),
             now,
         })
     }
@@ -75,14 +77,16 @@ impl Mirror {
         binding
     }
 
-    pub(super) fn judge(&self, key: Key, view: &View) -> Judgement {
+    /// Decides whether to write one row now, given the writes in flight and all backoffs.
+    pub(super) fn decide_row(&self, key: Key, view: &View) -> Decision {
         let Some(follower) = self.writable(key) else {
-            return Judgement::Rest(Skip::FollowerGone, None);
+            return Decision::Skip(Skip::FollowerGone, None);
         };
         let at = view.now.at;
         if self.writer.is_busy(key, at) {
-            return Judgement::Rest(Skip::InFlight, None);
+            return Decision::Skip(Skip::InFlight, None);
         }
+
         let age = follower.age_ms(key.ip);
         let ages = Ages {
             source: view.source_age,
@@ -92,6 +96,7 @@ impl Mirror {
         let binding = self.binding_for(key, view);
         let row = self.table.follower_row(key, binding.mac);
         let need = decide(&binding, row, follower.datapath, ages, view.now);
+
         let is_wanted = match need {
             Need::Correct(_) => true,
             _ if !view.has_source_row || self.group.source == Some(key.slot) => false,
@@ -99,32 +104,38 @@ impl Mirror {
             _ => self.is_for_all(key.ip),
         };
         if !is_wanted {
-            return Judgement::Rest(Skip::NotAsked, None);
+            return Decision::Skip(Skip::NotAsked, None);
         }
         if let Need::Nothing(skip, due) = need {
-            let wait = due.map(|due| due.saturating_sub(view.now.wall_ms));
-            let wait = wait.map(|ms| at.after(u64::try_from(ms).unwrap_or(0)));
-            return Judgement::Rest(skip, wait);
+            let retry_at = due.map(|due| {
+                let wait_ms = due.saturating_sub(view.now.wall_ms);
+                at.after(u64::try_from(wait_ms).unwrap_or(0))
+            });
+            return Decision::Skip(skip, retry_at);
         }
+
         let delay = match need {
             Need::Correct(_) => self.macs.delay(key.ip, binding.mac, at),
-            Need::Insert => view.inserts_wait,
+            Need::Insert => view.inserts_delayed_until,
             _ => None,
         };
-        let held = match (self.requests.learns_until(key, at), need) {
+        let held_until = match (self.requests.learns_until(key, at), need) {
             // A packet waits for this row, so the hold after a deletion does not apply.
             (Some(until), Need::Insert) => Some(until).filter(|until| at < *until),
             _ => self.holds.until(key, need, self.settings.correction_ms, at),
         };
-        match held.max(delay).max(self.writer.refused.until(&key, at)) {
-            Some(until) => Judgement::Rest(Skip::HeldBack, Some(until)),
-            None => Judgement::Write(need),
+        match held_until
+            .max(delay)
+            .max(self.writer.refused.until(&key, at))
+        {
+            Some(until) => Decision::Skip(Skip::HeldBack, Some(until)),
+            None => Decision::Write(need),
         }
     }
 
     /// Evaluates one row, and queues its neighbour if the row has to be written.
     pub(super) fn evaluate(&mut self, key: Key, view: &View) {
-        let is_moving = self.unserved.contains_key(&key.ip);
+        let is_moving = self.pending_copies.contains_key(&key.ip);
         let cause = match self.due_write(key, view) {
             None => return,
             Some(Need::Correct(_)) if is_moving => Cause::MacChange,
@@ -137,15 +148,15 @@ impl Mirror {
     /// The write that a row needs now. If there is none, counts the reason, and arranges the next
     /// evaluation if one is needed.
     pub(super) fn due_write(&mut self, key: Key, view: &View) -> Option<Need> {
-        match self.judge(key, view) {
-            Judgement::Rest(skip, wake) => {
+        match self.decide_row(key, view) {
+            Decision::Skip(skip, wake) => {
                 self.counters.skips.count(skip, 1);
                 if let Some(at) = wake {
-                    self.wakes.no_later(key.ip, at);
+                    self.wakes.schedule(key.ip, at);
                 }
                 None
             }
-            Judgement::Write(need) => Some(need),
+            Decision::Write(need) => Some(need),
         }
     }
 
@@ -158,7 +169,7 @@ impl Mirror {
             (Need::Insert, Cause::NewBinding) => Reason::NewBinding,
             (Need::Correct(_), Cause::NewBinding) => Reason::MacChange,
             (Need::Insert, Cause::Backfill) => Reason::Backfill,
-            (Need::Insert, _) if self.holds.is_lost(key) => Reason::PutBack,
+            (Need::Insert, _) if self.holds.is_deleted(key) => Reason::PutBack,
             (Need::Insert, _) => Reason::Fill,
             (Need::Correct(_), _) => Reason::Correction,
         }

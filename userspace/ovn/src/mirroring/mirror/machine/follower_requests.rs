@@ -19,25 +19,27 @@ impl Mirror {
         let slot = self.table.slot_of(port);
         let slot = slot.filter(|slot| self.group.followers.contains_key(slot))?;
         let key = Key { ip, slot };
-        let stamped = self.table.timestamp(key);
-        if is_probe || stamped.is_some_and(|at| now.wall_ms.saturating_sub(at) > PROBE_AFTER_MS) {
+        let timestamp = self.table.timestamp(key);
+        if is_probe || timestamp.is_some_and(|at| now.wall_ms.saturating_sub(at) > PROBE_AFTER_MS) {
             self.counters.probes += 1;
             return None;
         }
+
         self.counters.questions += 1;
-        if stamped.is_some() {
+        if timestamp.is_some() {
             // The row has overtaken the packet-in.
             self.counters.answer.record(0);
             return None;
         }
+
         let known = self.view(ip, now).ok().map(|view| view.source_binding.mac);
         let is_new = self.requests.learns_until(key, now.at).is_none();
         let until = self.requests.request(key, now.at)?;
         // Past its deadline, an unanswered request delays no writes.
         if now.at < until {
-            self.wakes.no_later(ip, until);
+            self.wakes.schedule(ip, until);
         }
-        known.filter(|_| is_new)
+        if is_new { known } else { None }
     }
 
     /// Notes a follower's broadcast request for a neighbour that the source knows. Without steering, the follower would
@@ -46,7 +48,7 @@ impl Mirror {
         if let Some(key) = self.table.slot_of(port).map(|slot| Key { ip, slot })
             && self.table.source_binding(ip).is_some()
             && !self.table.has(key)
-            && !self.holds.is_lost(key)
+            && !self.holds.is_deleted(key)
         {
             self.macs.expect_replies(ip, now.at);
         }
@@ -63,8 +65,9 @@ impl Mirror {
     pub fn contradicted(&self, ip: IpAddr, mac: Mac) -> impl Iterator<Item = &Arc<str>> {
         let is_ignored = self.table.source_binding(ip).is_none();
         let rows = is_ignored.then(|| self.table.rows_for(ip)).into_iter();
-        let others = rows.flatten().filter(move |(_, known)| *known != Some(mac));
-        others.filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
+        rows.flatten()
+            .filter(move |(_, known)| *known != Some(mac))
+            .filter_map(|(slot, _)| Some(&self.group.followers.get(&slot)?.port))
     }
 
     /// The neighbours that only followers have rows for, each with the newest timestamp of those rows, ms since the
@@ -76,12 +79,10 @@ impl Mirror {
             .filter(|ip| self.table.source_binding(*ip).is_none());
         ips.filter_map(|ip| {
             let slots = self.table.rows_for(ip).map(|(slot, _)| slot);
-            Some((
-                ip,
-                slots
-                    .filter_map(|slot| self.table.timestamp(Key { ip, slot }))
-                    .max()?,
-            ))
+            let newest = slots
+                .filter_map(|slot| self.table.timestamp(Key { ip, slot }))
+                .max()?;
+            Some((ip, newest))
         })
     }
 

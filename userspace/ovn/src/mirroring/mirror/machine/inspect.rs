@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-use super::{Mirror, evaluate::Judgement};
+use super::{Mirror, evaluate::Decision};
 use crate::{
     base::time::Now,
     mirroring::mirror::{reasons::Skip, row_key::Key},
@@ -26,10 +26,10 @@ impl Mirror {
             .flat_map(|(slot, follower)| ips().map(move |ip| (follower, Key { ip, slot: *slot })))
             .filter(|(_, key)| {
                 let view = self.view(key.ip, now);
-                let judged = view.map(|view| self.judge(*key, &view));
+                let decision = view.map(|view| self.decide_row(*key, &view));
                 matches!(
-                    judged,
-                    Ok(Judgement::Rest(Skip::HeldBack | Skip::InFlight, _))
+                    decision,
+                    Ok(Decision::Skip(Skip::HeldBack | Skip::InFlight, _))
                 )
             })
             .map(|(follower, key)| (Arc::clone(&follower.port), key.ip))

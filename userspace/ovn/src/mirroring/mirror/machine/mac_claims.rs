@@ -20,11 +20,12 @@ impl Mirror {
     /// Applies a frame of the sender `ip`, or a timeout. Existing rows are corrected, and no row is
     /// inserted.
     pub(crate) fn mac_event(&mut self, ip: IpAddr, mut event: MacEvent, now: Now) {
-        let named = event.sender();
+        let sender_mac = event.sender();
         let is_refused = |mac| self.group.members.refuse(ip, mac).is_some();
-        if !self.ever_synced || named.is_some_and(is_refused) {
+        if !self.ever_synced || sender_mac.is_some_and(is_refused) {
             return;
         }
+
         let before = self.binding(ip);
         let old = self
             .macs
@@ -34,7 +35,7 @@ impl Mirror {
                 self.table
                     .others(ip)
                     .flatten()
-                    .find(|mac| Some(*mac) != named)
+                    .find(|mac| Some(*mac) != sender_mac)
             });
         if let MacEvent::Stray(mac, _) | MacEvent::Reply(mac) = event
             && (old.is_some_and(is_refused) || self.table.rows_for(ip).next().is_none())
@@ -45,6 +46,7 @@ impl Mirror {
         if !self.macs.apply(ip, event, old, now.at) {
             return;
         }
+
         if before.is_some() {
             self.source_changed(ip, before, now);
         } else if let Some((old, new)) = old.zip(self.macs.follower_mac(ip))
@@ -64,7 +66,9 @@ impl Mirror {
         let mut probes = Vec::new();
         while let Some(ip) = self.macs.timers.pop(now.at) {
             self.mac_event(ip, MacEvent::Timeout, now);
-            probes.extend(self.macs.request_probe(ip, now.at).map(|mac| (ip, mac)));
+            if let Some(mac) = self.macs.request_probe(ip, now.at) {
+                probes.push((ip, mac));
+            }
         }
         probes
     }
@@ -131,12 +135,16 @@ impl Mirror {
     ) {
         // After a claim from a localnet port, the program reports no change if the former owner takes the address back. An NA
         // has a packet-in then, and a gratuitous ARP request has none.
-        let claimed = self.macs.claimed().filter(|(ip, _)| ip.is_ipv4());
-        let claimed = claimed.map(|(ip, at)| (ip, now.wall_ms_of(at)));
-        for (ip, stamped) in self.unknown_to_source().chain(claimed).collect::<Vec<_>>() {
+        let claimed = self
+            .macs
+            .claimed()
+            .filter(|(ip, _)| ip.is_ipv4())
+            .map(|(ip, at)| (ip, now.wall_ms_of(at)));
+        let candidates: Vec<_> = self.unknown_to_source().chain(claimed).collect();
+        for (ip, timestamp) in candidates {
             // A newer row or claim may come from a frame on a port that no program counts.
             if let Some((mac, at)) = counted(ip).max_by_key(|(_, at)| *at)
-                && now.wall_ms_of(at) > stamped
+                && now.wall_ms_of(at) > timestamp
                 && self.macs.decided(ip).is_none_or(|decided| decided <= at)
                 && !self.macs.rejects(ip, mac)
             {
@@ -157,7 +165,11 @@ impl Mirror {
     pub(super) fn writable(&self, key: Key) -> Option<&Member> {
         if self.group.source == Some(key.slot) {
             let source = self.group.members.source.as_ref();
-            source.filter(|_| self.macs.source_mac(key.ip).is_some())
+            if self.macs.source_mac(key.ip).is_some() {
+                source
+            } else {
+                None
+            }
         } else {
             self.group.followers.get(&key.slot)
         }
@@ -166,7 +178,7 @@ impl Mirror {
     pub(super) fn purge_macs(&mut self, now: Millis) {
         let all_rows_have = |ip, mac| {
             let mut rows = self.table.rows_for(ip);
-            rows.all(|(slot, has)| has == Some(mac) || !self.group.has(slot))
+            rows.all(|(slot, row_mac)| row_mac == Some(mac) || !self.group.has(slot))
         };
         self.macs.purge(all_rows_have, now);
     }

@@ -87,10 +87,10 @@ pub struct Mirror {
     holds: Holds,
     wakes: Wakes<IpAddr>,
     /// New timestamps for the source's rows of neighbours that followers still use.
-    used: BTreeMap<IpAddr, i64>,
+    source_refreshes: BTreeMap<IpAddr, i64>,
     /// The new and changed source rows that some follower may not have yet: when each was seen, and
     /// whether any row of a follower was written since.
-    unserved: BTreeMap<IpAddr, (Millis, bool)>,
+    pending_copies: BTreeMap<IpAddr, (Millis, bool)>,
     writer: Writer<Key, RowWrite, Reason>,
     synced: bool,
     ever_synced: bool,
@@ -128,12 +128,16 @@ impl Mirror {
         if !self.synced {
             return None;
         }
-        let ready = (self.waits() && self.has_room()).then_some(self.writer.pause_until);
+        let next_batch = if self.has_queued_work() && self.has_room() {
+            Some(self.writer.pause_until)
+        } else {
+            None
+        };
         let timers = [
             self.wakes.next(),
             self.writer.next(),
             self.macs.timers.next(),
-            ready,
+            next_batch,
         ];
         timers.into_iter().flatten().chain([self.compare_at]).min()
     }
@@ -141,16 +145,18 @@ impl Mirror {
     /// Whether the mirror is synced, with nothing queued and no transaction under way. Delayed writes do not count.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.synced && self.writer.under_way().next().is_none() && !self.waits()
+        self.synced && self.writer.in_flight().next().is_none() && !self.has_queued_work()
     }
 
-    fn waits(&self) -> bool {
-        let rows = !self.suspects.is_empty() || !self.used.is_empty();
-        rows || !self.queue.is_empty() || self.writer.has_halves()
+    fn has_queued_work(&self) -> bool {
+        !self.suspects.is_empty()
+            || !self.source_refreshes.is_empty()
+            || !self.queue.is_empty()
+            || self.writer.is_bisecting()
     }
 
     fn has_room(&self) -> bool {
-        self.writer.under_way().count() < self.settings.in_flight
+        self.writer.in_flight().count() < self.settings.in_flight
     }
 
     /// The mirror's mode, row counts, queue depths and counters, for `neighsteer status` and the metrics.
@@ -159,8 +165,8 @@ impl Mirror {
         let source = self.group.members.source.as_ref();
         // A delayed copy may have become needless before its timer.
         let is_idle = self.is_idle();
-        let unserved = self
-            .unserved
+        let pending_copies = self
+            .pending_copies
             .iter()
             .filter(|(ip, _)| !is_idle || self.has_delayed_copies(**ip, now));
         Status {
@@ -183,8 +189,10 @@ impl Mirror {
                 refresh: self.queue.len(Lane::Refresh),
                 suspect: self.suspects.len(),
             },
-            in_flight: self.writer.under_way().count(),
-            lag_ms: unserved.map(|(_, (seen, _))| now.at.since(*seen)).max(),
+            in_flight: self.writer.in_flight().count(),
+            lag_ms: pending_copies
+                .map(|(_, (seen, _))| now.at.since(*seen))
+                .max(),
             clock: self.clock,
             counters: self.counters.clone(),
         }

@@ -15,17 +15,17 @@ use crate::{
 
 /// The most rows that are evaluated for one transaction before other events get their turn. They
 /// take a few ms.
-const ROWS_AT_ONCE: usize = 16_384;
+const MAX_EVALUATED_ROWS: usize = 16_384;
 
 /// From this many urgent rows on, the newest neighbours get half of each transaction.
 const MANY_ROWS: usize = 2_000;
 
 /// The most rows in a transaction of rows that were refused before.
-const SUSPECT_ROWS: usize = 40;
+const MAX_SUSPECT_ROWS: usize = 40;
 
 /// The rows collected for a transaction.
 #[derive(Default)]
-struct Taken {
+struct Draft {
     rows: Vec<(Key, RowOperation)>,
     urgent: bool,
     /// How many rows were evaluated for this transaction.
@@ -42,26 +42,27 @@ impl Mirror {
         if !self.has_room() || now.at < self.writer.pause_until {
             return None;
         }
-        let mut taken = Taken::default();
-        while taken.rows.is_empty() && taken.evaluated < ROWS_AT_ONCE {
-            if !self.take_next(now, &mut taken) {
+
+        let mut draft = Draft::default();
+        while draft.rows.is_empty() && draft.evaluated < MAX_EVALUATED_ROWS {
+            if !self.take_next(now, &mut draft) {
                 break;
             }
         }
-        taken.rows.extend(self.refresh_source(now));
+        draft.rows.extend(self.refresh_source(now));
         self.writer
-            .send(taken.urgent, Vec::new(), taken.rows, now.at)
+            .send(draft.urgent, Vec::new(), draft.rows, now.at)
     }
 
     /// Queues for another evaluation: addresses whose timer is due, committed rows that the OVSDB monitor has not
     /// reported in time, and, every `compare_ms`, all addresses.
     fn advance(&mut self, now: Now) {
         while let Some(ip) = self.wakes.pop(now.at) {
-            let cause = if self.requests.wait_for(ip, now.at) {
+            let cause = if self.requests.is_awaited(ip, now.at) {
                 Cause::Requested
             } else if self.macs.flaps.until(ip, now.at).is_some() {
                 Cause::MacChange
-            } else if self.unserved.contains_key(&ip) {
+            } else if self.pending_copies.contains_key(&ip) {
                 Cause::NewBinding
             } else if self.holds.has(ip) {
                 Cause::Repair
@@ -70,9 +71,11 @@ impl Mirror {
             };
             self.queue.push(ip, cause, Slot::FIRST);
         }
+
         for key in self.writer.expire(&mut self.counters.errors, now.at) {
             self.queue.push(key.ip, Cause::Repair, key.slot);
         }
+
         if now.at >= self.compare_at {
             self.compare_at = now.at.after(self.settings.compare_ms);
             self.purge(now);
@@ -93,7 +96,7 @@ impl Mirror {
         let has_rows = |ip: IpAddr| self.table.rows_for(ip).next().is_some();
         self.wakes.retain(has_rows);
         self.queue.retain(has_rows);
-        self.unserved.retain(|ip, _| has_rows(*ip));
+        self.pending_copies.retain(|ip, _| has_rows(*ip));
     }
 
     fn purge(&mut self, now: Now) {
@@ -104,67 +107,71 @@ impl Mirror {
         self.requests.purge(now.at);
     }
 
-    /// Adds the rows whose turn it is to `taken`. Returns whether there were any to evaluate.
-    fn take_next(&mut self, now: Now, taken: &mut Taken) -> bool {
+    /// Adds the rows whose turn it is to `draft`. Returns whether there were any to evaluate.
+    fn take_next(&mut self, now: Now, draft: &mut Draft) -> bool {
         if let Some(half) = self.writer.next_half() {
             for (key, reason) in half {
-                self.take_again(key, reason.into(), now, taken);
+                self.take_again(key, reason.into(), now, draft);
             }
             return true;
         }
+
         let urgent = self.queue.len(Lane::Urgent) > 0;
         let has_suspects = !self.suspects.is_empty();
-        let mut others = [Lane::Backfill, Lane::Repair, Lane::Refresh].into_iter();
-        let others = others.any(|lane| self.queue.len(lane) > 0) || has_suspects;
-        if self.turns.is_urgent_next(urgent, others) {
-            self.take_lane(Lane::Urgent, now, taken);
+        let other_lanes = [Lane::Backfill, Lane::Repair, Lane::Refresh];
+        let has_other_work =
+            other_lanes.iter().any(|lane| self.queue.len(*lane) > 0) || has_suspects;
+        if self.turns.is_urgent_next(urgent, has_other_work) {
+            self.take_lane(Lane::Urgent, now, draft);
             return true;
         }
-        if !others {
+        if !has_other_work {
             return false;
         }
+
         // Suspects take turns with the lanes, and go on if those are empty.
         self.last_was_suspect = has_suspects && !self.last_was_suspect;
         if !self.last_was_suspect {
             let mut lanes = self.turns.next_order().into_iter();
             if let Some(lane) = lanes.find(|lane| self.queue.len(*lane) > 0) {
-                self.take_lane(lane, now, taken);
+                self.take_lane(lane, now, draft);
                 return true;
             }
         }
+
         // Rows that were refused before get a transaction of their own.
-        for _ in 0..SUSPECT_ROWS {
+        for _ in 0..MAX_SUSPECT_ROWS {
             if let Some((key, cause)) = self.suspects.pop_first() {
-                self.take_again(key, cause, now, taken);
+                self.take_again(key, cause, now, draft);
             }
         }
         has_suspects
     }
 
-    /// Fills `taken` with the writes for the neighbours in a lane, oldest first. If the urgent lane is long, its newest
+    /// Fills `draft` with the writes for the neighbours in a lane, oldest first. If the urgent lane is long, its newest
     /// neighbours get half of the transaction.
-    fn take_lane(&mut self, lane: Lane, now: Now, taken: &mut Taken) {
+    fn take_lane(&mut self, lane: Lane, now: Now, draft: &mut Draft) {
         let max = self.settings.rows.max(1);
         let followers = self.group.followers.len();
         // Behind a flood of bindings, a new one would wait for all of them. So half of each
         // transaction goes to the newest neighbours, and half to the oldest.
         if lane == Lane::Urgent && self.queue.len(lane).saturating_mul(followers) >= MANY_ROWS {
-            while taken.has_room(max / 2)
+            while draft.has_room(max / 2)
                 && let Some(ip) = self.queue.last(lane)
             {
-                self.take_neighbour(ip, max / 2, now, taken);
+                self.take_neighbour(ip, max / 2, now, draft);
             }
         }
-        while taken.has_room(max)
+        while draft.has_room(max)
             && let Some(ip) = self.queue.first(lane)
         {
-            self.take_neighbour(ip, max, now, taken);
+            self.take_neighbour(ip, max, now, draft);
         }
     }
 
-    /// Adds a neighbour's rows to `taken`, up to `max` rows in all. The neighbour stays queued for
+    /// Adds a neighbour's rows to `draft`, up to `max` rows in all. The neighbour stays queued for
     /// those that do not fit.
-    fn take_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, taken: &mut Taken) {
+    fn take_neighbour(&mut self, ip: IpAddr, max: usize, now: Now, draft: &mut Draft) {
         let Some(waiting) = self.queue.get(ip) else {
             return;
         };
@@ -172,19 +179,19 @@ impl Mirror {
         match self.view(ip, now) {
             Ok(view) => {
                 while let Some(slot) = self.next_follower(ip, from) {
-                    if !taken.has_room(max) {
-                        self.queue.go_on_from(ip, slot);
+                    if !draft.has_room(max) {
+                        self.queue.resume_from(ip, slot);
                         return;
                     }
                     let key = Key { ip, slot };
-                    taken.evaluated += 1;
+                    draft.evaluated += 1;
                     if self.writable(key).is_some()
                         && let Some(need) = self.due_write(key, &view)
                     {
                         if self.writer.refused.has(&key) {
                             self.suspects.insert(key, waiting.cause);
                         } else {
-                            self.take_row(key, waiting.cause, need, &view, taken);
+                            self.take_row(key, waiting.cause, need, &view, draft);
                         }
                     }
                     from = slot.next();
@@ -193,7 +200,7 @@ impl Mirror {
             Err(skip) => self.counters.skips.count(skip, 1),
         }
         self.queue.remove(ip);
-        self.finish(ip, now);
+        self.record_latency(ip, now);
     }
 
     /// The first router, at slot `from` or later, whose row for `ip` may need a write. It can be the source.
@@ -211,20 +218,20 @@ impl Mirror {
             .min()
     }
 
-    /// Evaluates a row of a refused transaction again, and adds it to `taken` if it still needs a
+    /// Evaluates a row of a refused transaction again, and adds it to `draft` if it still needs a
     /// write.
-    fn take_again(&mut self, key: Key, cause: Cause, now: Now, taken: &mut Taken) {
-        taken.evaluated += 1;
+    fn take_again(&mut self, key: Key, cause: Cause, now: Now, draft: &mut Draft) {
+        draft.evaluated += 1;
         if let Ok(view) = self.view(key.ip, now)
             && let Some(need) = self.due_write(key, &view)
         {
-            self.take_row(key, cause, need, &view, taken);
+            self.take_row(key, cause, need, &view, draft);
         } else {
-            self.finish(key.ip, now);
+            self.record_latency(key.ip, now);
         }
     }
 
-    fn take_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, taken: &mut Taken) {
+    fn take_row(&mut self, key: Key, cause: Cause, need: Need, view: &View, draft: &mut Draft) {
         let Some(follower) = self.writable(key) else {
             return;
         };
@@ -235,16 +242,16 @@ impl Mirror {
         };
         let reason = self.reason(key, cause, need, view.now);
         let operation = RowOperation::new(&follower.port, key.ip, write, reason);
-        self.holds.taken(key, reason, view.now.at);
+        self.holds.record_write(key, reason, view.now.at);
         self.writer.take(key);
-        taken.urgent |= cause.is_urgent();
-        taken.rows.push((key, operation));
+        draft.urgent |= cause.is_urgent();
+        draft.rows.push((key, operation));
     }
 }
 
-impl Taken {
-    /// Whether the transaction has fewer than `max` rows, and fewer than `ROWS_AT_ONCE` were evaluated for it.
+impl Draft {
+    /// Whether the transaction has fewer than `max` rows, and fewer than `MAX_EVALUATED_ROWS` were evaluated for it.
     const fn has_room(&self, max: usize) -> bool {
-        self.rows.len() < max && self.evaluated < ROWS_AT_ONCE
+        self.rows.len() < max && self.evaluated < MAX_EVALUATED_ROWS
     }
 }

@@ -32,13 +32,14 @@ impl Mirror {
         let Some(change) = self.group.replace(members, &mut self.table) else {
             return;
         };
+
         for slot in &change.gone {
             self.holds.forget(*slot);
             self.writer.refused.forget(|key| key.slot == *slot);
             self.requests.forget(*slot);
         }
         if change.source {
-            self.used.clear();
+            self.source_refreshes.clear();
         }
         let source = self.group.members.source.as_ref();
         self.table.source = self.group.source.zip(source.map(|source| source.datapath));
@@ -47,6 +48,7 @@ impl Mirror {
         if !self.ever_synced {
             return;
         }
+
         if change.source {
             self.admit_all(now);
             self.push_all(Cause::Repair, Slot::FIRST);
@@ -76,8 +78,11 @@ impl Mirror {
 
     /// The source's neighbours for which followers have rows, or are to get them. Next hops are first.
     fn mirrored(&self) -> Vec<IpAddr> {
-        let ips = self.admission.ips().filter(|ip| self.has_followers(*ip));
-        let mut ips: Vec<IpAddr> = ips.collect();
+        let mut ips: Vec<IpAddr> = self
+            .admission
+            .ips()
+            .filter(|ip| self.has_followers(*ip))
+            .collect();
         ips.sort_by_key(|ip| !self.group.members.on_link.is_next_hop(*ip));
         ips
     }
@@ -98,12 +103,16 @@ impl Mirror {
         let origin = self
             .writer
             .observed(key, |write| self.table.shows(key, write));
+
         if is_source {
             self.counters.bad_rows.bad_mac += u64::from(row.mac.is_none());
-            let is_restamped = former
+            let has_new_timestamp = former
                 .as_ref()
                 .is_none_or(|former| former.timestamp != row.timestamp);
-            if self.synced && is_restamped && row.timestamp > 0 && origin == writer::Origin::Others
+            if self.synced
+                && has_new_timestamp
+                && row.timestamp > 0
+                && origin == writer::Origin::Others
             {
                 self.clock = ClockState::of_age(now.wall_ms.saturating_sub(row.timestamp));
             }
@@ -111,17 +120,15 @@ impl Mirror {
                 self.macs
                     .apply(row.ip, MacEvent::SourceRow(row.mac), None, now.at);
             }
-            if self
-                .macs
-                .source_mac(row.ip)
-                .is_some_and(|mac| row.mac != Some(mac))
-            {
+            let wanted_mac = self.macs.source_mac(row.ip);
+            if wanted_mac.is_some_and(|mac| row.mac != Some(mac)) {
                 self.queue.push(row.ip, Cause::MacChange, Slot::FIRST);
             }
             self.source_changed(row.ip, before, now);
             return;
         }
-        self.holds.there(key);
+
+        self.holds.record_present(key);
         self.writer.refused.release(&key);
         if let Some(ms) = self.requests.answered(key, now.at) {
             self.counters.answer.record(ms);
@@ -129,12 +136,13 @@ impl Mirror {
         if origin == writer::Origin::Early {
             return;
         }
+
         if self.ever_synced
             && self.group.followers.contains_key(&slot)
             && let Ok(view) = self.view(row.ip, now)
         {
             if self.synced && origin == writer::Origin::Others {
-                self.used(row, &view);
+                self.schedule_source_refresh(row, &view);
             }
             self.evaluate(key, &view);
         }
@@ -200,7 +208,7 @@ impl Mirror {
         let Some(source_binding) = self.binding(ip) else {
             if self.macs.follower_mac(ip).is_none() {
                 self.wakes.cancel(ip);
-                self.unserved.remove(&ip);
+                self.pending_copies.remove(&ip);
             }
             // Without the source's row, no deleted row is inserted again, so the holds can go.
             self.holds.release(ip);
@@ -210,29 +218,31 @@ impl Mirror {
         if !self.admit(ip, source_binding.mac, now) {
             return;
         }
+
         if before.is_none() {
-            self.requests.came_up(ip, now.at);
+            self.requests.source_learnt(ip, now.at);
         }
         let is_new = before
             .as_ref()
             .is_none_or(|before| before.mac != source_binding.mac);
-        if is_new && self.requests.wait_for(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
+        if is_new && self.requests.is_awaited(ip, now.at) && self.resolved.len() < MAX_RESOLVED {
             self.resolved.insert(ip, source_binding.mac);
         }
+
         let is_other_mac = |mac| mac != Some(source_binding.mac);
         let cause = match before {
             Some(before) if before == source_binding => return,
             Some(before) if before.mac == source_binding.mac => {
                 self.holds.release(ip);
                 self.wakes
-                    .no_later(ip, now.at.after(self.settings.coalesce_ms));
+                    .schedule(ip, now.at.after(self.settings.coalesce_ms));
                 return;
             }
             Some(before) => {
                 self.moved(ip, [before.mac, source_binding.mac], now);
                 if let Some(until) = self.macs.delay(ip, source_binding.mac, now.at) {
                     self.holds.release(ip);
-                    self.wakes.no_later(ip, until);
+                    self.wakes.schedule(ip, until);
                     return;
                 }
                 Cause::MacChange
@@ -247,7 +257,7 @@ impl Mirror {
         if !self.has_followers(ip) {
             return;
         }
-        self.unserved.entry(ip).or_insert((now.at, false));
+        self.pending_copies.entry(ip).or_insert((now.at, false));
         self.queue.push(ip, cause, Slot::FIRST);
     }
 
@@ -263,7 +273,7 @@ impl Mirror {
         }
         let age = follower.age_ms(key.ip);
         let cooldown = self.settings.cooldown(age);
-        let until = self.holds.lost(key, cooldown, now.at);
-        self.wakes.no_later(key.ip, until);
+        let until = self.holds.record_deletion(key, cooldown, now.at);
+        self.wakes.schedule(key.ip, until);
     }
 }

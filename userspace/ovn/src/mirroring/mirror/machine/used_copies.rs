@@ -118,7 +118,10 @@ impl Mirror {
                 .source
                 .is_some_and(|slot| self.table.has(Key { ip, slot }))
         };
-        let kept = self.macs.kept.iter().map(|(ip, mac)| (*ip, *mac));
-        kept.filter(move |(ip, _)| has_row(*ip))
+        self.macs
+            .kept
+            .iter()
+            .map(|(ip, mac)| (*ip, *mac))
+            .filter(move |(ip, _)| has_row(*ip))
     }
 }

@@ -12,7 +12,7 @@ const STEADY_MS: u64 = 60_000;
 /// a failover and its way back.
 const FREE_MOVES: u32 = 3;
 /// How many rapid MAC changes of a neighbour are mirrored without delay. Beyond that, during a back-off, a MAC other
-/// than `Mover::meanwhile` must last for [`SETTLED_MS`] first.
+/// than `Mover::preferred_mac` must last for [`SETTLED_MS`] first.
 const BURST: u64 = 10;
 /// A dispute is over if the MAC has not changed for this long, ms. Followers then get the last MAC.
 const SETTLED_MS: u64 = 500;
@@ -25,23 +25,23 @@ struct Mover {
     macs: [Mac; 2],
     /// The number of MAC changes since the neighbour was last steady.
     moves: u32,
-    /// The start of the minute whose MAC changes `of_minute` counts.
-    begun: Millis,
-    of_minute: u32,
+    /// The start of the minute whose MAC changes `moves_this_minute` counts.
+    minute_start: Millis,
+    moves_this_minute: u32,
     last: Millis,
     /// A leaky bucket: each MAC change adds [`SETTLED_MS`]. Writes are delayed only if it is over `BURST` changes
     /// ahead.
     rate_used_until: Millis,
     /// The number of back-offs since the neighbour was last steady. During one, rapid MAC changes are mirrored late.
-    pauses: u32,
+    backoffs: u32,
     /// The end of the latest back-off for this neighbour's MAC changes.
     until: Millis,
     /// The MAC that followers get without delay during a back-off: the one that the source had longest.
     ///
     /// A forged frame that the neighbour corrects at once must not decide the followers' MAC for a minute.
-    meanwhile: Mac,
+    preferred_mac: Mac,
     /// For how long the source had each MAC, ms. The sums are halved each minute.
-    had: Vec<(Mac, u64)>,
+    time_by_mac: Vec<(Mac, u64)>,
 }
 
 /// A neighbour whose MAC keeps changing.
@@ -75,37 +75,40 @@ impl Moves {
         let new = || Mover {
             macs,
             moves: 0,
-            begun: now,
-            of_minute: 0,
+            minute_start: now,
+            moves_this_minute: 0,
             last: now,
             rate_used_until: now,
-            pauses: 0,
+            backoffs: 0,
             until: now,
-            meanwhile: last,
-            had: Vec::new(),
+            preferred_mac: last,
+            time_by_mac: Vec::new(),
         };
         let mover = self.movers.entry(ip).or_insert_with(new);
         if mover.is_steady(now) {
             *mover = new();
-        } else if now.since(mover.begun) >= STEADY_MS {
-            (mover.begun, mover.of_minute) = (now, 0);
-            for (_, ms) in &mut mover.had {
+        } else if now.since(mover.minute_start) >= STEADY_MS {
+            mover.minute_start = now;
+            mover.moves_this_minute = 0;
+            for (_, ms) in &mut mover.time_by_mac {
                 *ms /= 2;
             }
         }
-        mover.note(former, now.since(mover.last));
+
+        mover.add_time(former, now.since(mover.last));
         mover.macs = macs;
         mover.last = now;
         let used = mover.rate_used_until.since(now).min(BURST * SETTLED_MS);
         mover.rate_used_until = now.after(used + SETTLED_MS);
         mover.moves = mover.moves.saturating_add(1);
-        mover.of_minute = mover.of_minute.saturating_add(1);
-        if now < mover.until || (mover.pauses == 0 && mover.of_minute <= FREE_MOVES) {
+        mover.moves_this_minute = mover.moves_this_minute.saturating_add(1);
+        if now < mover.until || (mover.backoffs == 0 && mover.moves_this_minute <= FREE_MOVES) {
             return false;
         }
-        mover.pauses = mover.pauses.saturating_add(1);
-        mover.until = now.after(wait.pause(mover.pauses, 0));
-        mover.meanwhile = mover.longest().unwrap_or(last);
+
+        mover.backoffs = mover.backoffs.saturating_add(1);
+        mover.until = now.after(wait.pause(mover.backoffs, 0));
+        mover.preferred_mac = mover.longest().unwrap_or(last);
         true
     }
 
@@ -125,7 +128,7 @@ impl Moves {
         let mover = self.movers.get(&ip)?;
         let until = mover.until.min(mover.last.after(SETTLED_MS));
         let is_too_fast = mover.rate_used_until.since(mover.last) > BURST * SETTLED_MS;
-        if is_too_fast && now < until && mac != mover.meanwhile {
+        if is_too_fast && now < until && mac != mover.preferred_mac {
             Some(until)
         } else {
             None
@@ -134,8 +137,10 @@ impl Moves {
 
     /// The neighbours that have had more than `FREE_MOVES` MAC changes in a minute, and that `purge` would still keep.
     pub(in crate::mirroring::mirror) fn moving(&self, now: Millis) -> impl Iterator<Item = Moving> {
-        let moving = self.movers.iter();
-        let moving = moving.filter(move |(_, mover)| mover.pauses > 0 && !mover.is_steady(now));
+        let moving = self
+            .movers
+            .iter()
+            .filter(move |(_, mover)| mover.backoffs > 0 && !mover.is_steady(now));
         moving.map(|(ip, mover)| Moving {
             ip: *ip,
             macs: mover.macs,
@@ -151,12 +156,12 @@ impl Moves {
 
 impl Mover {
     /// Adds `ms` to the time for which the source had a MAC.
-    fn note(&mut self, mac: Mac, ms: u64) {
-        if let Some((_, sum)) = self.had.iter_mut().find(|(had, _)| *had == mac) {
+    fn add_time(&mut self, mac: Mac, ms: u64) {
+        if let Some((_, sum)) = self.time_by_mac.iter_mut().find(|(known, _)| *known == mac) {
             *sum = sum.saturating_add(ms);
-        } else if self.had.len() < MAX_MACS {
-            self.had.push((mac, ms));
-        } else if let Some(least) = self.had.iter_mut().min_by_key(|(_, ms)| *ms)
+        } else if self.time_by_mac.len() < MAX_MACS {
+            self.time_by_mac.push((mac, ms));
+        } else if let Some(least) = self.time_by_mac.iter_mut().min_by_key(|(_, ms)| *ms)
             && least.1 < ms
         {
             *least = (mac, ms);
@@ -164,8 +169,10 @@ impl Mover {
     }
 
     fn longest(&self) -> Option<Mac> {
-        let longest = self.had.iter().max_by_key(|(_, ms)| *ms);
-        longest.map(|(mac, _)| *mac)
+        self.time_by_mac
+            .iter()
+            .max_by_key(|(_, ms)| *ms)
+            .map(|(mac, _)| *mac)
     }
 
     const fn is_steady(&self, now: Millis) -> bool {
@@ -190,31 +197,31 @@ mod tests {
     const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const MACS: [Mac; 2] = [Mac([2, 0, 0, 0, 0, 1]), Mac([2, 0, 0, 0, 0, 2])];
 
-    /// Moves each so many ms for ten minutes; when followers began to wait.
-    fn pauses(every_ms: u64) -> Vec<u64> {
+    /// Changes the MAC every `every_ms` for ten minutes. Returns the start of each back-off, in seconds.
+    fn backoffs(every_ms: u64) -> Vec<u64> {
         let mut moves = Moves::default();
         let mut now = Millis(0);
-        let mut begun = Vec::new();
+        let mut starts = Vec::new();
         while now.0 < 600_000 {
             if moves.moved(IP, MACS, Settings::default().moving, now) {
-                begun.push(now.0 / 1_000);
+                starts.push(now.0 / 1_000);
             }
             now = now.after(every_ms);
         }
-        begun
+        starts
     }
 
     #[test]
     fn followers_wait_ever_longer_for_a_neighbour_that_does_not_stop_moving() {
-        let begun = pauses(100);
-        assert_eq!(begun[..5], [0, 10, 30, 70, 130]);
-        assert_eq!(begun.len(), 12);
+        let starts = backoffs(100);
+        assert_eq!(starts[..5], [0, 10, 30, 70, 130]);
+        assert_eq!(starts.len(), 12);
     }
 
     #[test]
     fn a_neighbour_that_moves_now_and_then_is_never_waited_for() {
-        assert_eq!(pauses(20_000), [0; 0]);
-        assert_eq!(pauses(61_000), [0; 0]);
+        assert_eq!(backoffs(20_000), [0; 0]);
+        assert_eq!(backoffs(61_000), [0; 0]);
     }
 
     #[test]

@@ -69,16 +69,18 @@ impl NeighbourMacs {
             MacEvent::Stray(mac, _) if !has_room => MacEvent::Claim(mac),
             event => event,
         };
+
         let current = state.follower_mac().or(in_rows);
         let Some(next) = current.and_then(|mac| state.next(event, mac, now.since(since))) else {
             return false;
         };
+
         match (state, next) {
             (State::Probing { .. }, State::Probing { .. }) => {}
-            (_, State::Probing { .. }) => self.timers.no_later(ip, now),
+            (_, State::Probing { .. }) => self.timers.schedule(ip, now),
             (_, State::Split { .. }) => {
                 self.timers.cancel(ip);
-                self.timers.no_later(ip, now.after(SPLIT_MS));
+                self.timers.schedule(ip, now.after(SPLIT_MS));
             }
             _ => self.timers.cancel(ip),
         }
@@ -99,7 +101,7 @@ impl NeighbourMacs {
     pub(super) fn request_probe(&mut self, ip: IpAddr, now: Millis) -> Option<Mac> {
         let mac = self.probed(ip)?;
         self.timers.cancel(ip);
-        self.timers.no_later(ip, now.after(REQUEST_MS));
+        self.timers.schedule(ip, now.after(REQUEST_MS));
         Some(mac)
     }
 

@@ -16,7 +16,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => text.clone().prop_map(|text| Step::Touch { text }),
         2 => text.clone().prop_map(|text| Step::Unlearn { text }),
         3 => (router.clone(), text.clone(), 0..3_u8, 0..400_000_u32).prop_map(
-            |(router, text, mac, age_ms)| Step::Meddle { router, text, mac, age_ms }
+            |(router, text, mac, age_ms)| Step::ForeignWrite { router, text, mac, age_ms }
         ),
         3 => (router.clone(), text.clone())
             .prop_map(|(router, text)| Step::Delete { router, text }),
@@ -35,7 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The same beside routers that send requests.
+/// Generates a [`step`] or a router's ARP request or NS.
 fn step_or_request() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => step(),
@@ -43,8 +43,8 @@ fn step_or_request() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn run(steps: &[Step], names_faults: bool) -> World {
-    run_in(World::new(names_faults), steps)
+fn run(steps: &[Step], reports_faulty_rows: bool) -> World {
+    run_in(World::new(reports_faulty_rows), steps)
 }
 
 fn run_in(mut world: World, steps: &[Step]) -> World {
@@ -54,7 +54,7 @@ fn run_in(mut world: World, steps: &[Step]) -> World {
     world
 }
 
-/// Ordered, and without what a row has no history for.
+/// Formats and sorts writes. Omits their reasons, which cannot be recomputed from the rows.
 fn writes(operations: Vec<RowOperation>) -> Vec<String> {
     let mut writes: Vec<String> = operations
         .into_iter()
@@ -75,15 +75,15 @@ proptest! {
     #[test]
     fn any_history_converges_to_the_recomputed_state(
         steps in prop::collection::vec(step_or_request(), 1..80),
-        names_faults: bool,
+        reports_faulty_rows: bool,
     ) {
-        let mut world = run(&steps, names_faults);
+        let mut world = run(&steps, reports_faulty_rows);
         for _ in 0..40 {
             world.exchange();
             if world.recomputed().is_empty() && world.mirror.is_idle() {
                 break;
             }
-            // Something is held back; no longer than until the next deadline.
+            // A write is delayed, so advance to the next deadline.
             let deadline = world.mirror.next_deadline();
             prop_assert!(deadline.is_some());
             let wait = deadline.map_or(1, |at| at.since(world.now.at).max(1));
@@ -126,9 +126,9 @@ proptest! {
     #[test]
     fn the_incremental_plan_is_the_recomputed_one(
         steps in prop::collection::vec(step(), 1..60),
-        names_faults: bool,
+        reports_faulty_rows: bool,
     ) {
-        let mut world = run(&steps, names_faults);
+        let mut world = run(&steps, reports_faulty_rows);
         while world.read() {}
         world.pass(6_000);
         world.report_uses();
@@ -138,7 +138,7 @@ proptest! {
         while let Some(batch) = world.mirror.take_batch(world.now) {
             planned.extend(batch.operations);
         }
-        // Whether a row is in use, rows do not say.
+        // Ignore refreshes of the source: the rows alone do not show which neighbours are in use.
         let source = world.members().source.map(|source| source.port);
         planned.retain(|operation| Some(&operation.port) != source.as_ref());
         let mut recomputed = world.recomputed();

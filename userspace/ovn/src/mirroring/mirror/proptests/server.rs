@@ -28,10 +28,10 @@ pub(super) struct Server {
     pub(super) rows: BTreeMap<Uuid, BindingRow>,
     pub(super) datapaths: BTreeSet<Uuid>,
     pub(super) outbox: VecDeque<Notification>,
-    /// What the next transaction is refused for, whatever it holds.
+    /// The error with which the next transaction fails, whatever its contents.
     pub(super) refuse: Option<FailureKind>,
     /// Whether errors name the rows at fault.
-    pub(super) names_faults: bool,
+    pub(super) reports_faulty_rows: bool,
     /// Rows written by transactions.
     pub(super) written: usize,
     pub(super) next: u128,
@@ -76,17 +76,21 @@ impl Server {
         }
     }
 
-    /// A router goes, and its rows with it.
+    /// Deletes a router and its rows.
     pub(super) fn delete_router(&mut self, port: &str, datapath: Uuid) {
         self.datapaths.remove(&datapath);
-        let rows = self.rows.values().filter(|row| &*row.port == port);
-        let rows: Vec<Uuid> = rows.map(|row| row.uuid).collect();
+        let rows: Vec<Uuid> = self
+            .rows
+            .values()
+            .filter(|row| &*row.port == port)
+            .map(|row| row.uuid)
+            .collect();
         for uuid in rows {
             self.delete(uuid);
         }
     }
 
-    /// All of a transaction, or nothing. A timestamp ahead of `clock` would be the mirror's fault.
+    /// Applies a transaction atomically. A timestamp ahead of `clock` would be the mirror's fault.
     pub(super) fn transact(&mut self, batch: &Batch, clock: i64) {
         let mut rows: BTreeSet<(Arc<str>, std::net::IpAddr)> = BTreeSet::new();
         for operation in &batch.operations {
@@ -126,11 +130,11 @@ impl Server {
                 }
             }
         }
-        // As the real one, it reports one of them.
+        // Like ovsdb-server, report only one fault.
         let (position, kind) = *faults.first()?;
         Some(Failure {
             kind,
-            at_fault: if self.names_faults {
+            at_fault: if self.reports_faulty_rows {
                 vec![position]
             } else {
                 Vec::new()

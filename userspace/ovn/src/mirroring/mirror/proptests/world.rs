@@ -24,19 +24,19 @@ use crate::{
 pub(super) const AGE_MS: i64 = 300_000;
 const WALL: i64 = 1_700_000_000_000;
 /// The first is the next hop, and one address is spelt in two ways.
-const TEXTS: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
+const ADDRESSES: [&str; 5] = ["192.0.2.1", "192.0.2.2", "fd00::1", "FD00:0::1", "fe80::1"];
 
-/// What may happen.
+/// One event of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    /// The source learns a neighbour, or that its MAC is another.
+    /// The source learns a neighbour, or a neighbour's new MAC.
     Learn { text: usize, mac: u8 },
     /// The source's row is refreshed.
     Touch { text: usize },
-    /// The source's row goes.
+    /// The source's row is deleted.
     Unlearn { text: usize },
     /// Another client writes a follower's row; MAC 0 is no MAC at all.
-    Meddle {
+    ForeignWrite {
         router: usize,
         text: usize,
         mac: u8,
@@ -44,7 +44,7 @@ pub(super) enum Step {
     },
     /// Another client deletes a follower's row.
     Delete { router: usize, text: usize },
-    /// A router comes or, unless it is the source, goes.
+    /// A router is added, or removed unless it is the source.
     Router { router: usize },
     /// Another router becomes the source.
     Designate { router: usize },
@@ -55,7 +55,7 @@ pub(super) enum Step {
         setting: MirrorTo,
         has_packet_ins: bool,
     },
-    /// A router begins or ends to use a neighbour.
+    /// A router starts or stops using a neighbour.
     Use { router: usize, text: usize },
     /// A follower sends a request for a neighbour.
     Request { router: usize, text: usize },
@@ -112,12 +112,15 @@ fn with_next_hops(texts: &[&str]) -> Arc<OnLink> {
 }
 
 impl World {
-    pub(super) fn new(names_faults: bool) -> Self {
-        Self::with_max_neighbours(None, names_faults)
+    pub(super) fn new(reports_faulty_rows: bool) -> Self {
+        Self::with_max_neighbours(None, reports_faulty_rows)
     }
 
-    /// How many neighbours are mirrored at most.
-    pub(super) fn with_max_neighbours(neighbours: Option<usize>, names_faults: bool) -> Self {
+    /// Creates a world with a limit on mirrored neighbours.
+    pub(super) fn with_max_neighbours(
+        neighbours: Option<usize>,
+        reports_faulty_rows: bool,
+    ) -> Self {
         let settings = Settings {
             neighbours,
             ..Settings::default()
@@ -125,7 +128,7 @@ impl World {
         let mut world = Self {
             mirror: Mirror::new(settings),
             server: Server {
-                names_faults,
+                reports_faulty_rows,
                 ..Server::default()
             },
             settings,
@@ -164,8 +167,12 @@ impl World {
         GroupMembers {
             source: self.routers[self.source].then(|| member(self.source)),
             followers: routers.map(member).collect(),
-            on_link: with_next_hops(&TEXTS[..1]),
-            node_ips: Arc::new(node_ips.map(|text| TEXTS[*text].parse().unwrap()).collect()),
+            on_link: with_next_hops(&ADDRESSES[..1]),
+            node_ips: Arc::new(
+                node_ips
+                    .map(|text| ADDRESSES[*text].parse().unwrap())
+                    .collect(),
+            ),
             recipients: self.mode.setting.recipients(self.mode.has_packet_ins),
             ..GroupMembers::default()
         }
@@ -180,10 +187,13 @@ impl World {
     /// The shared lookup reports the pairs in use.
     pub(super) fn report_uses(&mut self) {
         let uses: Vec<_> = self.uses.iter().cloned().collect();
-        self.mirror.set_shared_lookup(
-            (self.mode.setting == MirrorTo::Auto).then_some(&uses),
-            self.now,
-        );
+        let has_lookup = self.mode.setting == MirrorTo::Auto;
+        let used = if has_lookup {
+            Some(uses.as_slice())
+        } else {
+            None
+        };
+        self.mirror.set_shared_lookup(used, self.now);
     }
 
     pub(super) fn pass(&mut self, ms: u64) {
@@ -199,16 +209,16 @@ impl World {
                 if self.routers[self.source] {
                     let mac = mac(number);
                     self.server
-                        .put(&source, datapath(self.source), TEXTS[text], mac, wall);
+                        .put(&source, datapath(self.source), ADDRESSES[text], mac, wall);
                 }
             }
             Step::Touch { text } => self.touch(text),
             Step::Unlearn { text } => {
-                if let Some(uuid) = self.server.find(&source, TEXTS[text]) {
+                if let Some(uuid) = self.server.find(&source, ADDRESSES[text]) {
                     self.server.delete(uuid);
                 }
             }
-            Step::Meddle {
+            Step::ForeignWrite {
                 router,
                 text,
                 mac: number,
@@ -219,7 +229,7 @@ impl World {
                     self.server.put(
                         &port(router),
                         datapath(router),
-                        TEXTS[text],
+                        ADDRESSES[text],
                         mac(number),
                         timestamp,
                     );
@@ -227,7 +237,7 @@ impl World {
             }
             Step::Delete { router, text } => {
                 if router != self.source
-                    && let Some(uuid) = self.server.find(&port(router), TEXTS[text])
+                    && let Some(uuid) = self.server.find(&port(router), ADDRESSES[text])
                 {
                     self.server.delete(uuid);
                 }
@@ -246,7 +256,7 @@ impl World {
                 self.regroup();
             }
             Step::Use { router, text } => {
-                let pair = (port(router).into(), TEXTS[text].parse().unwrap());
+                let pair = (port(router).into(), ADDRESSES[text].parse().unwrap());
                 if !self.uses.remove(&pair) {
                     self.uses.insert(pair);
                 }
@@ -261,7 +271,7 @@ impl World {
                 self.regroup();
             }
             Step::Request { router, text } => {
-                let ip = TEXTS[text].parse().unwrap();
+                let ip = ADDRESSES[text].parse().unwrap();
                 self.mirror.request(&port(router), ip, false, self.now);
             }
             Step::Pass { ms } => self.pass(ms.into()),
@@ -272,10 +282,10 @@ impl World {
             }
             Step::Overtake => {
                 let outcome =
-                    |notified: &Notification| matches!(notified, Notification::Outcome(..));
+                    |notification: &Notification| matches!(notification, Notification::Outcome(..));
                 let position = self.server.outbox.iter().position(outcome);
-                if let Some(notified) = position.and_then(|at| self.server.outbox.remove(at)) {
-                    self.server.outbox.push_front(notified);
+                if let Some(notification) = position.and_then(|at| self.server.outbox.remove(at)) {
+                    self.server.outbox.push_front(notification);
                 }
             }
             Step::Send => {
@@ -292,14 +302,14 @@ impl World {
     /// The source's row is refreshed, as by ovn-controller: by traffic.
     pub(super) fn touch(&mut self, text: usize) {
         let source = port(self.source);
-        let Some(uuid) = self.server.find(&source, TEXTS[text]) else {
+        let Some(uuid) = self.server.find(&source, ADDRESSES[text]) else {
             return;
         };
         let row = self.server.rows[&uuid].clone();
         self.server.put(
             &source,
             row.datapath,
-            TEXTS[text],
+            ADDRESSES[text],
             row.mac,
             self.now.wall_ms,
         );
@@ -322,10 +332,10 @@ impl World {
 
     /// The driver reads one message.
     pub(super) fn read(&mut self) -> bool {
-        let Some(notified) = self.server.outbox.pop_front() else {
+        let Some(notification) = self.server.outbox.pop_front() else {
             return false;
         };
-        match notified {
+        match notification {
             Notification::Row(row) => {
                 self.cache.insert(row.uuid, row.clone());
                 self.mirror.upsert(&row, self.now);
@@ -342,7 +352,7 @@ impl World {
         true
     }
 
-    /// The driver sends one transaction; whether there was one.
+    /// Sends the next transaction. Returns whether there was one.
     pub(super) fn send(&mut self) -> bool {
         let Some(batch) = self.mirror.take_batch(self.now) else {
             return false;
@@ -378,16 +388,16 @@ impl World {
         self.mirror.synced(self.now);
     }
 
-    /// Reads and sends until neither is left.
+    /// Reads notifications and sends transactions until none is left.
     pub(super) fn exchange(&mut self) {
         self.server.refuse = None;
         self.report_uses();
         while self.read() || self.send() {}
     }
 
-    /// What a computation from scratch would write. A used pair gets its row as a next hop would.
+    /// Returns the rows that a computation from scratch would write. A used pair gets its row as a next hop would.
     pub(super) fn recomputed(&self) -> Vec<RowOperation> {
-        let of = |members| {
+        let recompute_for = |members| {
             recompute(
                 self.server.rows.values(),
                 &members,
@@ -395,11 +405,12 @@ impl World {
                 self.now,
             )
         };
-        let mut operations = of(self.members());
-        for operation in of(GroupMembers {
-            on_link: with_next_hops(&TEXTS),
+        let mut operations = recompute_for(self.members());
+        let all_as_next_hops = GroupMembers {
+            on_link: with_next_hops(&ADDRESSES),
             ..self.members()
-        }) {
+        };
+        for operation in recompute_for(all_as_next_hops) {
             if self.mode.setting == MirrorTo::Auto
                 && matches!(operation.write, RowWrite::Insert { .. })
                 && self.uses.contains(&(operation.port.clone(), operation.ip))
@@ -413,14 +424,16 @@ impl World {
     }
 
     fn has_room(&self, port: &str) -> bool {
-        let rows = self.server.rows.values();
-        let rows = rows
-            .filter(|row| &*row.port == port && &*row.ip_text != TEXTS[0])
+        let rows = self
+            .server
+            .rows
+            .values()
+            .filter(|row| &*row.port == port && &*row.ip_text != ADDRESSES[0])
             .count();
         self.settings.neighbours.is_none_or(|cap| rows < cap)
     }
 
-    /// The same for admitted neighbours.
+    /// Returns the recomputed writes for admitted neighbours.
     pub(super) fn admitted(&self) -> Vec<RowOperation> {
         let mut operations = self.recomputed();
         operations.retain(|operation| !self.mirror.is_left_out(operation.ip));
@@ -429,12 +442,12 @@ impl World {
 
     /// OVN removes rows that have reached their age.
     pub(super) fn sweep(&mut self) {
-        let old = |row: &&BindingRow| row.timestamp + AGE_MS <= self.now.wall_ms;
+        let is_expired = |row: &&BindingRow| row.timestamp + AGE_MS <= self.now.wall_ms;
         let rows: Vec<Uuid> = self
             .server
             .rows
             .values()
-            .filter(old)
+            .filter(is_expired)
             .map(|row| row.uuid)
             .collect();
         for uuid in rows {

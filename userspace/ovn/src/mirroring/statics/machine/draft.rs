@@ -54,9 +54,10 @@ impl StaticBindings {
             return None;
         }
         let urgent = self.take_urgent_batch(now);
-        if urgent.is_some() || now < self.writer.pause_until || self.writer.has(false) {
+        if urgent.is_some() || now < self.writer.pause_until || self.writer.has_pending(false) {
             return urgent;
         }
+
         while let Some(half) = self.writer.next_half() {
             let mut draft = Draft::new(now, usize::MAX);
             for (key, _) in half {
@@ -66,6 +67,7 @@ impl StaticBindings {
                 return Some(batch);
             }
         }
+
         let mut draft = Draft::new(now, self.settings.chunk_rows);
         while let Some(ip) = self.ready.first().copied() {
             self.draft_ip(ip, &mut draft);
@@ -84,7 +86,7 @@ impl StaticBindings {
             return None;
         }
         self.advance(now);
-        if now < self.writer.pause_until || self.writer.has(true) {
+        if now < self.writer.pause_until || self.writer.has_pending(true) {
             return None;
         }
         let mut draft = Draft::new(now, self.settings.chunk_rows);
@@ -107,17 +109,19 @@ impl StaticBindings {
         }
         while let Some(key) = self.wakes.pop(now) {
             match self.held_until(key, now) {
-                Some(until) => self.wakes.no_later(key, until),
+                Some(until) => self.wakes.schedule(key, until),
                 None => self.requeue(key),
             }
         }
-        let mut is_any_free = false;
+
+        let mut has_backoff_ended = false;
         for port in self.ports.by_id.values_mut() {
-            is_any_free |= port.barred_until.take_if(|until| *until <= now).is_some();
+            has_backoff_ended |= port.backoff_until.take_if(|until| *until <= now).is_some();
         }
-        if is_any_free {
+        if has_backoff_ended {
             self.ready.append(&mut self.all_ips());
         }
+
         if self.window_end().is_some_and(|end| end <= now) {
             self.window = None;
             self.ready.append(&mut self.changed);
@@ -141,18 +145,21 @@ impl StaticBindings {
         let mut nodes = BTreeMap::new();
         let mut rows = self.table.rows_for(ip);
         for (&id, port) in &self.ports.by_id {
-            let here = rows.partition_point(|(other, _)| *other <= id);
-            let (here, after) = rows.split_at(here);
+            // Ports and rows are both sorted by port ID, so one pass pairs them.
+            let end = rows.partition_point(|(other, _)| *other <= id);
+            let (port_rows, after) = rows.split_at(end);
             rows = after;
             let Some(role) = &port.role else {
                 continue;
             };
             let node = nodes.entry(role.bridge.as_deref());
-            let node = *node.or_insert_with(|| self.node(role, ip));
+            let node = *node.or_insert_with(|| self.wanted_at(role, ip));
             let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
-            let here = here.iter().filter(|(other, _)| *other == id);
-            let here = here.map(|(_, row)| row);
-            self.draft_row(Key { port: id, ip }, port, rule, here, draft);
+            let port_rows = port_rows
+                .iter()
+                .filter(|(other, _)| *other == id)
+                .map(|(_, row)| row);
+            self.draft_row(Key { port: id, ip }, port, rule, port_rows, draft);
             if draft.is_full() {
                 return;
             }
@@ -178,7 +185,7 @@ impl StaticBindings {
     }
 
     /// Whether a port's rows for an address need a write.
-    pub(super) fn has_need(&self, key: Key) -> bool {
+    pub(super) fn needs_write(&self, key: Key) -> bool {
         self.rule_for(key).is_some_and(|(_, rule)| {
             let rows = self.table.rows_at(key.port, key.ip);
             !decide(rule, rows).is_empty()
@@ -187,15 +194,18 @@ impl StaticBindings {
 
     fn rule_for(&self, key: Key) -> Option<(&Port, Rule)> {
         let port = self.ports.by_id.get(&key.port)?;
-        let role = port.role.as_ref().filter(|_| self.may_bind(key.ip))?;
-        let node = self.node(role, key.ip);
+        let role = port.role.as_ref()?;
+        if !self.may_bind(key.ip) {
+            return None;
+        }
+        let node = self.wanted_at(role, key.ip);
         let rule = rule(role.treatment, self.mode, node, self.wanted.is_some());
         Some((port, rule))
     }
 
     /// Whether the static bindings for `ip` on a port's bridge get a MAC or stay as they are; `None` if they are to be
     /// deleted.
-    pub(super) fn node(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
+    pub(super) fn wanted_at(&self, role: &Target, ip: IpAddr) -> Option<Wanted> {
         let known = self.wanted.as_ref().zip(role.bridge.as_ref());
         wanted_for(known.and_then(|(wanted, bridge)| wanted.get(bridge)), ip)
     }
@@ -216,11 +226,15 @@ impl StaticBindings {
         {
             return;
         }
+
         for (write, reason) in writes {
             if let RowWrite::Insert { .. } = write {
                 let port_row = port.role.as_ref().and_then(|role| role.port_row);
-                let barred = port.barred_until.is_some_and(|until| draft.now < until);
-                let (Some(port_row), false) = (port_row, barred) else {
+                let is_in_backoff = port.backoff_until.is_some_and(|until| draft.now < until);
+                if is_in_backoff {
+                    continue;
+                }
+                let Some(port_row) = port_row else {
                     continue;
                 };
                 draft.guards.entry(key.port).or_insert_with(|| Guard {

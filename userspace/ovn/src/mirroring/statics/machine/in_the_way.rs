@@ -53,7 +53,7 @@ impl StaticBindings {
                     .by_id
                     .get(port)
                     .filter(|port| is_concerned(port))?;
-                let Wanted::Binding(wanted) = self.node(port.role.as_ref()?, ip)? else {
+                let Wanted::Binding(wanted) = self.wanted_at(port.role.as_ref()?, ip)? else {
                     return None;
                 };
                 (row.mac != Some(wanted)).then(|| InTheWay {

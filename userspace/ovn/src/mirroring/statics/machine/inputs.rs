@@ -31,8 +31,11 @@ impl StaticBindings {
     /// would be inserted again.
     pub fn set_targets(&mut self, targets: &[Target], now: Millis) {
         self.targets_known = true;
-        let ports = self.ports.by_id.iter();
-        let ports = ports.filter(|(_, port)| port.role.is_some());
+        let ports = self
+            .ports
+            .by_id
+            .iter()
+            .filter(|(_, port)| port.role.is_some());
         let mut former: BTreeSet<PortId> = ports.map(|(id, _)| *id).collect();
         let mut changed = false;
         for target in targets {
@@ -45,17 +48,18 @@ impl StaticBindings {
                 continue;
             }
             port.role = Some(target.clone());
-            port.barred = 0;
-            port.barred_until = None;
+            port.guard_failures = 0;
+            port.backoff_until = None;
             // The backoffs date from the port's former state.
             self.contests.forget(|key| key.port == id);
             self.writer.refused.forget(|key| key.port == id);
             changed |= !self.is_urgent(id);
-            self.hurry(id);
+            self.update_urgency(id);
         }
+
         if changed && self.synced {
             self.changed.append(&mut self.all_ips());
-            self.touch(now);
+            self.extend_window(now);
         }
         for id in former {
             if let Some(port) = self.ports.by_id.get_mut(&id) {
@@ -74,7 +78,7 @@ impl StaticBindings {
             return;
         };
         let former = self.wanted.as_ref();
-        let changed = former.and_then(|former| differing(former, &wanted.bridges));
+        let changed = former.and_then(|former| changed_ips(former, &wanted.bridges));
         if changed.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
         }
@@ -82,7 +86,7 @@ impl StaticBindings {
         if self.synced {
             let mut changed = changed.unwrap_or_else(|| self.all_ips());
             self.changed.append(&mut changed);
-            self.touch(now);
+            self.extend_window(now);
         }
     }
 
@@ -103,7 +107,7 @@ impl StaticBindings {
             self.ready.append(&mut ips);
         } else {
             self.changed.append(&mut ips);
-            self.touch(now);
+            self.extend_window(now);
         }
     }
 
@@ -125,16 +129,18 @@ impl StaticBindings {
             self.count(port, None);
             return;
         };
+
         let before = self.counted(row.uuid);
         let moved_from = self.table.put(port, ip, row.into());
         let key = Key { port, ip };
-        self.count(port, self.may_bind(ip).then_some(row.owner));
+        self.count(port, self.counted_owner(ip, row.owner));
         if let Some((port, owner)) = before {
             self.uncount(port, owner);
         }
         if let Some(former) = self.unreadable.remove(&row.uuid) {
             self.uncount(former, None);
         }
+
         self.writer.refused.release(&key);
         self.row_changed(key, now);
         if let Some((port, ip)) = moved_from {
@@ -179,10 +185,10 @@ impl StaticBindings {
         self.table.shrink();
         self.writer.connected(now);
         self.changed = self.all_ips();
-        self.touch(now);
+        self.extend_window(now);
         let ports: Vec<PortId> = self.ports.by_id.keys().copied().collect();
         for port in ports {
-            self.hurry(port);
+            self.update_urgency(port);
         }
     }
 
@@ -207,7 +213,7 @@ impl StaticBindings {
     }
 
     /// Starts or extends the delay in which changes are collected to be written together.
-    pub(super) fn touch(&mut self, now: Millis) {
+    pub(super) fn extend_window(&mut self, now: Millis) {
         let first = self.window.map_or(now, |window| window.first);
         self.window = Some(Window { first, last: now });
     }
@@ -224,13 +230,14 @@ impl StaticBindings {
         match origin {
             Origin::Early => return,
             Origin::Ours => return self.after_write(key, now),
-            Origin::Others if !self.has_need(key) => return self.settle(key.port),
+            Origin::Others if !self.needs_write(key) => return self.settle(key.port),
             Origin::Others => {}
         }
         if self.is_urgent(key.port) {
             self.urgent.insert(key.port);
             return;
         }
+
         self.counters.contested += 1;
         if self.contests.len() < MAX_CONTESTS || self.contests.has(&key) {
             // The first correction has no backoff.
@@ -238,20 +245,20 @@ impl StaticBindings {
                 1 => 0,
                 _ => self.settings.retry.pause(times.saturating_add(1), 0),
             };
-            let until = self.contests.again(key, pause, now);
+            let until = self.contests.back_off(key, pause, now);
             if until > now {
-                self.wakes.no_later(key, until);
+                self.wakes.schedule(key, until);
                 return;
             }
         }
         self.changed.insert(key.ip);
-        self.touch(now);
+        self.extend_window(now);
     }
 
     /// Schedules a row's evaluation without the delay of `Settings::gather_ms`.
     pub(super) fn requeue(&mut self, key: Key) {
         if self.is_urgent(key.port) {
-            self.hurry(key.port);
+            self.update_urgency(key.port);
         } else {
             self.ready.insert(key.ip);
         }
@@ -259,7 +266,7 @@ impl StaticBindings {
 
     /// Schedules the immediate deletion of our rows at a port that is leaving, gone or recreated. For any other port,
     /// cancels that deletion.
-    fn hurry(&mut self, id: PortId) {
+    fn update_urgency(&mut self, id: PortId) {
         if self.synced && self.is_urgent(id) {
             self.urgent.insert(id);
             self.settle(id);
@@ -295,7 +302,12 @@ impl StaticBindings {
     /// address.
     fn counted(&self, uuid: Uuid) -> Option<(PortId, Option<Owner>)> {
         let (port, ip, row) = self.table.find(uuid)?;
-        Some((port, self.may_bind(ip).then_some(row.owner)))
+        Some((port, self.counted_owner(ip, row.owner)))
+    }
+
+    /// Returns the owner that a row is counted for; `None` for a masquerade address.
+    fn counted_owner(&self, ip: IpAddr, owner: Owner) -> Option<Owner> {
+        if self.may_bind(ip) { Some(owner) } else { None }
     }
 
     fn count(&mut self, port: PortId, owner: Option<Owner>) {
@@ -327,7 +339,7 @@ impl StaticBindings {
 
 /// The addresses whose wanted binding was added, removed or changed; `None` if the set of bridges differs, so that any
 /// address may be affected.
-fn differing(
+fn changed_ips(
     former: &BTreeMap<Arc<str>, BridgeBindings>,
     new: &BTreeMap<Arc<str>, BridgeBindings>,
 ) -> Option<BTreeSet<IpAddr>> {
@@ -338,8 +350,8 @@ fn differing(
     for (former, new) in former.values().zip(new.values()) {
         let former = &former.bindings;
         let new = &new.bindings;
-        let other = |(ip, wanted): &(&IpAddr, _)| former.get(ip) != Some(*wanted);
-        changed.extend(new.iter().filter(other).map(|(ip, _)| *ip));
+        let is_changed = |(ip, wanted): &(&IpAddr, _)| former.get(ip) != Some(*wanted);
+        changed.extend(new.iter().filter(is_changed).map(|(ip, _)| *ip));
         changed.extend(former.keys().filter(|ip| !new.contains_key(ip)).copied());
     }
     Some(changed)

@@ -92,20 +92,27 @@ impl StaticBindings {
         if !self.synced || !self.targets_known {
             return None;
         }
-        let waits = self.writer.has_halves() || !self.ready.is_empty();
-        let ready = (waits && !self.writer.has(false))
-            || (!self.urgent.is_empty() && !self.writer.has(true));
-        let bars = self
+
+        let has_normal_work = self.writer.is_bisecting() || !self.ready.is_empty();
+        let can_send_normal = has_normal_work && !self.writer.has_pending(false);
+        let can_send_urgent = !self.urgent.is_empty() && !self.writer.has_pending(true);
+        let next_batch = if can_send_normal || can_send_urgent {
+            Some(self.writer.pause_until)
+        } else {
+            None
+        };
+
+        let port_backoffs = self
             .ports
             .by_id
             .values()
-            .filter_map(|port| port.barred_until);
+            .filter_map(|port| port.backoff_until);
         [
-            ready.then_some(self.writer.pause_until),
+            next_batch,
             self.window_end(),
             self.wakes.next(),
             self.writer.next(),
-            bars.min(),
+            port_backoffs.min(),
         ]
         .into_iter()
         .flatten()
@@ -121,15 +128,15 @@ impl StaticBindings {
     /// Whether rows and target ports are known, and no write is pending. Rows and ports in backoff do not count.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.synced && self.targets_known && !self.waits() && self.writer.is_empty()
+        self.synced && self.targets_known && !self.has_queued_work() && self.writer.is_empty()
     }
 
     /// Whether any changes are still being collected, or are queued for a transaction.
-    fn waits(&self) -> bool {
+    fn has_queued_work(&self) -> bool {
         !self.changed.is_empty()
             || !self.ready.is_empty()
             || !self.urgent.is_empty()
-            || self.writer.has_halves()
+            || self.writer.is_bisecting()
     }
 
     /// Whether a write of any of a port's rows is under way, or not yet shown by the OVSDB monitor.
@@ -148,9 +155,13 @@ impl StaticBindings {
                 role.treatment == Treatment::Follower && role.bridge.as_deref() == Some(bridge)
             })
         };
-        let followers = self.ports.by_id.iter();
-        let followers = followers.filter(|(_, port)| on_bridge(port));
-        let followers: BTreeSet<PortId> = followers.map(|(id, _)| *id).collect();
+        let followers: BTreeSet<PortId> = self
+            .ports
+            .by_id
+            .iter()
+            .filter(|(_, port)| on_bridge(port))
+            .map(|(id, _)| *id)
+            .collect();
         let has_all = |ip: &IpAddr| {
             let rows = self.table.rows_for(*ip).iter();
             let ports: BTreeSet<PortId> = rows.map(|(port, _)| *port).collect();
@@ -225,7 +236,7 @@ impl StaticBindings {
                 *targets.entry(treatment).or_default() += 1;
                 ours += port.ours;
             }
-            barred_ports += usize::from(port.barred_until.is_some_and(|until| now < until));
+            barred_ports += usize::from(port.backoff_until.is_some_and(|until| now < until));
         }
         Status {
             synced: self.synced,
@@ -236,8 +247,8 @@ impl StaticBindings {
             ours,
             unreadable: self.unreadable.len(),
             in_the_way: self.in_the_way().count(),
-            waiting: self.waits(),
-            in_flight: self.writer.under_way().count(),
+            waiting: self.has_queued_work(),
+            in_flight: self.writer.in_flight().count(),
             held: self.writer.refused.held(now) + self.contests.held(now),
             barred_ports,
             counters: self.counters,

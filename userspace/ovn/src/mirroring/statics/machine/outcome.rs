@@ -17,7 +17,7 @@ use crate::{
 
 /// How much longer to wait for the OVSDB monitor for each row that it has not shown, ms. If the monitor is only late,
 /// rows that are inserted again are refused one by one.
-const UNSEEN_MS_A_ROW: u64 = 10;
+const UNSEEN_MS_PER_ROW: u64 = 10;
 
 impl StaticBindings {
     /// Records a commit, and evaluates again the rows that the OVSDB monitor has already reported. `missed` holds the
@@ -32,7 +32,7 @@ impl StaticBindings {
         }
         let until = |rows: usize| {
             let rows = u64::try_from(rows).unwrap_or(u64::MAX);
-            let longer = rows.saturating_mul(UNSEEN_MS_A_ROW);
+            let longer = rows.saturating_mul(UNSEEN_MS_PER_ROW);
             now.after(self.settings.unseen_ms.saturating_add(longer))
         };
         let shows = |key, write: &RowWrite| shows(&self.table, key, write);
@@ -47,7 +47,7 @@ impl StaticBindings {
             if let RowWrite::Insert { .. } = operation.write
                 && let Some(port) = self.ports.by_id.get_mut(&key.port)
             {
-                port.barred = 0;
+                port.guard_failures = 0;
             }
         }
         for key in committed.settled {
@@ -59,7 +59,7 @@ impl StaticBindings {
     /// is a row that is not known yet, the OVSDB monitor will deliver it.
     pub fn failed(&mut self, id: BatchId, failure: &Failure, now: Millis) {
         if failure.kind == FailureKind::GuardFailed {
-            self.bar(id, &failure.at_fault, now);
+            self.back_off_ports(id, &failure.at_fault, now);
         }
         let retry = self.settings.retry;
         let errors = &mut self.counters.errors;
@@ -67,7 +67,7 @@ impl StaticBindings {
             return;
         };
         for (key, until) in refused.at_fault {
-            self.wakes.no_later(key, until);
+            self.wakes.schedule(key, until);
         }
         for (key, _) in refused.others {
             self.requeue(key);
@@ -77,7 +77,7 @@ impl StaticBindings {
     /// Evaluates a row again once the OVSDB monitor has shown its write, since something else may have changed
     /// meanwhile.
     pub(super) fn after_write(&mut self, key: Key, now: Millis) {
-        if !self.has_need(key) {
+        if !self.needs_write(key) {
             self.settle(key.port);
         } else if self.is_urgent(key.port) {
             self.urgent.insert(key.port);
@@ -85,14 +85,14 @@ impl StaticBindings {
             // The new difference is gathered like any other change.
             self.changed.insert(key.ip);
             if self.window.is_none() {
-                self.touch(now);
+                self.extend_window(now);
             }
         }
     }
 
     /// Starts a backoff for inserts at the router ports that transaction `id` found gone: those at `positions` in
     /// `Batch::guards`, or the only port there.
-    fn bar(&mut self, id: BatchId, positions: &[usize], now: Millis) {
+    fn back_off_ports(&mut self, id: BatchId, positions: &[usize], now: Millis) {
         let rows = self.writer.rows(id).iter();
         let inserts = rows.filter(|(_, operation)| operation.write.row().is_none());
         let guards: BTreeSet<PortId> = inserts.map(|(key, _)| key.port).collect();
@@ -102,8 +102,8 @@ impl StaticBindings {
             if let Some(port) = self.ports.by_id.get_mut(&id)
                 && (is_only || positions.contains(&position))
             {
-                port.barred = port.barred.saturating_add(1);
-                port.barred_until = Some(now.after(retry.pause(port.barred, 0)));
+                port.guard_failures = port.guard_failures.saturating_add(1);
+                port.backoff_until = Some(now.after(retry.pause(port.guard_failures, 0)));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! From objects to what followers need.
+//! Tests which static bindings result from Node and UplinkState objects.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -52,7 +52,7 @@ fn uplink(uplink: &str, node: &str, bridge: &str, address: &str, mac: Mac) -> Up
     }
 }
 
-/// This node and others.
+/// Builds an inventory of this node and `others`.
 fn inventory(others: impl IntoIterator<Item = (&'static str, Node)>) -> Inventory {
     let own = Node {
         chassis: Some("chassis-1".into()),
@@ -131,8 +131,8 @@ fn other_nodes_addresses_on_the_nodes_own_subnets_are_bound_to_their_macs() {
 
 #[test]
 fn a_next_hop_of_this_node_is_nobodys_node_ip() {
-    let greedy = node(&["172.18.0.1", "172.18.0.4", "fd00::1"], Ok(MAC_B));
-    let (bindings, warnings) = plan(&inventory([("node-2", greedy)]));
+    let next_hop_claim = node(&["172.18.0.1", "172.18.0.4", "fd00::1"], Ok(MAC_B));
+    let (bindings, warnings) = plan(&inventory([("node-2", next_hop_claim)]));
     assert_eq!(text(&bindings), ["172.18.0.4 02:00:00:00:00:0b"]);
     let kinds: Vec<_> = warnings.iter().map(Warning::kind).collect();
     assert_eq!(kinds, ["next_hop"; 2]);
@@ -151,17 +151,21 @@ fn a_node_that_claims_to_be_this_one_does_not_make_its_next_hops_forgotten() {
         chassis: Some("chassis-1".into()),
         ..node(&["172.18.0.9"], Ok(MAC_B))
     };
-    let greedy = node(&["172.18.0.1"], Ok(MAC_B));
-    let (bindings, _) = plan(&inventory([("a-node", imposter), ("node-2", greedy)]));
+    let next_hop_claim = node(&["172.18.0.1"], Ok(MAC_B));
+    let (bindings, _) = plan(&inventory([
+        ("a-node", imposter),
+        ("node-2", next_hop_claim),
+    ]));
     assert!(!bindings.bindings.contains_key(&ip("172.18.0.1")));
 }
 
 #[test]
 fn an_address_whose_claim_is_refused_is_mirrored_like_any_neighbours() {
-    let wide = |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
+    let add_masquerade_subnet =
+        |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let refused = ["172.18.0.1", "172.18.0.4", "172.18.255.255", "169.254.0.9"];
     let wanted = plan_on(
-        &Rows::with_two_followers(wide, []),
+        &Rows::with_two_followers(add_masquerade_subnet, []),
         &inventory([
             ("node-2", node(&refused, Ok(MAC_A))),
             ("node-3", node(&["172.18.0.4"], Ok(MAC_B))),
@@ -272,9 +276,10 @@ fn a_node_without_a_gateway_is_a_neighbour_as_any_other() {
 #[test]
 fn a_node_in_the_masquerade_subnet_is_named_and_not_bound() {
     let inside = node(&["169.254.0.9", "172.18.0.4"], Ok(MAC_A));
-    let wide = |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
+    let add_masquerade_subnet =
+        |network: &mut Network| network.addresses.push("169.254.0.1/17".to_owned());
     let wanted = plan_on(
-        &Rows::with_two_followers(wide, []),
+        &Rows::with_two_followers(add_masquerade_subnet, []),
         &inventory([("node-2", inside)]),
     );
     assert_eq!(
@@ -322,13 +327,13 @@ fn a_node_whose_addresses_cannot_be_read_takes_no_hold_of_others_rows() {
     bench.machine.synced(bench.now);
     let left = ("node-3", node(&["172.18.0.5"], Ok(MAC_B)));
     let blue = "rtoe-GR_blue_node-1";
-    for (others, there) in [(vec![left], Some(MAC_B)), (vec![], None)] {
+    for (others, expected_mac) in [(vec![left], Some(MAC_B)), (vec![], None)] {
         let others = others.into_iter().chain([("node-2", broken.clone())]);
         let wanted = plan_on(&rows, &inventory(others));
         assert_eq!(wanted.warnings.first().unwrap().kind(), "node_problem");
         bench.want(Some(wanted));
         bench.run(5_000);
-        assert_eq!(bench.mac(blue, "172.18.0.5"), there);
+        assert_eq!(bench.mac(blue, "172.18.0.5"), expected_mac);
     }
 }
 
@@ -370,7 +375,7 @@ fn this_node_is_the_one_on_its_chassis_else_the_one_of_its_name() {
         !bound.iter().any(|line| line.starts_with("172.18.0.3 ")),
         "{bound:?}"
     );
-    // The chassis goes before a name that is another's.
+    // The chassis takes precedence over another node's name.
     let marked = inventory([("node-2", node(&["172.18.0.4"], Ok(MAC_B)))]);
     let chassis = plan(&marked, Some("node-2"));
     assert_eq!(
@@ -416,12 +421,12 @@ fn an_uplinks_addresses_come_from_the_states_of_the_uplink_that_the_bridge_is() 
         text(&wanted.bridges["breth0"]),
         ["172.18.0.4 02:00:00:00:00:0a"]
     );
-    let greedy = Warning::NextHop {
+    let next_hop_claim = Warning::NextHop {
         ip: ip("10.9.0.1"),
         node: "node-4".into(),
     };
-    assert_eq!(wanted.warnings, BTreeSet::from([greedy]));
-    // And no masquerade address of its routers.
+    assert_eq!(wanted.warnings, BTreeSet::from([next_hop_claim]));
+    // The routers' masquerade addresses are not included.
     let with_rows = ips(&["10.9.0.3", "10.9.0.4"]);
     assert_eq!(
         wanted.bridges["brup"].not_mirrored(Strategy::Static),
@@ -459,7 +464,7 @@ fn an_uplink_that_this_nodes_states_do_not_name_once_is_left_as_it_is() {
 #[test]
 fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
     let inventory = inventory([("node-2", node(&["172.18.0.4", "fd00::4"], Ok(MAC_A)))]);
-    let with = |ofport| {
+    let with_ofport = |ofport| {
         let mut network = Network::default_network();
         network.ofport = ofport;
         let mut rows = Rows::new(&[network]);
@@ -468,11 +473,11 @@ fn the_switchs_part_may_be_missing_and_the_bindings_are_the_same() {
         rows.network(&blue);
         rows
     };
-    let there = with(2);
-    let restarting = with(-1);
+    let running = with_ofport(2);
+    let restarting = with_ofport(-1);
     assert!(restarting.topology().groups.is_empty());
     assert_eq!(
-        text(&plan_on(&there, &inventory).bridges["breth0"]),
+        text(&plan_on(&running, &inventory).bridges["breth0"]),
         text(&plan_on(&restarting, &inventory).bridges["breth0"])
     );
 }

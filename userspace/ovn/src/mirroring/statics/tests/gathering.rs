@@ -1,18 +1,20 @@
+//! Tests how changes are batched into transactions.
+
 use super::{Bench, MAC_A, MAC_B, binding, known, target};
 use crate::{
     base::time::Millis,
     mirroring::statics::{Mode, Settings, StaticBindings, Treatment},
 };
 
-const FOUR: &str = "172.18.0.4";
-const FIVE: &str = "172.18.0.5";
+const NODE_IP: &str = "172.18.0.4";
+const OTHER_IP: &str = "172.18.0.5";
 
 #[test]
 fn a_node_that_joins_is_written_to_every_follower_in_one_transaction_a_second_later() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     bench.want(Some(known([
-        binding(FOUR, MAC_A),
-        binding(FIVE, MAC_B),
+        binding(NODE_IP, MAC_A),
+        binding(OTHER_IP, MAC_B),
         binding("fd00::5", MAC_B),
     ])));
     assert!(bench.take().is_none());
@@ -22,7 +24,7 @@ fn a_node_that_joins_is_written_to_every_follower_in_one_transaction_a_second_la
     bench.run(1);
     assert_eq!((bench.server.transactions, bench.server.written), (1, 4));
     for port in ["rtoe-GR_blue", "rtoe-GR_green"] {
-        assert_eq!(bench.mac(port, FIVE), Some(MAC_B));
+        assert_eq!(bench.mac(port, OTHER_IP), Some(MAC_B));
         assert_eq!(bench.mac(port, "fd00::5"), Some(MAC_B));
     }
     bench.run(100_000);
@@ -32,8 +34,8 @@ fn a_node_that_joins_is_written_to_every_follower_in_one_transaction_a_second_la
 
 #[test]
 fn a_node_that_flaps_within_the_window_writes_nothing() {
-    let with = known([binding(FOUR, MAC_A), binding(FIVE, MAC_B)]);
-    let without = known([binding(FOUR, MAC_A)]);
+    let with = known([binding(NODE_IP, MAC_A), binding(OTHER_IP, MAC_B)]);
+    let without = known([binding(NODE_IP, MAC_A)]);
     for (settled, other) in [(&without, &with), (&with, &without)] {
         let mut bench = Bench::settled(settled.clone());
         for wanted in [other, settled, other, settled] {
@@ -48,7 +50,7 @@ fn a_node_that_flaps_within_the_window_writes_nothing() {
 
 #[test]
 fn a_node_that_never_stops_flapping_is_written_every_five_seconds() {
-    let with = known([binding(FIVE, MAC_B)]);
+    let with = known([binding(OTHER_IP, MAC_B)]);
     let mut bench = Bench::settled(known([]));
     for _ in 0..20 {
         for wanted in [&with, &known([]), &with] {
@@ -66,18 +68,18 @@ fn a_node_that_never_stops_flapping_is_written_every_five_seconds() {
 
 #[test]
 fn a_node_that_changes_while_it_is_written_waits_for_the_next_window() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
-    bench.want(Some(known([binding(FOUR, MAC_B)])));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
+    bench.want(Some(known([binding(NODE_IP, MAC_B)])));
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
-    bench.want(Some(known([binding(FOUR, MAC_A)])));
+    bench.want(Some(known([binding(NODE_IP, MAC_A)])));
     bench.now = bench.now.after(500);
     assert!(bench.take().is_none());
     bench.server.transact(&batch);
     bench.exchange();
-    assert_eq!(bench.mac("rtoe-GR_blue", FOUR), Some(MAC_B));
+    assert_eq!(bench.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
     bench.run(1_000);
-    assert_eq!(bench.mac("rtoe-GR_blue", FOUR), Some(MAC_A));
+    assert_eq!(bench.mac("rtoe-GR_blue", NODE_IP), Some(MAC_A));
     assert_eq!(bench.server.transactions, 2);
 }
 
@@ -112,7 +114,7 @@ fn rows_that_are_right_already_are_not_written_at_a_start() {
 #[test]
 fn nothing_is_written_before_the_targets_and_all_rows_are_known() {
     let mut machine = StaticBindings::new(Settings::default());
-    machine.set_wanted(Some(&known([binding(FOUR, MAC_A)])), Millis(0));
+    machine.set_wanted(Some(&known([binding(NODE_IP, MAC_A)])), Millis(0));
     assert_eq!(machine.next_deadline(), None);
     assert!(machine.take_batch(Millis(60_000)).is_none());
     machine.synced(Millis(60_000));
@@ -149,24 +151,27 @@ fn a_huge_change_goes_out_in_chunks_one_after_the_other() {
 
 #[test]
 fn a_new_follower_gets_all_rows_and_the_others_are_left_alone() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A), binding(FIVE, MAC_B)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A), binding(OTHER_IP, MAC_B)]));
     bench.treat("rtoe-GR_red", Treatment::Follower);
     bench.run(1_000);
     assert_eq!((bench.server.transactions, bench.server.written), (1, 2));
-    assert_eq!(bench.mac("rtoe-GR_red", FIVE), Some(MAC_B));
+    assert_eq!(bench.mac("rtoe-GR_red", OTHER_IP), Some(MAC_B));
 }
 
 #[test]
-fn what_is_withdrawn_goes_at_once_and_what_is_retained_only_stays_right() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+fn withdraw_deletes_rows_at_once_and_retain_only_corrects_them() {
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     bench
         .server
         .put("rtoe-GR_blue", "169.254.0.4", Some(MAC_A), true);
     bench.set_mode(Mode::Retain);
-    bench.want(Some(known([binding(FOUR, MAC_B), binding(FIVE, MAC_B)])));
+    bench.want(Some(known([
+        binding(NODE_IP, MAC_B),
+        binding(OTHER_IP, MAC_B),
+    ])));
     bench.run(1_000);
-    assert_eq!(bench.mac("rtoe-GR_blue", FOUR), Some(MAC_B));
-    assert_eq!(bench.mac("rtoe-GR_blue", FIVE), None);
+    assert_eq!(bench.mac("rtoe-GR_blue", NODE_IP), Some(MAC_B));
+    assert_eq!(bench.mac("rtoe-GR_blue", OTHER_IP), None);
     bench.set_mode(Mode::Withdraw);
     bench.run(0);
     let left: Vec<_> = bench
@@ -179,5 +184,5 @@ fn what_is_withdrawn_goes_at_once_and_what_is_retained_only_stays_right() {
     assert_eq!(bench.machine.counters.writes.withdrawn, 2);
     bench.set_mode(Mode::Write);
     bench.run(1_000);
-    assert_eq!(bench.mac("rtoe-GR_green", FIVE), Some(MAC_B));
+    assert_eq!(bench.mac("rtoe-GR_green", OTHER_IP), Some(MAC_B));
 }

@@ -1,3 +1,5 @@
+//! Tests refused transactions, lost connections and changes by other clients.
+
 use super::{Bench, MAC_A, MAC_B, binding, known, target, uuid};
 use crate::{
     mirroring::{
@@ -8,62 +10,68 @@ use crate::{
     ovsdb::{Atom, Datum, Row},
 };
 
-const FOUR: &str = "172.18.0.4";
-const FIVE: &str = "172.18.0.5";
+const NODE_IP: &str = "172.18.0.4";
+const OTHER_IP: &str = "172.18.0.5";
 const BLUE: &str = "rtoe-GR_blue";
 const GREEN: &str = "rtoe-GR_green";
 
 #[test]
 fn a_row_that_was_there_unknown_holds_back_nothing_but_itself() {
-    for names_faults in [true, false] {
+    for reports_faulty_rows in [true, false] {
         let mut bench = Bench::settled(known([]));
-        bench.server.names_faults = names_faults;
-        let row = bench.server.put(BLUE, FOUR, Some(MAC_B), true);
-        let notified = bench.server.outbox.pop_back().unwrap();
-        bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
+        bench.server.reports_faulty_rows = reports_faulty_rows;
+        let row = bench.server.put(BLUE, NODE_IP, Some(MAC_B), true);
+        let notification = bench.server.outbox.pop_back().unwrap();
+        bench.want(Some(known([
+            binding(NODE_IP, MAC_A),
+            binding(OTHER_IP, MAC_A),
+        ])));
         bench.run(1_000);
-        assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_A));
-        assert_eq!(bench.mac(BLUE, FIVE), Some(MAC_A));
-        assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_B));
+        assert_eq!(bench.mac(GREEN, NODE_IP), Some(MAC_A));
+        assert_eq!(bench.mac(BLUE, OTHER_IP), Some(MAC_A));
+        assert_eq!(bench.mac(BLUE, NODE_IP), Some(MAC_B));
         assert_eq!(bench.machine.status(bench.now).held, 1);
         // The monitor reports it, and it is corrected like any other.
-        bench.server.outbox.push_back(notified);
+        bench.server.outbox.push_back(notification);
         bench.run(1_000);
         assert!(!bench.server.rows.contains_key(&row));
-        assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
+        assert_eq!(bench.mac(BLUE, NODE_IP), Some(MAC_A));
     }
 }
 
 #[test]
 fn a_row_that_is_refused_again_and_again_is_tried_less_and_less_often() {
     let mut bench = Bench::settled(known([]));
-    bench.server.put(BLUE, FOUR, Some(MAC_B), true);
+    bench.server.put(BLUE, NODE_IP, Some(MAC_B), true);
     bench.server.outbox.clear();
-    bench.want(Some(known([binding(FOUR, MAC_A)])));
+    bench.want(Some(known([binding(NODE_IP, MAC_A)])));
     bench.run(600_000);
     let refused = bench.machine.counters.errors.duplicate_index;
     assert!((8..=12).contains(&refused), "{refused}");
-    assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_A));
+    assert_eq!(bench.mac(GREEN, NODE_IP), Some(MAC_A));
 }
 
 #[test]
 fn a_port_that_went_meanwhile_is_left_out_until_it_is_reported_again() {
-    for names_faults in [true, false] {
+    for reports_faulty_rows in [true, false] {
         let mut bench = Bench::settled(known([]));
-        bench.server.names_faults = names_faults;
+        bench.server.reports_faulty_rows = reports_faulty_rows;
         bench.server.ports.remove(BLUE);
-        bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
+        bench.want(Some(known([
+            binding(NODE_IP, MAC_A),
+            binding(OTHER_IP, MAC_A),
+        ])));
         bench.run(1_500);
-        assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_A));
-        assert_eq!(bench.mac(GREEN, FIVE), Some(MAC_A));
-        assert_eq!(bench.mac(BLUE, FOUR), None);
+        assert_eq!(bench.mac(GREEN, NODE_IP), Some(MAC_A));
+        assert_eq!(bench.mac(GREEN, OTHER_IP), Some(MAC_A));
+        assert_eq!(bench.mac(BLUE, NODE_IP), None);
         assert_eq!(bench.machine.status(bench.now).barred_ports, 1);
         // The port was recreated: another row of the same name.
         let mut targets = bench.targets.clone();
         targets[0].port_row = Some(uuid(77));
         bench.retarget(targets);
         bench.run(1_000);
-        assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
+        assert_eq!(bench.mac(BLUE, NODE_IP), Some(MAC_A));
         assert_eq!(bench.machine.status(bench.now).barred_ports, 0);
     }
 }
@@ -72,7 +80,7 @@ fn a_port_that_went_meanwhile_is_left_out_until_it_is_reported_again() {
 fn a_server_that_is_not_available_is_retried_later_with_all_of_it() {
     let mut bench = Bench::settled(known([]));
     bench.server.refuse = Some(FailureKind::Unavailable);
-    bench.want(Some(known([binding(FOUR, MAC_A)])));
+    bench.want(Some(known([binding(NODE_IP, MAC_A)])));
     bench.run(1_999);
     assert_eq!((bench.server.transactions, bench.server.written), (1, 0));
     bench.run(1);
@@ -82,27 +90,30 @@ fn a_server_that_is_not_available_is_retried_later_with_all_of_it() {
 
 #[test]
 fn a_row_that_went_before_it_was_updated_is_inserted() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
-    bench.want(Some(known([binding(FOUR, MAC_B)])));
-    let row = bench.server.find(BLUE, FOUR).unwrap();
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
+    bench.want(Some(known([binding(NODE_IP, MAC_B)])));
+    let row = bench.server.find(BLUE, NODE_IP).unwrap();
     bench.server.rows.remove(&row);
     bench.run(3_000);
-    assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_B));
-    assert_eq!(bench.mac(GREEN, FOUR), Some(MAC_B));
+    assert_eq!(bench.mac(BLUE, NODE_IP), Some(MAC_B));
+    assert_eq!(bench.mac(GREEN, NODE_IP), Some(MAC_B));
     assert_eq!(bench.machine.counters.errors.rows_missed, 1);
 }
 
 #[test]
 fn an_outcome_that_overtakes_its_changes_causes_no_second_write() {
     let mut bench = Bench::settled(known([]));
-    bench.want(Some(known([binding(FOUR, MAC_A)])));
+    bench.want(Some(known([binding(NODE_IP, MAC_A)])));
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     bench.server.transact(&batch);
     let outcome = bench.server.outbox.pop_back().unwrap();
     bench.server.outbox.push_front(outcome);
     assert!(bench.read());
-    bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
+    bench.want(Some(known([
+        binding(NODE_IP, MAC_A),
+        binding(OTHER_IP, MAC_A),
+    ])));
     bench.now = bench.now.after(2_000);
     assert!(
         bench.take().is_none(),
@@ -114,9 +125,9 @@ fn an_outcome_that_overtakes_its_changes_causes_no_second_write() {
 
 #[test]
 fn our_own_change_that_is_seen_after_its_outcome_is_taken_for_nobody_elses() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     for mac in [MAC_B, MAC_A, MAC_B, MAC_A] {
-        bench.want(Some(known([binding(FOUR, mac)])));
+        bench.want(Some(known([binding(NODE_IP, mac)])));
         bench.now = bench.now.after(1_000);
         let batch = bench.take().unwrap();
         bench.server.transact(&batch);
@@ -124,19 +135,19 @@ fn our_own_change_that_is_seen_after_its_outcome_is_taken_for_nobody_elses() {
         bench.server.outbox.push_front(outcome);
         // The node flaps on before its rows are seen.
         let other = if mac == MAC_A { MAC_B } else { MAC_A };
-        bench.want(Some(known([binding(FOUR, other)])));
+        bench.want(Some(known([binding(NODE_IP, other)])));
         while bench.read() {}
         assert_eq!(bench.machine.counters.contested, 0);
         assert_eq!(bench.machine.status(bench.now).held, 0);
     }
     bench.run(1_000);
-    assert_eq!(bench.server.transactions, 5, "one a window");
+    assert_eq!(bench.server.transactions, 5, "one transaction per window");
 }
 
 #[test]
 fn changes_that_are_never_seen_are_waited_for_no_longer_than_a_while() {
     let mut bench = Bench::settled(known([]));
-    bench.want(Some(known([binding(FOUR, MAC_A)])));
+    bench.want(Some(known([binding(NODE_IP, MAC_A)])));
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     bench.server.transact(&batch);
@@ -148,14 +159,14 @@ fn changes_that_are_never_seen_are_waited_for_no_longer_than_a_while() {
     bench.run(10_019);
     assert_eq!(bench.server.transactions, 1);
     bench.run(1);
-    assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
+    assert_eq!(bench.mac(BLUE, NODE_IP), Some(MAC_A));
     assert_eq!(bench.machine.counters.errors.unseen, 2);
 }
 
 #[test]
 fn a_connection_that_is_lost_mid_write_leaves_only_what_is_missing_to_do() {
     let mut bench = Bench::settled(known([]));
-    bench.want(Some(known([binding(FOUR, MAC_A)])));
+    bench.want(Some(known([binding(NODE_IP, MAC_A)])));
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     bench.server.transact(&batch);
@@ -163,7 +174,10 @@ fn a_connection_that_is_lost_mid_write_leaves_only_what_is_missing_to_do() {
     bench.machine.disconnected();
     assert!(bench.take().is_none());
     assert_eq!(bench.machine.next_deadline(), None);
-    bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
+    bench.want(Some(known([
+        binding(NODE_IP, MAC_A),
+        binding(OTHER_IP, MAC_A),
+    ])));
     while bench.read() {}
     bench.machine.synced(bench.now);
     bench.run(1_000);
@@ -196,10 +210,10 @@ fn of_two_spellings_of_an_address_a_right_one_stays() {
 
 #[test]
 fn a_row_that_another_program_takes_over_stays_and_is_in_the_way_with_another_mac() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     let server = &mut bench.server;
-    server.put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
-    let wrong = server.put_as(Owner::Foreign, GREEN, FOUR, Some(MAC_B), true);
+    server.put_as(Owner::Foreign, BLUE, NODE_IP, Some(MAC_A), true);
+    let wrong = server.put_as(Owner::Foreign, GREEN, NODE_IP, Some(MAC_B), true);
     bench.run(2_000);
     let in_the_way = bench.machine.in_the_way().map(|foreign| foreign.row);
     assert_eq!(in_the_way.collect::<Vec<_>>(), [wrong]);
@@ -212,12 +226,12 @@ fn a_row_that_another_program_takes_over_stays_and_is_in_the_way_with_another_ma
 
 #[test]
 fn a_row_that_is_taken_over_while_its_deletion_is_under_way_stays_known() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     bench.set_mode(Mode::Withdraw);
     let batch = bench.take().unwrap();
     let row = bench
         .server
-        .put_as(Owner::Foreign, BLUE, FOUR, Some(MAC_A), true);
+        .put_as(Owner::Foreign, BLUE, NODE_IP, Some(MAC_A), true);
     bench.server.transact(&batch);
     bench.set_mode(Mode::Write);
     bench.run(60_000);
@@ -227,10 +241,10 @@ fn a_row_that_is_taken_over_while_its_deletion_is_under_way_stays_known() {
 
 #[test]
 fn a_row_of_an_earlier_release_is_replaced_in_one_transaction() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     bench
         .server
-        .put_as(Owner::Earlier, BLUE, FOUR, Some(MAC_A), true);
+        .put_as(Owner::Earlier, BLUE, NODE_IP, Some(MAC_A), true);
     bench.run(2_000);
     let rows = bench.server.rows.values();
     let ours = rows.filter(|(row, _)| row.owner == Owner::Ours);
@@ -253,9 +267,9 @@ fn a_row_whose_address_cannot_be_read_is_left_and_counted() {
 
 #[test]
 fn rows_that_another_client_keeps_changing_are_corrected_less_and_less_often() {
-    let mut bench = Bench::settled(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::settled(known([binding(NODE_IP, MAC_A)]));
     for _ in 0..300 {
-        bench.server.put(BLUE, FOUR, Some(MAC_B), true);
+        bench.server.put(BLUE, NODE_IP, Some(MAC_B), true);
         bench.run(1_000);
     }
     assert!(
@@ -264,7 +278,7 @@ fn rows_that_another_client_keeps_changing_are_corrected_less_and_less_often() {
         bench.server.transactions
     );
     bench.run(300_000);
-    assert_eq!(bench.mac(BLUE, FOUR), Some(MAC_A));
+    assert_eq!(bench.mac(BLUE, NODE_IP), Some(MAC_A));
 }
 
 #[test]
@@ -295,7 +309,10 @@ fn a_row_is_read_whatever_the_case_of_its_mac() {
 #[test]
 fn a_change_that_another_row_of_the_batch_makes_impossible_names_its_row() {
     let mut bench = Bench::settled(known([]));
-    bench.want(Some(known([binding(FOUR, MAC_A), binding(FIVE, MAC_A)])));
+    bench.want(Some(known([
+        binding(NODE_IP, MAC_A),
+        binding(OTHER_IP, MAC_A),
+    ])));
     bench.now = bench.now.after(1_000);
     let batch = bench.take().unwrap();
     let details = "Transaction causes multiple rows in \"Static_MAC_Binding\" table to have \
@@ -304,16 +321,16 @@ fn a_change_that_another_row_of_the_batch_makes_impossible_names_its_row() {
     let operation = &batch.operations[position];
     assert_eq!(
         (&*operation.port, operation.ip.to_string()),
-        (GREEN, FIVE.to_owned())
+        (GREEN, OTHER_IP.to_owned())
     );
     assert_eq!(operation.write, RowWrite::Insert { mac: MAC_A });
 }
 
 #[test]
 fn an_address_is_written_once_every_follower_on_its_bridge_has_a_row() {
-    let mut bench = Bench::with_two_followers(known([binding(FOUR, MAC_A)]));
+    let mut bench = Bench::with_two_followers(known([binding(NODE_IP, MAC_A)]));
     let written = |bench: &Bench| bench.machine.written("breth0").len();
-    bench.server.put(BLUE, FOUR, Some(MAC_A), true);
+    bench.server.put(BLUE, NODE_IP, Some(MAC_A), true);
     while bench.read() {}
     assert_eq!(written(&bench), 0);
     bench.run(10_000);

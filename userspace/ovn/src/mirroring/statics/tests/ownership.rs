@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// The ports, by what is said of them in the table.
+/// The ports, each with its label in the tables below.
 const PORTS: [(&str, &str, Addresses); 9] = [
     ("follower", "rtoe-GR_blue_node-1", ON_DEFAULT),
     ("source of default", "rtoe-GR_node-1", ON_DEFAULT),
@@ -157,11 +157,12 @@ fn inventory() -> Inventory {
     inventory
 }
 
-/// Every row with a wrong MAC, then what has become of it.
+/// Starts with a wrong MAC in every row, and returns a table of what happened to each.
 fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     let masquerade = Masquerade::new(["100.64.0.0/17".parse().unwrap()]);
-    let rows = rows();
-    let (rows, topology) = (rows.rows(), rows.topology());
+    let node = rows();
+    let rows = node.rows();
+    let topology = node.topology();
     let remembered = BTreeSet::from(["rtoe-GR_former_node-1".into()]);
     let own = OwnNode {
         name: None,
@@ -173,6 +174,7 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
         ..Settings::default()
     });
     bench.set_mode(mode);
+
     let without_row = |column: usize| column == 1;
     for (_, port, addresses) in PORTS {
         for (column, address) in addresses.iter().enumerate() {
@@ -193,7 +195,8 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     bench.run(60_000);
     assert!(bench.machine.is_idle());
     assert_eq!(bench.due(), []);
-    let become_of = |port: &str, address: &str, column: usize| match bench.mac(port, address) {
+
+    let action_for = |port: &str, address: &str, column: usize| match bench.mac(port, address) {
         None if without_row(column) => "-",
         None => "delete",
         Some(MAC_A) if without_row(column) => "insert",
@@ -202,16 +205,17 @@ fn outcome(owner: Owner, mode: Mode, inventory: Option<&Inventory>) -> String {
     };
     let mut table = String::new();
     for (name, port, addresses) in PORTS {
-        let cells = addresses.iter().enumerate();
-        let cells: Vec<&str> = cells
-            .map(|(column, case)| become_of(port, case, column))
+        let cells: Vec<&str> = addresses
+            .iter()
+            .enumerate()
+            .map(|(column, case)| action_for(port, case, column))
             .collect();
         table += &format!("{name}: {}\n", cells.join(" "));
     }
     table
 }
 
-fn words(table: &str) -> String {
+fn normalise(table: &str) -> String {
     let lines = table.trim().lines().skip(1);
     let lines = lines.map(|line| {
         let mut cells = line.trim().split('|');
@@ -227,11 +231,14 @@ fn a_row_of_ours_follows_its_node_and_its_port() {
     let inventory = inventory();
     for owner in [Owner::Ours, Owner::Earlier] {
         let outcome = |mode, inventory| outcome(owner, mode, inventory);
-        assert_eq!(outcome(Mode::Write, Some(&inventory)), words(GATE_ON));
-        assert_eq!(outcome(Mode::Write, None), words(NODES_UNKNOWN));
-        assert_eq!(outcome(Mode::Retain, Some(&inventory)), words(RETAINED));
-        assert_eq!(outcome(Mode::Withdraw, Some(&inventory)), words(WITHDRAWN));
-        assert_eq!(outcome(Mode::Withdraw, None), words(WITHDRAWN));
+        assert_eq!(outcome(Mode::Write, Some(&inventory)), normalise(GATE_ON));
+        assert_eq!(outcome(Mode::Write, None), normalise(NODES_UNKNOWN));
+        assert_eq!(outcome(Mode::Retain, Some(&inventory)), normalise(RETAINED));
+        assert_eq!(
+            outcome(Mode::Withdraw, Some(&inventory)),
+            normalise(WITHDRAWN)
+        );
+        assert_eq!(outcome(Mode::Withdraw, None), normalise(WITHDRAWN));
     }
 }
 

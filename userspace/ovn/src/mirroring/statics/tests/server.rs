@@ -1,4 +1,4 @@
-//! A northbound server as far as static bindings go: unique by port and text, all or nothing.
+//! A northbound server for static bindings, with their unique index and atomic transactions.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,15 +24,15 @@ pub(in crate::mirroring::statics) enum Notification {
 
 #[derive(Debug)]
 pub(in crate::mirroring::statics) struct Server {
-    /// With the text of the address.
+    /// The rows, each with the text of its `ip` column.
     pub(in crate::mirroring::statics) rows: BTreeMap<Uuid, (StaticRow, String)>,
     /// The router ports that exist.
     pub(in crate::mirroring::statics) ports: BTreeMap<Arc<str>, Uuid>,
     pub(in crate::mirroring::statics) outbox: VecDeque<Notification>,
     /// How the next transaction is refused.
     pub(in crate::mirroring::statics) refuse: Option<FailureKind>,
-    /// Whether it says which row or guard is at fault.
-    pub(in crate::mirroring::statics) names_faults: bool,
+    /// Whether errors report which row or guard is at fault.
+    pub(in crate::mirroring::statics) reports_faulty_rows: bool,
     pub(in crate::mirroring::statics) transactions: usize,
     pub(in crate::mirroring::statics) written: usize,
     next: u128,
@@ -45,7 +45,7 @@ impl Default for Server {
             ports: BTreeMap::new(),
             outbox: VecDeque::new(),
             refuse: None,
-            names_faults: true,
+            reports_faulty_rows: true,
             transactions: 0,
             written: 0,
             next: 1 << 80,
@@ -60,7 +60,7 @@ impl Server {
             .map(|(uuid, _)| *uuid)
     }
 
-    /// An agent writes a row. One that no agent would write is another program's.
+    /// Writes a row. It counts as another program's if the agent would never write these values.
     pub(in crate::mirroring::statics) fn put(
         &mut self,
         port: &str,
@@ -103,11 +103,11 @@ impl Server {
     }
 
     pub(in crate::mirroring::statics) fn delete(&mut self, uuid: Uuid) -> bool {
-        let there = self.rows.remove(&uuid).is_some();
-        if there {
+        let found = self.rows.remove(&uuid).is_some();
+        if found {
             self.outbox.push_back(Notification::Gone(uuid));
         }
-        there
+        found
     }
 
     pub(in crate::mirroring::statics) fn transact(&mut self, batch: &Batch) {
@@ -135,7 +135,7 @@ impl Server {
             .iter()
             .position(|guard| self.ports.get(&guard.port) != Some(&guard.port_row));
         let named = |position: usize| {
-            if self.names_faults {
+            if self.reports_faulty_rows {
                 vec![position]
             } else {
                 Vec::new()
@@ -148,19 +148,19 @@ impl Server {
             let mut writes = batch.operations.iter().map(|operation| operation.write);
             self.is_ours(uuid) && writes.any(|write| write == RowWrite::Delete { uuid })
         };
-        let double = batch.operations.iter().position(|operation| {
+        let duplicate = batch.operations.iter().position(|operation| {
             let inserts = matches!(operation.write, RowWrite::Insert { .. });
-            let there = self.find(&operation.port, &operation.ip.to_string());
-            inserts && there.is_some_and(|uuid| !is_deleted(uuid))
+            let found = self.find(&operation.port, &operation.ip.to_string());
+            inserts && found.is_some_and(|uuid| !is_deleted(uuid))
         });
-        double.and_then(|position| failure(FailureKind::DuplicateIndex, named(position)))
+        duplicate.and_then(|position| failure(FailureKind::DuplicateIndex, named(position)))
     }
 
     fn apply(&mut self, batch: &Batch) -> Vec<usize> {
         let mut missed = Vec::new();
         for (position, operation) in batch.operations.iter().enumerate() {
             let port = &operation.port;
-            let there = match operation.write {
+            let found = match operation.write {
                 RowWrite::Insert { mac } => {
                     let guarded = batch.guards.iter().any(|guard| guard.port == *port);
                     assert!(guarded, "{operation:?} has no guard");
@@ -171,7 +171,7 @@ impl Server {
                 // A deletion names the MAC as we spell it.
                 RowWrite::Delete { uuid } => self.is_ours(uuid) && self.delete(uuid),
             };
-            if there {
+            if found {
                 self.written += usize::from(!operation.write.makes_room(operation.reason));
             } else {
                 missed.push(position);

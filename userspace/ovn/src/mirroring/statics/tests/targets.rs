@@ -1,3 +1,5 @@
+//! Tests which treatment each router port gets.
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -10,7 +12,7 @@ use crate::{
 };
 
 /// The targets of these rows, without the prefix `rtoe-GR_`, in words.
-fn treated(rows: &Rows, remembered: &[&str]) -> Vec<String> {
+fn treatments(rows: &Rows, remembered: &[&str]) -> Vec<String> {
     let remembered: BTreeSet<Arc<str>> = remembered.iter().map(|name| (*name).into()).collect();
     let topology = build(rows, &Incumbents::new());
     let targets = targets(&local_routers(rows), rows, &topology, &remembered).into_iter();
@@ -28,7 +30,7 @@ fn treated(rows: &Rows, remembered: &[&str]) -> Vec<String> {
         .collect()
 }
 
-fn two() -> [Network; 2] {
+fn two_networks() -> [Network; 2] {
     [Network::default_network(), Network::user_defined("blue", 3)]
 }
 
@@ -36,7 +38,7 @@ fn two() -> [Network; 2] {
 fn followers_get_rows_and_the_default_networks_router_none() {
     let node = Node::with_two_followers(|_| {}, []);
     assert_eq!(
-        treated(&node.rows(), &[]),
+        treatments(&node.rows(), &[]),
         [
             "blue_node-1 breth0 Follower",
             "green_node-1 breth0 Follower",
@@ -56,7 +58,7 @@ fn the_source_of_an_uplink_keeps_what_it_inherited() {
         node.network(&network);
     }
     assert_eq!(
-        treated(&node.rows(), &[]),
+        treatments(&node.rows(), &[]),
         [
             "amber_node-1 brup UplinkSource",
             "navy_node-1 brup Follower"
@@ -66,7 +68,7 @@ fn the_source_of_an_uplink_keeps_what_it_inherited() {
 
 #[test]
 fn a_router_without_its_part_of_the_switch_is_held() {
-    let [default, blue] = two();
+    let [default, blue] = two_networks();
     // No number yet, as while ovs-vswitchd restarts.
     let unnumbered = Node::new(&[
         default.clone(),
@@ -76,10 +78,10 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         },
     ]);
     assert_eq!(
-        treated(&unnumbered.rows(), &[])[0],
+        treatments(&unnumbered.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
-    // The whole group is without.
+    // No router of the group has a port number.
     let restarting = Node::new(&[
         Network {
             ofport: -1,
@@ -91,7 +93,7 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         },
     ]);
     assert_eq!(
-        treated(&restarting.rows(), &[]),
+        treatments(&restarting.rows(), &[]),
         ["blue_node-1 breth0 Held", "node-1 breth0 DefaultSource"]
     );
     // No mapping.
@@ -102,24 +104,27 @@ fn a_router_without_its_part_of_the_switch_is_held() {
             ..blue.clone()
         },
     ]);
-    assert_eq!(treated(&unmapped.rows(), &[])[0], "blue_node-1 - Held");
+    assert_eq!(treatments(&unmapped.rows(), &[])[0], "blue_node-1 - Held");
     // No patch port.
     let mut unpatched = Node::new(std::slice::from_ref(&default));
     let localnet = unpatched.localnet("breth0_blue_node-1", "physnet", 0);
     unpatched.external_side(&blue, "ext_blue_node-1", &[localnet]);
     assert_eq!(
-        treated(&unpatched.rows(), &[])[0],
+        treatments(&unpatched.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
     // No uplink.
-    let mut without = Node::default();
-    without.map("physnet", "breth0");
-    without.bridge("breth0", "eth0", &[("bridge-uplink", "eth9")]);
-    for network in two() {
-        without.network(&network);
+    let mut no_uplink = Node::default();
+    no_uplink.map("physnet", "breth0");
+    no_uplink.bridge("breth0", "eth0", &[("bridge-uplink", "eth9")]);
+    for network in two_networks() {
+        no_uplink.network(&network);
     }
-    assert_eq!(treated(&without.rows(), &[])[0], "blue_node-1 breth0 Held");
-    // The default router's part is missing: its followers cannot help that.
+    assert_eq!(
+        treatments(&no_uplink.rows(), &[])[0],
+        "blue_node-1 breth0 Held"
+    );
+    // The default router's port has no number, which is not the followers' fault.
     let defaultless = Node::new(&[
         Network {
             ofport: -1,
@@ -128,21 +133,21 @@ fn a_router_without_its_part_of_the_switch_is_held() {
         blue,
     ]);
     assert_eq!(
-        treated(&defaultless.rows(), &[])[0],
+        treatments(&defaultless.rows(), &[])[0],
         "blue_node-1 breth0 Held"
     );
 }
 
 #[test]
 fn a_router_without_a_datapath_is_held() {
-    let mut rows = Node::new(&two()).rows();
+    let mut rows = Node::new(&two_networks()).rows();
     rows.port_bindings.clear();
-    assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Held");
+    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Held");
 }
 
 #[test]
 fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
-    let mut rows = Node::new(&two()).rows();
+    let mut rows = Node::new(&two_networks()).rows();
     let router_of = |rows: &Rows, name: &str| {
         let mut routers = rows.routers.iter();
         *routers.find(|(_, row)| &*row.name == name).unwrap().0
@@ -163,25 +168,25 @@ fn a_router_that_was_made_again_has_no_datapath_until_northd_has_seen_that() {
         follower.datapath.is_some()
     };
     rows.datapath_bindings.insert(datapath, made_for(blue));
-    assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Follower");
+    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
     assert!(has_datapath(&rows));
     // Another router has the name now, and the southbound port is still the former one's.
     let row = rows.routers.remove(&blue).unwrap();
-    let again = crate::fixtures::uuid(0xb1e);
-    rows.routers.insert(again, row);
-    assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Recreated");
+    let recreated = crate::fixtures::uuid(0xb1e);
+    rows.routers.insert(recreated, row);
+    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Recreated");
     assert!(!has_datapath(&rows));
-    rows.datapath_bindings.insert(datapath, made_for(again));
-    assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Follower");
-    // Of a datapath that does not say whose it is nothing is known.
+    rows.datapath_bindings.insert(datapath, made_for(recreated));
+    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
+    // A datapath that names no router is no sign of a recreated router.
     rows.datapath_bindings
         .insert(datapath, DatapathBinding { router: None });
-    assert_eq!(treated(&rows, &[])[0], "blue_node-1 breth0 Follower");
+    assert_eq!(treatments(&rows, &[])[0], "blue_node-1 breth0 Follower");
 }
 
 #[test]
 fn a_router_that_the_northbound_database_takes_out_is_leaving() {
-    let [default, blue] = two();
+    let [default, blue] = two_networks();
     let other_vlan = Node::new(&[
         default.clone(),
         Network {
@@ -190,7 +195,7 @@ fn a_router_that_the_northbound_database_takes_out_is_leaving() {
         },
     ]);
     assert_eq!(
-        treated(&other_vlan.rows(), &[])[0],
+        treatments(&other_vlan.rows(), &[])[0],
         "blue_node-1 breth0 Leaving"
     );
     let secondary = Network {
@@ -199,25 +204,25 @@ fn a_router_that_the_northbound_database_takes_out_is_leaving() {
     };
     let secondary = Node::new(&[default.clone(), secondary]);
     assert_eq!(
-        treated(&secondary.rows(), &[])[0],
+        treatments(&secondary.rows(), &[])[0],
         "blue_node-1 breth0 Leaving"
     );
     let mut no_localnet = Node::new(std::slice::from_ref(&default));
     no_localnet.external_side(&blue, "ext_blue_node-1", &[]);
     assert_eq!(
-        treated(&no_localnet.rows(), &[])[0],
+        treatments(&no_localnet.rows(), &[])[0],
         "blue_node-1 - Leaving"
     );
     let mut no_switch = Node::new(&[default, blue]).rows();
     no_switch
         .switches
         .retain(|_, switch| &*switch.name != "ext_blue_node-1");
-    assert_eq!(treated(&no_switch, &[])[0], "blue_node-1 - Leaving");
+    assert_eq!(treatments(&no_switch, &[])[0], "blue_node-1 - Leaving");
 }
 
 #[test]
 fn routers_of_other_chassis_are_no_targets_and_what_was_written_to_one_once_is_gone() {
-    let [default, blue] = two();
+    let [default, blue] = two_networks();
     let node = Node::new(&[
         default,
         Network {
@@ -225,9 +230,12 @@ fn routers_of_other_chassis_are_no_targets_and_what_was_written_to_one_once_is_g
             ..blue
         },
     ]);
-    assert_eq!(treated(&node.rows(), &[]), ["node-1 breth0 DefaultSource"]);
     assert_eq!(
-        treated(
+        treatments(&node.rows(), &[]),
+        ["node-1 breth0 DefaultSource"]
+    );
+    assert_eq!(
+        treatments(
             &node.rows(),
             &[
                 "rtoe-GR_blue_node-1",
@@ -248,11 +256,11 @@ fn a_port_is_not_taken_for_gone_because_a_row_cannot_be_read_or_the_chassis_is_n
     let mut unreadable = Node::new(&[]).rows();
     let bad = rows::row(Table::LogicalRouter, &[("name", rows::number(7))]);
     unreadable.apply(Table::LogicalRouter, rows::uuid(9), Some(&bad));
-    assert_eq!(treated(&unreadable, &["rtoe-GR_red"]), ["red - Held"]);
-    let mut nameless = Node::new(&two()).rows();
+    assert_eq!(treatments(&unreadable, &["rtoe-GR_red"]), ["red - Held"]);
+    let mut nameless = Node::new(&two_networks()).rows();
     nameless.open_vswitch.clear();
     assert_eq!(
-        treated(&nameless, &["rtoe-GR_blue_node-1", "rtoe-GR_red"]),
+        treatments(&nameless, &["rtoe-GR_blue_node-1", "rtoe-GR_red"]),
         ["blue_node-1 - Held", "red - Gone"]
     );
 }

@@ -1,4 +1,4 @@
-//! Static bindings, their driver and an obedient server, in virtual time.
+//! Static bindings, their driver and a simulated server, in virtual time.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -20,7 +20,7 @@ pub(in crate::mirroring::statics) fn uuid(number: u128) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number))
 }
 
-/// The row of a router port: another one for each name.
+/// Derives the UUID of a router port's row from its name.
 pub(in crate::mirroring::statics) fn port_row(port: &str) -> Uuid {
     let mix = |sum: u128, byte: u8| (sum * 257 + u128::from(byte)) % (1 << 90);
     uuid((1 << 100) + port.bytes().fold(0, mix))
@@ -39,7 +39,7 @@ pub(in crate::mirroring::statics) fn binding(ip: &str, mac: Mac) -> (IpAddr, Wan
     (ip.parse().unwrap(), Wanted::Binding(mac))
 }
 
-/// What is wanted on `breth0`.
+/// Builds the wanted bindings of `breth0`.
 pub(in crate::mirroring::statics) fn known(
     bindings: impl IntoIterator<Item = (IpAddr, Wanted)>,
 ) -> WantedBindings {
@@ -88,7 +88,7 @@ impl Bench {
         bench
     }
 
-    /// The same, with all its rows written.
+    /// Creates a bench with two followers whose rows are all written.
     pub(in crate::mirroring::statics) fn settled(wanted: WantedBindings) -> Self {
         let mut bench = Self::with_two_followers(wanted);
         bench.run(10_000);
@@ -98,7 +98,7 @@ impl Bench {
         bench
     }
 
-    /// The ports are what the server has, but for those that are gone.
+    /// Sets the targets, and creates or deletes their ports on the server.
     pub(in crate::mirroring::statics) fn retarget(&mut self, targets: Vec<Target>) {
         for target in &targets {
             match target.port_row {
@@ -110,7 +110,7 @@ impl Bench {
         self.targets = targets;
     }
 
-    /// One of the ports is treated otherwise.
+    /// Sets the treatment of one port.
     pub(in crate::mirroring::statics) fn treat(&mut self, port: &str, treatment: Treatment) {
         let mut targets = self.targets.clone();
         targets.retain(|target| &*target.port != port);
@@ -130,10 +130,10 @@ impl Bench {
 
     /// The driver reads one message.
     pub(in crate::mirroring::statics) fn read(&mut self) -> bool {
-        let Some(notified) = self.server.outbox.pop_front() else {
+        let Some(notification) = self.server.outbox.pop_front() else {
             return false;
         };
-        match notified {
+        match notification {
             Notification::Row(row) => self.machine.upsert(&row, self.now),
             Notification::Gone(uuid) => self.machine.remove(uuid, self.now),
             Notification::Outcome(id, Ok(missed)) => self.machine.committed(id, &missed, self.now),
@@ -146,7 +146,7 @@ impl Bench {
         self.machine.take_batch(self.now)
     }
 
-    /// Reads and sends until neither is left.
+    /// Reads notifications and sends transactions until none is left.
     pub(in crate::mirroring::statics) fn exchange(&mut self) {
         loop {
             while self.read() {}
@@ -157,7 +157,7 @@ impl Bench {
         }
     }
 
-    /// So much time passes, with a driver that keeps its deadlines.
+    /// Advances the time by `ms`, and runs the driver at each deadline.
     pub(in crate::mirroring::statics) fn run(&mut self, ms: u64) {
         let end = self.now.after(ms);
         self.exchange();
@@ -169,7 +169,7 @@ impl Bench {
         self.now = end;
     }
 
-    /// What a computation from scratch would write.
+    /// Returns the rows that a computation from scratch would write.
     pub(in crate::mirroring::statics) fn due(&self) -> Vec<RowOperation> {
         recompute(
             self.server.rows.values().map(|(row, _)| row),

@@ -162,13 +162,15 @@ fn an_uplink_that_is_taken_for_a_representor_is_named() {
         dpu.representors.learn(&"pf0hpf".into(), Ok(Some(vf)));
         let topology = topology(node, &dpu);
         assert_eq!(topology.groups, []);
-        let bridge = topology.skipped.into_iter();
-        let mut bridge = bridge.filter(|skipped| &*skipped.object == "breth0");
+        let mut bridge = topology
+            .skipped
+            .into_iter()
+            .filter(|skipped| &*skipped.object == "breth0");
         let reason = bridge.next().unwrap().reason;
         assert!(matches!(reason, SkipReason::NoUplink(_)), "{reason:?}");
         reason.to_string()
     };
-    let with = |uplink: &str, ids: &[(&str, &str)]| {
+    let node_with_uplink = |uplink: &str, ids: &[(&str, &str)]| {
         let mut node = Node::default();
         node.bridge("breth0", uplink, ids);
         node.map("physnet", "breth0");
@@ -177,11 +179,11 @@ fn an_uplink_that_is_taken_for_a_representor_is_named() {
         node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
         node
     };
-    let only = reason(&with("ens3", &[]), "ens3");
+    let only = reason(&node_with_uplink("ens3", &[]), "ens3");
     let expected = "it has no uplink beside ens3, pf0hpf, which lead to the host: ";
     assert!(only.starts_with(expected), "{only}");
     for (uplink, ids) in [("ens3", &[("bridge-uplink", "ens3")][..]), ("eth0", &[])] {
-        let reason = reason(&with(uplink, ids), uplink);
+        let reason = reason(&node_with_uplink(uplink, ids), uplink);
         assert!(
             reason.starts_with(&format!("{uplink} is its uplink (by")),
             "{reason}"
@@ -196,7 +198,7 @@ fn a_node_that_is_no_dpu_does_not_look_for_representors() {
     let group = expected.groups.first_mut().unwrap();
     assert_eq!(group.host, HostEndpoint::Local);
     node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
-    // For such a node there are hosts behind it as behind any other port.
+    // Without a DPU, the representor is an ordinary port.
     group.other_ports = vec!["pf0hpf".into()];
     assert_eq!(node.topology(), expected);
 }

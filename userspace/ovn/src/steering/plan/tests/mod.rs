@@ -49,19 +49,19 @@ fn an_applied_plan_leaves_no_difference() {
 fn a_bridge_that_gets_another_address_is_steered_by_that_of_its_routers() {
     let node = Node::with_two_followers(|_| {}, []);
     let mut rows = node.rows();
-    let of_rows = |rows: &crate::model::rows::Rows| {
+    let build_group = |rows: &crate::model::rows::Rows| {
         let topology =
             crate::model::topology::build(rows, &crate::model::topology::Incumbents::new());
         topology.group("breth0").unwrap().clone()
     };
-    let before = of_rows(&rows);
+    let before = build_group(&rows);
     assert_eq!(before.mac_trouble(), None);
     let mut interfaces = rows.interfaces.values_mut();
     let own = interfaces
         .find(|interface| &*interface.name == "breth0")
         .unwrap();
     own.mac_in_use = "02:42:ac:12:00:77".parse().ok();
-    let after = of_rows(&rows);
+    let after = build_group(&rows);
     assert_eq!(after.policy(), before.policy());
     for install in [Install::Overlay, Install::Complete] {
         assert_eq!(plan(&after, on(), install), plan(&before, on(), install));
@@ -74,12 +74,12 @@ fn a_bridge_that_gets_another_address_is_steered_by_that_of_its_routers() {
 #[test]
 fn with_the_gate_off_our_flows_go_and_those_of_others_stay() {
     let on = plan(&group(|_| {}, &[]), on(), Install::Overlay);
-    let mut there = installed(&on.flows);
+    let mut on_bridge = installed(&on.flows);
     let foreign =
         "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=NORMAL";
-    there.extend(crate::openflow::parse_dump(foreign).unwrap());
+    on_bridge.extend(crate::openflow::parse_dump(foreign).unwrap());
     let off = plan(&group(|_| {}, &[]), Gates::default(), Install::Overlay);
-    let changes = diff(&off.flows, &there);
+    let changes = diff(&off.flows, &on_bridge);
     assert_eq!(changes.delete.len(), 23);
     assert!(changes.delete.iter().all(|flow| flow.cookie == COOKIE));
     assert_eq!(changes.add, []);
@@ -147,7 +147,7 @@ fn a_set_of_flows_is_parsed_from_its_exact_name() {
     assert!(Install::from_str("Overlay", false).is_err());
 }
 
-/// One line a flow, as `ovs-ofctl dump-flows` prints them.
+/// Parses flows, one per line, as `ovs-ofctl dump-flows` prints them.
 fn dump(lines: &[&str]) -> Vec<InstalledFlow> {
     crate::openflow::parse_dump(&lines.join("\n")).unwrap()
 }
@@ -175,14 +175,14 @@ fn a_bridge_with_flows_of_ovn_kubernetes_has_a_manager() {
 #[test]
 fn another_program_with_the_gate_is_known_by_flows_in_the_place_of_ours() {
     let wanted = plan(&group(|_| {}, &[]), on(), Install::Overlay);
-    let mut there = installed(&wanted.flows);
+    let mut on_bridge = installed(&wanted.flows);
     let fan_out =
         "cookie=0xdeff105, priority=10, dl_dst=02:42:ac:12:00:03, actions=output:2,NORMAL";
-    there.extend(dump(&[fan_out, "priority=0, actions=NORMAL"]));
-    assert_eq!(foreign_gate(&wanted, &there), Vec::<String>::new());
-    there[2].flow.cookie = Cookie(0xdef_f105);
+    on_bridge.extend(dump(&[fan_out, "priority=0, actions=NORMAL"]));
+    assert_eq!(foreign_gate(&wanted, &on_bridge), Vec::<String>::new());
+    on_bridge[2].flow.cookie = Cookie(0xdef_f105);
     assert_eq!(
-        foreign_gate(&wanted, &there),
+        foreign_gate(&wanted, &on_bridge),
         [
             "cookie=0xdeff105, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
           icmpv6_type=136, actions=controller(max_len=1522,id=28276,meter_id=28275),resubmit(,52),output:2,NORMAL"

@@ -1,4 +1,4 @@
-//! What holds for every group.
+//! Properties of the plan that hold for every group.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use crate::{
     openflow::{Action, FlowKey, Lease, Port},
 };
 
-/// The most that a generated group has.
+/// The maximum numbers of followers and secondary ports in a generated group.
 const FOLLOWERS: usize = 6;
 const SECONDARY: usize = 3;
 
@@ -38,13 +38,17 @@ fn router(network: Option<&str>, ofport: OfPort) -> GatewayRouter {
     }
 }
 
-/// Real port numbers, each for one port, low and high ones among them.
+/// Generates distinct valid port numbers, both low and high.
 fn ofports() -> impl Strategy<Value = Vec<OfPort>> {
     let number = prop_oneof![1..=20i64, 1..=i64::from(OfPort::MAX)];
     btree_set(number, 3 + FOLLOWERS + SECONDARY)
         .prop_map(|numbers| {
-            let ports = numbers.into_iter().map(Some).map(OfPort::from_column);
-            ports.map(Option::unwrap).collect::<Vec<_>>()
+            numbers
+                .into_iter()
+                .map(Some)
+                .map(OfPort::from_column)
+                .map(Option::unwrap)
+                .collect::<Vec<_>>()
         })
         .prop_shuffle()
 }
@@ -69,7 +73,7 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
             )| {
                 let mut ofports = ofports.into_iter();
                 let mut next = || ofports.next().unwrap();
-                let network = (!is_default).then_some("udn");
+                let network = if is_default { None } else { Some("udn") };
                 BridgeGroup {
                     bridge: "breth0".into(),
                     bridge_mac: Mac(mac),
@@ -109,7 +113,7 @@ fn any_set() -> impl Strategy<Value = (Gates, Install)> {
     )
 }
 
-/// The group with everything that is a list in another order.
+/// Generates a group, and a copy with shuffled ports and addresses.
 fn permuted() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> {
     any_group().prop_flat_map(|group| {
         let lists = (
@@ -203,7 +207,7 @@ proptest! {
     }
 
     #[test]
-    fn no_flow_stands_in_the_place_of_another_and_all_read_back(
+    fn flows_have_distinct_keys_and_are_parsed_back(
         group in any_group(),
         (gates, install) in any_set(),
     ) {

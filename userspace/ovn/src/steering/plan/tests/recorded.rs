@@ -32,14 +32,9 @@ fn an_overlay_fits_ovnkube_beside_egress_ips_in_local_mode_and_on_a_vlan() {
         let group = &node.topology().groups[0];
         let plan = plan(group, on(), Install::Overlay);
         let observed = node.observed(&plan);
-        assert!(crate::steering::plan::manager_flows(&observed.flows).is_some());
-        assert_eq!(
-            crate::steering::plan::foreign_gate(&plan, &observed.flows),
-            [""; 0]
-        );
-        assert!(!crate::steering::plan::is_steered_by_others(
-            &observed.flows
-        ));
+        assert!(manager_flows(&observed.flows).is_some());
+        assert_eq!(foreign_gate(&plan, &observed.flows), [""; 0]);
+        assert!(!is_steered_by_others(&observed.flows));
         let no_flood = observed.ports.iter().filter(|port| port.no_flood);
         assert_eq!(plan.no_flood, no_flood.map(|port| port.ofport).collect());
         assert_eq!(plan.static_fdb.unwrap().vlan, vlan);
@@ -62,7 +57,7 @@ fn an_upgrade_replaces_the_flows_from_outside_in_place_and_deletes_those_of_each
         let mut installed = node.observed(&plan).flows;
         let released = crate::openflow::parse_dump(released).unwrap();
         installed.extend(released);
-        let changes = crate::steering::plan::diff(&plan.flows, &installed);
+        let changes = diff(&plan.flows, &installed);
         assert_eq!(changes.foreign, []);
         assert_eq!(changes.delete.len(), 2 * group.followers.len());
         assert!(changes.delete.iter().all(|flow| flow.priority == 14));

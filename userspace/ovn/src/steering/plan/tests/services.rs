@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use super::*;
 use crate::{fixtures::Recorded, openflow::parse_dump};
 
-/// Of a service of the default network (port 2), beside two followers and a localnet port.
+/// The ARP bypass for a service of the default network (port 2), with two followers and a localnet port.
 const BYPASS: &str = "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5, \
                       actions=output:3,output:4,output:7,LOCAL";
 

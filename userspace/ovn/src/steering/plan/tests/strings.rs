@@ -133,8 +133,9 @@ fn the_flows_with_the_gate_on_are_those_of_the_okep_and_the_resolvers() {
         6 * ingress.len() + 2 * patches().count() + 1
     );
     // The snapshots have the text of these.
-    let resolvers = request_flows::request_flows(&group).into_iter();
-    let resolvers = resolvers.chain(steering_flows::from_inside(&group));
+    let resolvers = request_flows::request_flows(&group)
+        .into_iter()
+        .chain(steering_flows::from_inside(&group));
     designed.extend(resolvers.map(|flow| flow.to_string()));
     assert_eq!(lines(&plan(&group, on(), Install::Complete)), designed);
     let overlay = lines(&plan(&group, on(), Install::Overlay));

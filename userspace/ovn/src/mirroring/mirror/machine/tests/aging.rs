@@ -41,7 +41,7 @@ fn a_refresh_of_the_source_fills_the_followers_that_lack_the_row() {
     let mut bench = Bench::synced(members("src", &["a", "b"]));
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.settle();
-    // The first time it is put back, the second time only a sign of life brings it back soon.
+    // The row is reinserted after its first deletion. After the second, that takes a refresh of the source's row.
     for expected in [Reason::PutBack, Reason::Fill] {
         bench.pass(1_000);
         bench.delete("b", "192.0.2.1");
@@ -61,7 +61,11 @@ fn a_vanished_follower_row_is_put_back_once_per_cooldown() {
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.settle();
     bench.delete("a", "192.0.2.1");
-    assert_eq!(bench.settle(), [], "time to learn what else goes away");
+    assert_eq!(
+        bench.settle(),
+        [],
+        "reinsertion must wait for further deletions"
+    );
     bench.pass(200);
     assert_eq!(bench.settle(), [(Reason::PutBack, 1)]);
     bench.delete("a", "192.0.2.1");
@@ -183,7 +187,7 @@ fn a_source_row_without_a_timestamp_is_mirrored_all_the_same() {
     assert_eq!(bench.settle(), []);
 }
 
-/// As OVN 25.03 does for a router that gets a packet from a neighbour.
+/// OVN 25.03 refreshes a router's row when it gets a packet from the neighbour.
 #[test]
 fn a_neighbour_that_only_a_follower_uses_stays_known_to_the_source() {
     let mut bench = Bench::synced(GroupMembers {
@@ -200,7 +204,7 @@ fn a_neighbour_that_only_a_follower_uses_stays_known_to_the_source() {
         let age = bench.now.wall_ms - bench.row("src", "192.0.2.1").unwrap().timestamp;
         assert!(age < 56_000, "{age}");
     }
-    // It says by an announcement that it has moved, and only the source receives that.
+    // The neighbour announces a new MAC, and only the source receives that.
     bench.learn("src", "192.0.2.1", MAC_B);
     assert_eq!(bench.settle(), [(Reason::MacChange, 2)]);
 }

@@ -36,8 +36,10 @@ fn row(number: u128, port: &str, ip: &str, mac: Mac) -> BindingRow {
 
 /// How many rows each bridge's mirror stores.
 fn stored(set: &MirrorSet) -> Vec<usize> {
-    let mirrors = set.mirrors.values();
-    mirrors.map(|mirror| mirror.status(NOW).rows).collect()
+    set.mirrors
+        .values()
+        .map(|mirror| mirror.status(NOW).rows)
+        .collect()
 }
 
 /// The port and the change of each row that the mirrors write now.
@@ -45,8 +47,9 @@ fn writes(set: &mut MirrorSet) -> Vec<(String, RowWrite)> {
     let mirrors = set.mirrors.values_mut();
     let batches = mirrors.flat_map(|mirror| std::iter::from_fn(move || mirror.take_batch(NOW)));
     let operations = batches.flat_map(|batch| batch.operations);
-    let writes = operations.map(|operation| (operation.port.to_string(), operation.write));
-    writes.collect()
+    operations
+        .map(|operation| (operation.port.to_string(), operation.write))
+        .collect()
 }
 
 fn correction(port: &str, number: u128, mac: Mac) -> (String, RowWrite) {

@@ -126,7 +126,7 @@ fn the_source_may_learn_from_an_ns_right_after_a_claim() {
 }
 
 /// Rows with `MAC_A`, and a frame with `MAC_B` that only the source would have seen.
-fn doubted(frame: Stray) -> Bench {
+fn after_stray_frame(frame: Stray) -> Bench {
     let mut bench = Bench::auto(members("source", &["one", "two"]), None);
     let ip = IP.parse().unwrap();
     bench.learn("source", IP, MAC_A);
@@ -145,7 +145,7 @@ fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_lea
         (Stray::Reply, 0),
         (Stray::UnicastNs, 20_000),
     ] {
-        let mut bench = doubted(frame);
+        let mut bench = after_stray_frame(frame);
         bench.event(MacEvent::Reply(MAC_A));
         bench.pass(late_ms);
         bench.learn("source", IP, MAC_B);
@@ -161,7 +161,7 @@ fn a_stray_frame_moves_no_row_if_the_old_mac_answers_however_late_the_source_lea
 #[test]
 fn repeated_replies_move_the_rows_although_the_old_mac_answers_each_probe() {
     for interval_ms in [500, 1_250, 1_900] {
-        let mut bench = doubted(Stray::Reply);
+        let mut bench = after_stray_frame(Stray::Reply);
         bench.event(MacEvent::Reply(MAC_A));
         for _ in 0..4_000 / interval_ms {
             bench.pass(interval_ms);
@@ -178,7 +178,7 @@ fn repeated_replies_move_the_rows_although_the_old_mac_answers_each_probe() {
 
 #[test]
 fn the_followers_move_once_the_old_mac_is_unreachable_and_the_source_does_not_wait() {
-    let mut bench = doubted(Stray::UnicastNs);
+    let mut bench = after_stray_frame(Stray::UnicastNs);
     bench.learn("source", IP, MAC_B);
     assert_eq!(bench.settle(), []);
     bench.fail_probe(MAC_C);
@@ -190,7 +190,7 @@ fn the_followers_move_once_the_old_mac_is_unreachable_and_the_source_does_not_wa
 
 #[test]
 fn a_probe_without_a_result_is_requested_again_and_moves_no_row() {
-    let mut bench = doubted(Stray::UnicastNs);
+    let mut bench = after_stray_frame(Stray::UnicastNs);
     for _ in 0..20 {
         bench.pass(1_000);
         assert_eq!(bench.mirror.take_probes(bench.now).len(), 1);
@@ -201,7 +201,7 @@ fn a_probe_without_a_result_is_requested_again_and_moves_no_row() {
 #[test]
 fn an_announcement_waits_for_no_probe() {
     for has_old_mac_answered in [false, true] {
-        let mut bench = doubted(Stray::UnicastNs);
+        let mut bench = after_stray_frame(Stray::UnicastNs);
         if has_old_mac_answered {
             bench.claim(MAC_A);
         }
@@ -213,7 +213,7 @@ fn an_announcement_waits_for_no_probe() {
 
 #[test]
 fn the_former_owners_reply_to_a_probe_does_not_undo_an_announcement() {
-    let mut bench = doubted(Stray::UnicastNs);
+    let mut bench = after_stray_frame(Stray::UnicastNs);
     bench.claim(MAC_B);
     bench.event(MacEvent::Reply(MAC_A));
     bench.settle();
@@ -223,7 +223,7 @@ fn the_former_owners_reply_to_a_probe_does_not_undo_an_announcement() {
 #[test]
 fn the_source_keeps_a_mac_that_it_learns_without_steering_too() {
     for frame in [Stray::ForSource, Stray::NsForOtherHost] {
-        let mut bench = doubted(frame);
+        let mut bench = after_stray_frame(frame);
         bench.learn("source", IP, MAC_B);
         bench.event(MacEvent::Reply(MAC_A));
         // OVN learns from the reply to the probe.
@@ -246,7 +246,7 @@ fn the_source_keeps_a_mac_that_it_learns_without_steering_too() {
 
 #[test]
 fn on_a_busy_node_a_late_reply_of_the_old_mac_wins_against_a_second_responder() {
-    let mut bench = doubted(Stray::Reply);
+    let mut bench = after_stray_frame(Stray::Reply);
     bench.fail_probe(MAC_A);
     bench.settle();
     bench.event(MacEvent::Stray(MAC_A, Stray::Reply));

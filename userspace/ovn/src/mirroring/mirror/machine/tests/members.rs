@@ -1,4 +1,4 @@
-//! Followers and sources that come and go.
+//! Followers and sources that are added and removed.
 
 use super::*;
 
@@ -50,7 +50,7 @@ fn a_new_sources_rows_are_mirrored_and_nobodys_rows_are_deleted() {
     bench.settle();
     bench.put("b", "192.0.2.2", Some(MAC_B), bench.now.wall_ms);
     bench.put("b", "192.0.2.1", Some(MAC_B), bench.now.wall_ms);
-    // `a` goes; `b` takes over with what it has.
+    // `a` is removed, and `b` becomes the source with its existing rows.
     bench.mirror.set_group(members("b", &["c"]), bench.now);
     bench.delete("a", "192.0.2.1");
     assert_eq!(bench.settle(), [(Reason::Fill, 1), (Reason::Correction, 1)]);

@@ -64,7 +64,7 @@ fn members(source: &str, followers: &[&str]) -> GroupMembers {
     }
 }
 
-/// A mirror with its clock and the rows of an obedient server.
+/// A mirror with its clock and the rows of a simulated server.
 struct Bench {
     mirror: Mirror,
     now: Now,
@@ -136,7 +136,7 @@ impl Bench {
         row.uuid
     }
 
-    /// The source learns a neighbour now.
+    /// Writes a router's row with the current time, as OVN does when it learns a neighbour.
     fn learn(&mut self, port: &str, ip: &str, mac: Mac) -> Uuid {
         self.put(port, ip, Some(mac), self.now.wall_ms)
     }
@@ -188,7 +188,7 @@ impl Bench {
         self.mirror.committed(batch.id, &[], self.now);
     }
 
-    /// Takes and commits all there is; how many rows, by reason.
+    /// Commits all pending transactions. Returns the number of written rows by reason.
     fn settle(&mut self) -> Vec<(Reason, usize)> {
         let mut written = BTreeMap::new();
         while let Some(batch) = self.take() {

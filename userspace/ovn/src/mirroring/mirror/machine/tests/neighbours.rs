@@ -147,7 +147,9 @@ fn behind_a_flood_other_hosts_and_next_hops_are_mirrored_at_once() {
     let under_way = [bench.take().unwrap(), bench.take().unwrap()];
     bench.learn("src", "192.0.2.2", MAC_A);
     bench.learn("src", NEXT_HOP, MAC_B);
-    under_way.iter().for_each(|batch| bench.commit(batch));
+    for batch in &under_way {
+        bench.commit(batch);
+    }
     // Half of what is written is the newest: 1,000 rows of 2,000.
     for _ in 0..50 {
         let batch = bench.take().unwrap();
@@ -187,7 +189,7 @@ fn neighbours_beyond_the_limit_are_admitted_when_others_have_gone() {
     assert!(written.contains(&(Reason::Fill, 4)), "{written:?}");
 }
 
-/// The source learns two MACs in turn, each so many ms; how many of the follower's rows were written.
+/// Switches the source's row between two MACs every `every_ms`. Returns the number of written rows.
 fn alternate(bench: &mut Bench, ip: &str, every_ms: u64, times: usize) -> usize {
     let mut written = 0;
     for mac in [MAC_B, MAC_A].into_iter().cycle().take(times) {
@@ -246,7 +248,7 @@ fn a_new_follower_gets_the_last_mac_of_a_neighbour_that_moves() {
 }
 
 #[test]
-fn a_next_hop_that_moves_is_said_each_time_until_followers_wait_for_it() {
+fn a_next_hop_that_moves_is_reported_each_time_until_followers_wait_for_it() {
     let mut bench = Bench::synced(on_networks(&["a"]));
     bench.learn("src", NEXT_HOP, MAC_A);
     bench.learn("src", "192.0.2.1", MAC_A);

@@ -79,7 +79,7 @@ fn a_router_that_has_learnt_nothing_gets_the_row_that_all_get() {
     bench.learn("src", IP, MAC_A);
     bench.pass(1_999);
     assert_eq!(bench.settle(), []);
-    // Another packet does not put it off.
+    // A repeated request does not extend the deadline.
     request(&mut bench, "a", IP);
     bench.pass(1);
     assert_eq!(bench.settle(), [(Reason::Asked, 1)]);
@@ -116,8 +116,11 @@ fn an_announcement_is_for_the_followers_with_another_mac_if_the_source_has_no_ro
     bench.learn("b", IP, MAC_B);
     bench.learn("elsewhere", IP, MAC_A);
     let wrong = |bench: &Bench| {
-        let ports = bench.mirror.contradicted(IP.parse().unwrap(), MAC_B);
-        ports.map(ToString::to_string).collect::<Vec<_>>()
+        bench
+            .mirror
+            .contradicted(IP.parse().unwrap(), MAC_B)
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
     };
     assert_eq!(wrong(&bench), ["a"]);
     bench.learn("src", IP, MAC_A);
@@ -201,7 +204,7 @@ fn in_mode_asked_no_row_is_inserted_and_rows_that_exist_stay_true() {
     assert_eq!(bench.settle(), []);
     bench.learn("src", IP, MAC_B);
     assert_eq!(bench.settle(), [(Reason::MacChange, 1)]);
-    // One that has aged stays away until the router sends a request.
+    // An expired row is not inserted again until the router sends a request.
     bench.delete("b", IP);
     bench.pass(60_000);
     assert_eq!(bench.settle(), []);
@@ -281,7 +284,7 @@ fn a_mirror_that_cannot_write_keeps_only_the_work_for_addresses_with_rows() {
     mirror.purge_while_blocked(bench.now);
     assert_eq!((mirror.requests.len(), mirror.wakes.next()), (0, None));
     assert_eq!(
-        (mirror.queue.len(Lane::Urgent), mirror.unserved.len()),
+        (mirror.queue.len(Lane::Urgent), mirror.pending_copies.len()),
         (1, 1)
     );
     assert_eq!(mirror.take_batch(bench.now).unwrap().operations.len(), 1);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_is_urgent_goes_before_what_is_not() {
+fn a_new_binding_is_written_before_a_refresh() {
     let mut bench = Bench::synced(members("src", &["a"]));
     bench.learn("src", "192.0.2.1", MAC_A);
     bench.settle();
@@ -29,7 +29,10 @@ fn no_more_transactions_are_under_way_than_allowed() {
         .collect();
     assert_eq!(taken, [40, 40]);
     let deadline = bench.mirror.next_deadline();
-    assert!(deadline > Some(bench.now.at), "only an outcome helps now");
+    assert!(
+        deadline > Some(bench.now.at),
+        "nothing is due until a transaction ends"
+    );
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn after_a_lost_connection_only_what_is_missing_is_written() {
     let batch = bench.take().unwrap();
     bench.mirror.disconnected();
     assert_eq!(bench.take(), None);
-    // One of the two rows had made it.
+    // One of the two rows was committed.
     bench.put("a", "192.0.2.1", Some(MAC_A), bench.now.wall_ms);
     bench.mirror.synced(bench.now);
     // An outcome that comes too late is ignored.
@@ -182,15 +185,15 @@ fn a_new_binding_does_not_wait_for_all_of_a_flood_that_came_before_it() {
         bench.commit(&batch);
     }
     let next = bench.take().unwrap();
-    let of = |ip: &str| {
+    let rows_for = |ip: &str| {
         let ip: IpAddr = ip.parse().unwrap();
         next.operations
             .iter()
             .filter(|operation| operation.ip == ip)
             .count()
     };
-    assert_eq!(of("192.0.2.1"), 10);
-    // What waits longest goes on as well.
+    assert_eq!(rows_for("192.0.2.1"), 10);
+    // The oldest neighbours make progress too.
     let second_half: IpAddr = "10.0.1.0".parse().unwrap();
     assert!(
         next.operations
