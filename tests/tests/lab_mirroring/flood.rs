@@ -1,4 +1,4 @@
-//! Thousands of forged neighbours, in a process where nothing else happens: its memory is measured.
+//! Floods of forged neighbours. Each test runs in its own process, to measure its memory.
 
 use neighsteer::mirror::{MirrorTo, Settings};
 use neighsteer_tests::{flood::flood, own_process};
@@ -6,26 +6,26 @@ use neighsteer_tests::{flood::flood, own_process};
 const FOLLOWERS: usize = 500;
 
 #[tokio::test]
-async fn fifteen_thousand_forged_neighbours_cost_memory_only_for_their_rows_and_keep_no_honest_one_waiting()
- {
+async fn forged_neighbours_cost_memory_only_for_their_rows_and_delay_no_honest_one() {
     if own_process::run(
-        "flood::fifteen_thousand_forged_neighbours_cost_memory_only_for_their_rows_and_keep_no_honest_one_waiting",
+        "flood::forged_neighbours_cost_memory_only_for_their_rows_and_delay_no_honest_one",
     ) {
         return;
     }
-    let default = flood(
+    let report = flood(
         FOLLOWERS,
         15_000,
         5,
         Settings::default(),
         MirrorTo::default(),
-    );
-    let default = default.await.unwrap();
-    assert_eq!(default.rows, 15_005 + 5 * FOLLOWERS);
-    assert_eq!((default.left_out, default.before_honest), (0, 0));
+    )
+    .await
+    .unwrap();
+    assert_eq!(report.rows, 15_005 + 5 * FOLLOWERS);
+    assert_eq!((report.left_out, report.before_honest), (0, 0));
     assert!(
-        default.growth.iter().all(|bytes| *bytes < 32_000_000),
-        "{default:?}"
+        report.growth.iter().all(|bytes| *bytes < 32_000_000),
+        "{report:?}"
     );
 }
 
@@ -36,6 +36,7 @@ async fn with_mirror_all_forged_neighbours_fill_only_their_share_of_the_limit() 
     ) {
         return;
     }
+
     let settings = Settings {
         neighbours: Some(40),
         ..Settings::default()
@@ -43,10 +44,12 @@ async fn with_mirror_all_forged_neighbours_fill_only_their_share_of_the_limit() 
     let flood = flood(FOLLOWERS, 15_000, 5, settings, MirrorTo::All)
         .await
         .unwrap();
-    // 30 under the forger's MAC and the five others.
+
+    // Followers get 30 neighbours with the forger's MAC, and the five honest ones.
     assert_eq!(flood.rows, 15_005 + 35 * FOLLOWERS);
     assert_eq!(flood.left_out, 15_000 - 30);
-    // Transactions under way when it was seen, and half of its own.
+    // An honest neighbour waits only for the transactions in flight, and for half of the
+    // transaction that carries its own rows.
     assert!(flood.before_honest <= 4_000, "{flood:?}");
     assert!(
         flood

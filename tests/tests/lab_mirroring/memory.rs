@@ -28,7 +28,8 @@ fn member(bridge: u8, router: u8) -> Member {
     }
 }
 
-/// Mirrors whose routers all have a row for each neighbour, and the bytes by which they have grown the process.
+/// Builds mirrors whose routers all have a row for each neighbour. Also returns the growth of the
+/// process, in bytes.
 fn mirrors(bridges: u8) -> (MirrorSet, u64) {
     let resident = || memory_bytes(std::process::id(), "RssAnon").unwrap();
     let before = resident();
@@ -43,6 +44,7 @@ fn mirrors(bridges: u8) -> (MirrorSet, u64) {
         .collect();
     let mut set = MirrorSet::default();
     set.announce_groups(&groups);
+
     for bridge in 0..bridges {
         for Member { port, datapath, .. } in (0..ROUTERS).map(|router| member(bridge, router)) {
             for ip in (1..=NEIGHBOURS).map(|host| IpAddr::from([10, bridge, 0, host])) {
@@ -68,10 +70,14 @@ fn ten_bridges_take_about_ten_times_the_memory_of_one() {
     if own_process::run("memory::ten_bridges_take_about_ten_times_the_memory_of_one") {
         return;
     }
-    let [(_one, of_one), (ten, of_ten)] = [1, 10].map(mirrors);
-    println!("one bridge: {of_one} bytes; ten bridges: {of_ten} bytes");
+    let (_one, bytes_for_one) = mirrors(1);
+    let (ten, bytes_for_ten) = mirrors(10);
+    println!("one bridge: {bytes_for_one} bytes; ten bridges: {bytes_for_ten} bytes");
     let rows = ten.mirrors.values().map(|mirror| mirror.status(NOW).rows);
-    assert_eq!(rows.into_iter().collect::<Vec<_>>(), [5_000; 10]);
+    assert_eq!(rows.collect::<Vec<_>>(), [5_000; 10]);
     // A copy of all rows for each bridge would take 100 times as much.
-    assert!(of_ten < 20 * of_one, "{of_one} and {of_ten} bytes");
+    assert!(
+        bytes_for_ten < 20 * bytes_for_one,
+        "{bytes_for_one} and {bytes_for_ten} bytes"
+    );
 }

@@ -1,3 +1,5 @@
+//! The OpenFlow client's errors for missing, dead and misbehaving bridges.
+
 use std::{collections::BTreeMap, time::Duration};
 
 use neighsteer::openflow::{Flow, Switch, SwitchError};
@@ -6,7 +8,7 @@ use tokio::{
     net::{UnixListener, UnixStream},
 };
 
-use crate::{BRIDGE, Ovs, native};
+use crate::{BRIDGE, Ovs, client};
 
 fn flow() -> Flow {
     "cookie=0x1, priority=1, table=0, arp, actions=NORMAL"
@@ -15,7 +17,7 @@ fn flow() -> Flow {
 }
 
 #[tokio::test]
-async fn a_missing_socket_says_so() {
+async fn a_missing_socket_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let switch = Switch::new(directory.path());
     let error = switch.dump_flows(BRIDGE, None).await.unwrap_err();
@@ -33,7 +35,7 @@ async fn a_missing_socket_says_so() {
 #[tokio::test]
 async fn a_socket_whose_daemon_was_killed_refuses() {
     let mut ovs = Ovs::start();
-    let switch = native(&ovs);
+    let switch = client(&ovs);
     switch.add_flows(BRIDGE, &[flow()]).await.unwrap();
     ovs.kill_switch();
     let error = switch.add_flows(BRIDGE, &[flow()]).await.unwrap_err();
@@ -41,20 +43,20 @@ async fn a_socket_whose_daemon_was_killed_refuses() {
 }
 
 #[tokio::test]
-async fn a_bridge_that_does_not_speak_the_version_says_what_to_do() {
+async fn a_version_mismatch_names_the_setting_to_change() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1);
     ovs.vsctl(&["set", "bridge", BRIDGE, "protocols=OpenFlow13"]);
-    let switch = native(&ovs);
+    let switch = client(&ovs);
     switch.add_flows(BRIDGE, &[flow()]).await.unwrap();
     let error = switch.ports(BRIDGE).await.unwrap_err();
     assert!(matches!(error, SwitchError::Version { .. }), "{error:?}");
     assert!(error.to_string().contains("protocols"), "{error}");
 }
 
-/// A bridge that agrees on 1.3 and then follows a script.
-async fn bridge<F: Future<Output = ()> + Send>(
-    behave: impl FnOnce(UnixStream) -> F + Send + 'static,
+/// Starts a fake bridge that sends an OpenFlow 1.3 HELLO and then runs `script`.
+async fn fake_bridge<F: Future<Output = ()> + Send>(
+    script: impl FnOnce(UnixStream) -> F + Send + 'static,
 ) -> (tempfile::TempDir, Switch) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(format!("{BRIDGE}.mgmt"));
@@ -62,7 +64,7 @@ async fn bridge<F: Future<Output = ()> + Send>(
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(&[4, 0, 0, 8, 0, 0, 0, 1]).await.unwrap();
-        behave(stream).await;
+        script(stream).await;
     });
     let switch = Switch::new(directory.path()).with_timeout(Duration::from_millis(300));
     (directory, switch)
@@ -70,7 +72,7 @@ async fn bridge<F: Future<Output = ()> + Send>(
 
 #[tokio::test]
 async fn a_connection_closed_in_the_middle_of_a_bundle_is_an_error() {
-    let (_directory, switch) = bridge(async |mut stream: UnixStream| {
+    let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
         // The HELLO and the opening of the bundle.
         let mut received = [0; 16 + 24];
         stream.read_exact(&mut received).await.unwrap();
@@ -81,8 +83,8 @@ async fn a_connection_closed_in_the_middle_of_a_bundle_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_bridge_that_says_nothing_more_times_out() {
-    let (_directory, switch) = bridge(async |mut stream: UnixStream| {
+async fn a_bridge_that_stops_replying_times_out() {
+    let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
         let mut received = Vec::new();
         let _ = stream.read_to_end(&mut received).await;
     })
@@ -92,9 +94,9 @@ async fn a_bridge_that_says_nothing_more_times_out() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_message_end_the_connection() {
-    let (_directory, switch) = bridge(async |mut stream: UnixStream| {
-        // An echo request that says it is four bytes long.
+async fn a_malformed_message_ends_the_connection() {
+    let (_directory, switch) = fake_bridge(async |mut stream: UnixStream| {
+        // An echo request whose length field, 4, is less than the size of a header.
         let echo = [4, 2, 0, 4, 0, 0, 0, 9];
         stream.write_all(&echo).await.unwrap();
         let mut received = Vec::new();
@@ -116,22 +118,25 @@ async fn an_empty_change_sends_nothing_to_the_bridge() {
 }
 
 #[tokio::test]
-async fn a_list_without_an_end_is_given_up() {
-    // One flow of 56 bytes: table 0, no match, no instruction; an answer of a thousand, and more.
-    let mut answer = vec![4, 19, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0];
+async fn an_endless_flow_dump_is_aborted() {
+    // A multipart reply with the "more" flag and 1,000 flows. Each flow has 56 bytes: table 0, no
+    // match and no instruction.
+    let mut reply = vec![4, 19, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 0, 0, 0, 0];
     for _ in 0..1000 {
         let mut flow = [0; 56];
         flow[1] = 56;
         flow[48..52].copy_from_slice(&[0, 1, 0, 4]);
-        answer.extend_from_slice(&flow);
+        reply.extend_from_slice(&flow);
     }
-    let length = u16::try_from(answer.len()).unwrap();
-    answer[2..4].copy_from_slice(&length.to_be_bytes());
-    let (_directory, switch) = bridge(async move |mut stream: UnixStream| {
+
+    let length = u16::try_from(reply.len()).unwrap();
+    reply[2..4].copy_from_slice(&length.to_be_bytes());
+    let (_directory, switch) = fake_bridge(async move |mut stream: UnixStream| {
+        // Read the HELLO and the dump request, and copy the request's xid into the reply.
         let mut received = [0; 16 + 56];
         stream.read_exact(&mut received).await.unwrap();
-        answer[4..8].copy_from_slice(&received[20..24]);
-        while stream.write_all(&answer).await.is_ok() {}
+        reply[4..8].copy_from_slice(&received[20..24]);
+        while stream.write_all(&reply).await.is_ok() {}
     })
     .await;
     let switch = switch.with_timeout(Duration::from_secs(60));

@@ -1,28 +1,41 @@
+//! Adds, lists and deletes flows, and compares the results with ovs-ofctl.
+
 use std::{io::Write as _, time::Instant};
 
 use neighsteer::openflow::{Cookie, Flow, FlowChanges, Switch, SwitchError};
 
-use crate::{BRIDGE, Ovs, native};
+use crate::{BRIDGE, Ovs, client};
 
 const COOKIE: Cookie = Cookie(0x6e65_6967);
 
 /// The shapes of the design's flows: steering, overlay, and the complete set.
 const DESIGN: &[&str] = &[
-    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, actions=output:2,NORMAL",
-    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, icmpv6_type=135, actions=output:2,NORMAL",
-    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_vlan=100, dl_dst=02:42:ac:12:00:03, icmp6, icmpv6_type=136, actions=output:2,NORMAL",
-    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_vlan=4095, dl_dst=02:42:ac:12:00:03, icmp6, icmpv6_type=134, actions=output:2,NORMAL",
-    "cookie=0x6e656967, priority=13, table=0, in_port=1, dl_dst=ff:ff:ff:ff:ff:ff, arp, actions=NORMAL",
-    "cookie=0x6e656967, priority=13, table=0, in_port=1, dl_dst=33:33:00:00:00:01, icmp6, icmpv6_type=136, actions=NORMAL",
-    "cookie=0x6e656967, priority=12, table=0, arp, arp_op=1, arp_tpa=172.18.0.3, actions=output:2,NORMAL",
-    "cookie=0x6e656967, priority=12, table=0, dl_vlan=100, icmp6, icmpv6_type=135, nd_target=fd00::3, actions=output:2,NORMAL",
-    "cookie=0x6e656967, priority=11, table=0, in_port=1, dl_dst=ff:ff:ff:ff:ff:ff, arp, actions=NORMAL,output:3,output:4",
-    "cookie=0x6e656967, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:2,output:3,output:4,NORMAL",
+    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, \
+     actions=output:2,NORMAL",
+    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, icmp6, \
+     icmpv6_type=135, actions=output:2,NORMAL",
+    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_vlan=100, \
+     dl_dst=02:42:ac:12:00:03, icmp6, icmpv6_type=136, actions=output:2,NORMAL",
+    "cookie=0x6e656967, priority=52, table=0, in_port=1, dl_vlan=4095, \
+     dl_dst=02:42:ac:12:00:03, icmp6, icmpv6_type=134, actions=output:2,NORMAL",
+    "cookie=0x6e656967, priority=13, table=0, in_port=1, dl_dst=ff:ff:ff:ff:ff:ff, arp, \
+     actions=NORMAL",
+    "cookie=0x6e656967, priority=13, table=0, in_port=1, dl_dst=33:33:00:00:00:01, icmp6, \
+     icmpv6_type=136, actions=NORMAL",
+    "cookie=0x6e656967, priority=12, table=0, arp, arp_op=1, arp_tpa=172.18.0.3, \
+     actions=output:2,NORMAL",
+    "cookie=0x6e656967, priority=12, table=0, dl_vlan=100, icmp6, icmpv6_type=135, \
+     nd_target=fd00::3, actions=output:2,NORMAL",
+    "cookie=0x6e656967, priority=11, table=0, in_port=1, dl_dst=ff:ff:ff:ff:ff:ff, arp, \
+     actions=NORMAL,output:3,output:4",
+    "cookie=0x6e656967, priority=10, table=0, dl_dst=02:42:ac:12:00:03, \
+     actions=output:2,output:3,output:4,NORMAL",
     "cookie=0x6e656967, priority=10, table=0, in_port=3, dl_src=02:42:ac:12:00:03, actions=NORMAL",
     "cookie=0x6e656967, priority=9, table=0, in_port=3, actions=drop",
     "cookie=0x6e656967, priority=50, table=0, ip, dl_dst=02:42:ac:12:00:03, actions=LOCAL",
     "cookie=0x6e656967, priority=50, table=0, ipv6, in_port=LOCAL, actions=output:1",
-    "cookie=0x6e656967, priority=14, table=1, icmp6, icmpv6_type=134, actions=FLOOD,output:3,output:4",
+    "cookie=0x6e656967, priority=14, table=1, icmp6, icmpv6_type=134, \
+     actions=FLOOD,output:3,output:4",
     "cookie=0x6e656967, priority=0, table=0, actions=NORMAL",
 ];
 
@@ -42,11 +55,11 @@ async fn every_flow_of_the_design_dumps_as_ovs_ofctl_installs_it_from_text() {
     ovs.ofctl(&["del-flows"], &[]);
     assert!(ovs.dump().is_empty());
 
-    native(&ovs).add_flows(BRIDGE, &design()).await.unwrap();
+    client(&ovs).add_flows(BRIDGE, &design()).await.unwrap();
     assert_eq!(ovs.dump(), expected);
 }
 
-/// Every combination of what a flow of ours may match, each with a priority of its own.
+/// Returns a flow for every combination of our match fields, each with its own priority.
 fn combinations() -> Vec<Flow> {
     const PORTS: [&str; 3] = ["", "in_port=1, ", "in_port=LOCAL, "];
     const VLANS: [&str; 3] = ["", "dl_vlan=1, ", "dl_vlan=4095, "];
@@ -107,14 +120,14 @@ async fn every_combination_of_fields_dumps_as_ovs_ofctl_installs_it() {
     assert_eq!(expected.len(), flows.len());
     ovs.ofctl(&["del-flows"], &[]);
 
-    native(&ovs).add_flows(BRIDGE, &flows).await.unwrap();
+    client(&ovs).add_flows(BRIDGE, &flows).await.unwrap();
     let dump = ovs.dump();
     for (ours, theirs) in dump.iter().zip(&expected) {
         assert_eq!(ours, theirs);
     }
     assert_eq!(dump.len(), expected.len());
 
-    native(&ovs).delete_flows(BRIDGE, &flows).await.unwrap();
+    client(&ovs).delete_flows(BRIDGE, &flows).await.unwrap();
     assert!(ovs.dump().is_empty());
 }
 
@@ -122,20 +135,20 @@ async fn every_combination_of_fields_dumps_as_ovs_ofctl_installs_it() {
 async fn flows_are_listed_as_they_were_added_and_as_through_ovs_ofctl() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    let native = native(&ovs);
-    native.add_flows(BRIDGE, &design()).await.unwrap();
+    let client = client(&ovs);
+    client.add_flows(BRIDGE, &design()).await.unwrap();
     ovs.ofctl(
         &["add-flow"],
         &["cookie=0xdeff105,table=3,priority=7,actions=NORMAL"],
     );
 
-    let mut listed: Vec<Flow> = flows(&native, Some(COOKIE)).await;
+    let mut listed: Vec<Flow> = flows(&client, Some(COOKIE)).await;
     let mut wanted = design();
     listed.sort_by_key(Flow::key);
     wanted.sort_by_key(Flow::key);
     assert_eq!(listed, wanted);
 
-    let mut all = flows(&native, None).await;
+    let mut all = flows(&client, None).await;
     let mut through_ofctl = ovs.flows();
     all.sort_by_key(Flow::key);
     through_ofctl.sort_by_key(Flow::key);
@@ -152,24 +165,29 @@ async fn flows(switch: &Switch, cookie: Option<Cookie>) -> Vec<Flow> {
 async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_of_unknown_actions()
 {
     const FOREIGN: &[&str] = &[
-        "cookie=0xdeff105,priority=500,ip,in_port=2,nw_src=10.96.0.0/16,nw_dst=169.254.0.2,actions=ct(zone=64001,nat,table=3)",
-        "cookie=0xdeff105,priority=205,udp,in_port=1,dl_dst=02:42:ac:12:00:03,tp_dst=6081,actions=LOCAL",
+        "cookie=0xdeff105,priority=500,ip,in_port=2,nw_src=10.96.0.0/16,nw_dst=169.254.0.2,\
+         actions=ct(zone=64001,nat,table=3)",
+        "cookie=0xdeff105,priority=205,udp,in_port=1,dl_dst=02:42:ac:12:00:03,tp_dst=6081,\
+         actions=LOCAL",
         "cookie=0xdeff105,priority=104,ipv6,in_port=2,ipv6_src=fd00:10::/64,actions=output:1",
         "cookie=0xdeff105,priority=100,table=1,tcp,ct_state=+est+trk,ct_mark=0x2,actions=group:7",
-        "cookie=0x5,priority=110,in_port=1,dl_vlan=7,arp,arp_op=1,arp_tpa=10.0.0.9,actions=pop_vlan,output:2,output:3",
+        "cookie=0x5,priority=110,in_port=1,dl_vlan=7,arp,arp_op=1,arp_tpa=10.0.0.9,\
+         actions=pop_vlan,output:2,output:3",
         "cookie=0x5,priority=7,arp,arp_spa=10.0.0.0/8,actions=IN_PORT",
         "cookie=0x5,priority=6,dl_dst=01:00:00:00:00:00/01:00:00:00:00:00,actions=resubmit(,2)",
-        "cookie=0x5,priority=5,reg0=0x1/0x1,vlan_tci=0x0000/0x1fff,actions=push_vlan:0x8100,set_field:4103->vlan_vid,FLOOD",
+        "cookie=0x5,priority=5,reg0=0x1/0x1,vlan_tci=0x0000/0x1fff,\
+         actions=push_vlan:0x8100,set_field:4103->vlan_vid,FLOOD",
         "cookie=0x5,priority=4,dl_type=0x8035,actions=goto_table:9",
     ];
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
     ovs.ofctl(&["add-group"], &["group_id=7,type=all,bucket=output:1"]);
+
     for flow in FOREIGN {
         ovs.ofctl(&["add-flow"], &[flow]);
     }
-    let known = |mut flow: Flow| {
-        // Bits of the connection tracking's state, and actions with an inside.
+    let comparable = |mut flow: Flow| {
+        // Ignore `ct_state` and actions with arguments, which the client prints differently.
         flow.matches
             .other
             .retain(|field| !field.starts_with("ct_state"));
@@ -179,12 +197,12 @@ async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_
         });
         flow
     };
-    let mut ours: Vec<Flow> = flows(&native(&ovs), None)
+    let mut ours: Vec<Flow> = flows(&client(&ovs), None)
         .await
         .into_iter()
-        .map(known)
+        .map(comparable)
         .collect();
-    let mut theirs: Vec<Flow> = ovs.flows().into_iter().map(known).collect();
+    let mut theirs: Vec<Flow> = ovs.flows().into_iter().map(comparable).collect();
     assert_eq!(ours.len(), FOREIGN.len());
     ours.sort_by_key(|flow| (flow.priority, flow.table));
     theirs.sort_by_key(|flow| (flow.priority, flow.table));
@@ -195,17 +213,18 @@ async fn flows_of_a_manager_read_the_same_as_through_ovs_ofctl_but_for_the_text_
 async fn a_bundle_with_one_bad_flow_changes_nothing_and_names_the_flow() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let kept: Flow = "cookie=0x1, priority=1, table=0, arp, actions=NORMAL"
         .parse()
         .unwrap();
-    native
+    client
         .add_flows(BRIDGE, std::slice::from_ref(&kept))
         .await
         .unwrap();
     let before = ovs.dump();
 
-    // Decoded and refused by the switch: a prerequisite is missing, a table does not exist.
+    // The switch refuses these flows: the first lacks a prerequisite, and the second's table does
+    // not exist.
     for bad in [
         "cookie=0x1, priority=60, table=0, arp_op=1, actions=NORMAL",
         "cookie=0x1, priority=60, table=255, arp, actions=NORMAL",
@@ -218,7 +237,7 @@ async fn a_bundle_with_one_bad_flow_changes_nothing_and_names_the_flow() {
             add,
             ..FlowChanges::default()
         };
-        let error = native.change_flows(BRIDGE, &changes).await.unwrap_err();
+        let error = client.change_flows(BRIDGE, &changes).await.unwrap_err();
         let SwitchError::Rejected { request, error, .. } = error else {
             panic!("{error:?}")
         };
@@ -244,7 +263,7 @@ async fn a_full_table_fails_at_the_commit_and_names_the_flow() {
         BRIDGE,
         "flow_tables:0=@t",
     ]);
-    let error = native(&ovs).add_flows(BRIDGE, &design()).await.unwrap_err();
+    let error = client(&ovs).add_flows(BRIDGE, &design()).await.unwrap_err();
     let SwitchError::Rejected { request, error, .. } = error else {
         panic!("{error:?}")
     };
@@ -254,10 +273,10 @@ async fn a_full_table_fails_at_the_commit_and_names_the_flow() {
 }
 
 #[tokio::test]
-async fn a_deletion_takes_only_the_very_flow_with_the_very_cookie() {
+async fn a_deletion_needs_the_exact_match_and_cookie() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let ours: Flow = DESIGN[0].parse().unwrap();
     ovs.ofctl(
         &["add-flow"],
@@ -266,14 +285,14 @@ async fn a_deletion_takes_only_the_very_flow_with_the_very_cookie() {
     ovs.ofctl(&["add-flow"], &[DESIGN[10]]);
     let before = ovs.dump();
 
-    native
+    client
         .delete_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
     assert_eq!(ovs.dump(), before);
 
     let other: Flow = DESIGN[10].parse().unwrap();
-    native.delete_flows(BRIDGE, &[other]).await.unwrap();
+    client.delete_flows(BRIDGE, &[other]).await.unwrap();
     assert_eq!(ovs.dump().len(), 1);
     assert!(ovs.dump()[0].contains("0xdeff105"));
 }
@@ -284,7 +303,7 @@ async fn a_foreign_action_is_not_written() {
     let flow: Flow = "cookie=0x1, priority=1, table=0, actions=ct(zone=1)"
         .parse()
         .unwrap();
-    let error = native(&ovs).add_flows(BRIDGE, &[flow]).await.unwrap_err();
+    let error = client(&ovs).add_flows(BRIDGE, &[flow]).await.unwrap_err();
     assert!(matches!(error, SwitchError::Unwritable { .. }), "{error:?}");
     assert!(ovs.dump().is_empty());
 }
@@ -293,27 +312,31 @@ async fn a_foreign_action_is_not_written() {
 async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=4);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let add: Vec<Flow> = (0..5_000u16)
         .map(|index| {
             let address = format!("10.0.{}.{}", index >> 8, index & 0xff);
-            format!("cookie=0x6e656967, priority=12, table=0, arp, arp_op=1, arp_tpa={address}, actions=output:2,NORMAL")
-                .parse()
-                .unwrap()
+            format!(
+                "cookie=0x6e656967, priority=12, table=0, arp, arp_op=1, arp_tpa={address}, \
+            actions=output:2,NORMAL"
+            )
+            .parse()
+            .unwrap()
         })
         .collect();
-    let begun = Instant::now();
-    native.add_flows(BRIDGE, &add).await.unwrap();
-    let added = begun.elapsed();
-    let begun = Instant::now();
-    let listed = native.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
+    let started = Instant::now();
+    client.add_flows(BRIDGE, &add).await.unwrap();
+    let added = started.elapsed();
+    let started = Instant::now();
+    let listed = client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
     println!(
         "5,000 flows: added in {added:?}, listed in {:?}",
-        begun.elapsed()
+        started.elapsed()
     );
     assert_eq!(listed.len(), add.len());
 
-    // Every one of many is refused: the switch has as many errors to send while we still write.
+    // The switch refuses every flow, so it sends thousands of errors while the client is still
+    // writing.
     let bad: Vec<Flow> = add
         .iter()
         .map(|flow| {
@@ -322,7 +345,7 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
             flow
         })
         .collect();
-    let error = native.add_flows(BRIDGE, &bad).await.unwrap_err();
+    let error = client.add_flows(BRIDGE, &bad).await.unwrap_err();
     let SwitchError::Rejected { request, error, .. } = error else {
         panic!("{error:?}")
     };
@@ -331,20 +354,20 @@ async fn thousands_of_flows_go_in_one_bundle_and_come_back_in_several_messages()
         (format!("the flow `{}`", bad[0]), "OFPBMC_BAD_PREREQ")
     );
 
-    let begun = Instant::now();
+    let started = Instant::now();
     let one: Flow = DESIGN[0].parse().unwrap();
-    native
+    client
         .add_flows(BRIDGE, std::slice::from_ref(&one))
         .await
         .unwrap();
     println!(
         "one flow, connection and bundle included: {:?}",
-        begun.elapsed()
+        started.elapsed()
     );
 }
 
-/// Requests like those of a tenant that scans the network: ovn-controller sends them as packets of a controller, for which Open
-/// vSwitch knows no `limit`.
+/// Simulates a tenant that scans the network. ovn-controller sends such requests as packet-outs,
+/// for which Open vSwitch ignores the `limit` of a learn action.
 #[tokio::test]
 async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
     let ovs = Ovs::start();
@@ -353,21 +376,24 @@ async fn requests_for_endless_addresses_leave_a_bounded_number_of_flows() {
                     delete_learned,cookie=0x7,eth_type=0x806,arp_op=2,\
                     NXM_OF_ARP_SPA[0..9]=NXM_OF_ARP_TPA[0..9],output:NXM_OF_IN_PORT[])";
     let learn: Flow = learn.parse().unwrap();
-    native(&ovs)
+    client(&ovs)
         .add_flows(BRIDGE, std::slice::from_ref(&learn))
         .await
         .unwrap();
-    assert!(ovs.flows().contains(&learn), "it reads back the same");
+    assert!(
+        ovs.flows().contains(&learn),
+        "the flow must read back unchanged"
+    );
+
+    // Broadcast ARP requests. The learn action keeps 10 bits of the target, so 1,024 flows remain.
     let requests = (0..2_048).map(|target| {
         format!(
             "ffffffffffff0242ac120003080600010800060400010242ac120003ac120003000000000000ac12{target:04x}"
         )
     });
     let requests: Vec<String> = requests.collect();
-    let arguments = ["1", "resubmit(,0)"].into_iter();
-    let arguments: Vec<&str> = arguments
-        .chain(requests.iter().map(|request| &**request))
-        .collect();
+    let mut arguments = vec!["1", "resubmit(,0)"];
+    arguments.extend(requests.iter().map(String::as_str));
     ovs.ofctl(&["packet-out"], &arguments);
     let learnt = ovs.flows().into_iter().filter(|flow| flow.table == 52);
     assert_eq!(learnt.count(), 1_024);

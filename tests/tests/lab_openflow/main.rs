@@ -16,14 +16,14 @@ use ovs::{BRIDGE, Ovs};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn native(ovs: &Ovs) -> Switch {
+fn client(ovs: &Ovs) -> Switch {
     Switch::new(ovs.rundir()).with_timeout(TIMEOUT)
 }
 
-/// What happens before the deadline, which no healthy run comes near.
-async fn soon<T>(future: impl Future<Output = Result<T, SwitchError>>) -> T {
+/// Awaits `future`, and panics on an error or after [`TIMEOUT`].
+async fn within_timeout<T>(future: impl Future<Output = Result<T, SwitchError>>) -> T {
     tokio::time::timeout(TIMEOUT, future)
         .await
-        .expect("nothing came in time")
+        .expect("timed out")
         .unwrap()
 }

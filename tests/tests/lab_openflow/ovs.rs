@@ -1,4 +1,4 @@
-//! The bridge that these tests use, and what ovs-ofctl says of it.
+//! The test bridge, and helpers that inspect it with ovs-ofctl.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ pub const BRIDGE: &str = "br-ex";
 pub struct Ovs(DummySwitch);
 
 impl Ovs {
-    /// With a bridge that has no flow and no port but its own.
+    /// Starts a switch whose bridge has no flows and only the LOCAL port.
     pub fn start() -> Self {
         let ovs = Self(DummySwitch::start().unwrap());
         ovs.add_bridge();
@@ -23,12 +23,12 @@ impl Ovs {
 
     pub fn add_bridge(&self) {
         self.0.add_bridge(BRIDGE, "02:42:ac:12:00:03").unwrap();
-        // A bridge begins with NORMAL for everything.
+        // Delete the default `NORMAL` flow.
         self.ofctl(&["del-flows"], &[]);
     }
 
-    /// Adds ports with these numbers, named after them. In portions: ovs-vsctl takes a time that is
-    /// the square of their number.
+    /// Adds a port `p<number>` for each number. Works in batches, because the run time of ovs-vsctl
+    /// is quadratic in the number of ports.
     pub fn add_ports(&self, numbers: impl Iterator<Item = u16>) {
         let ports: Vec<(String, u16)> = numbers
             .map(|number| (format!("p{number}"), number))
@@ -37,8 +37,8 @@ impl Ovs {
             .iter()
             .map(|(name, number)| (name.as_str(), *number))
             .collect();
-        for portion in ports.chunks(125) {
-            self.0.add_ports(BRIDGE, portion).unwrap();
+        for batch in ports.chunks(125) {
+            self.0.add_ports(BRIDGE, batch).unwrap();
         }
     }
 
@@ -66,7 +66,7 @@ impl Ovs {
         self.0.ofctl(&options, BRIDGE, &[port, flag]).unwrap();
     }
 
-    /// The flows as ovs-ofctl lists them, without counters and ages, sorted.
+    /// Returns the flows as ovs-ofctl lists them, without counters and ages, sorted.
     pub fn dump(&self) -> Vec<String> {
         let text = self.ofctl(&["--no-stats", "--no-names", "dump-flows"], &[]);
         let flows = text.lines().filter(|line| line.contains("actions="));
@@ -75,7 +75,7 @@ impl Ovs {
         flows
     }
 
-    /// The flows as ovs-ofctl lists them.
+    /// Returns the flows as ovs-ofctl lists them.
     pub fn flows(&self) -> Vec<Flow> {
         let installed = parse_dump(&self.ofctl(&["--no-names", "dump-flows"], &[])).unwrap();
         installed
@@ -84,13 +84,13 @@ impl Ovs {
             .collect()
     }
 
-    /// The ports as ovs-ofctl describes them: a line ` 5(p5): addr:…` a port, its flags on the next
-    /// lines. LOCAL is left out.
+    /// Returns all ports except LOCAL. For each, ovs-ofctl prints a line like ` 5(p5): addr:…`,
+    /// followed by lines with its flags.
     pub fn ports(&self) -> Vec<PortDescription> {
         let options = ["-O", "OpenFlow10", "dump-ports-desc"];
         let text = self.0.ofctl(&options, BRIDGE, &[]).unwrap();
-        let ports = text.split("): addr:").zip(text.split("): addr:").skip(1));
-        let ports = ports.filter_map(|(before, after)| {
+        let around_marker = text.split("): addr:").zip(text.split("): addr:").skip(1));
+        let ports = around_marker.filter_map(|(before, after)| {
             let (number, name) = before.lines().last()?.trim_start().split_once('(')?;
             let config = after.lines().find(|line| line.contains("config:"))?;
             Some(PortDescription {

@@ -21,7 +21,7 @@ const BRIDGE: &str = "breth0";
 const BRIDGE_MAC: &str = "02:42:ac:12:00:03";
 const NEIGHBOUR: Mac = Mac([2, 0x42, 0xac, 0x12, 0, 1]);
 
-/// Names like OVN's: longer than OpenFlow's 15 bytes, and alike in these.
+/// Like OVN's port names, these exceed OpenFlow's limit of 15 bytes and can share that prefix.
 const PORTS: [(&str, u16); 5] = [
     ("eth0", 1),
     ("patch-breth0_node-1-to-br-int", 2),
@@ -101,7 +101,7 @@ fn desired(gateway_vlan: Option<u16>) -> BridgePlan {
     )
 }
 
-/// Carries a plan out, and says how many things had to be written.
+/// Applies a plan, and returns the number of changed flows, port flags and FDB entries.
 async fn converge(vswitch: &DummySwitch, switch: &Switch, plan: &BridgePlan) -> usize {
     let installed = switch.dump_flows(BRIDGE, None).await.unwrap();
     let changes = diff(&plan.flows, &installed);
@@ -124,7 +124,7 @@ fn hex(frame: &[u8]) -> String {
     frame.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The ports that a traced frame leaves by, in order.
+/// Returns the output ports of a trace, in order.
 fn outputs(trace: &str) -> Vec<String> {
     let line = trace
         .lines()
@@ -192,7 +192,8 @@ async fn deletion_takes_a_flow_with_our_cookie_only() {
         .await
         .unwrap();
     assert_eq!(left.len(), 1);
-    // And the comparison does not overwrite it with ours.
+
+    // `diff` does not overwrite the foreign flow with ours.
     let installed = switch.dump_flows(BRIDGE, None).await.unwrap();
     let changes = diff(std::slice::from_ref(&ours), &installed);
     assert_eq!(changes.foreign, [theirs]);
@@ -212,14 +213,15 @@ async fn no_flood_is_set_and_cleared_by_number_and_holds_back_broadcasts() {
             .unwrap();
         outputs(&trace).len()
     };
-    // Every port but the one it came in by, and the host.
+
+    // The host and all ports except the ingress port receive the frame.
     assert_eq!(receivers().await, 5);
 
     let flags = BTreeMap::from([(ofport(3), true), (ofport(4), true)]);
     switch.set_no_flood(BRIDGE, &flags).await.unwrap();
-    // ovs-vswitchd heeds a flag from its next round on, which may come after a trace.
-    let heeded = async { while receivers().await != 3 {} };
-    tokio::time::timeout(TIMEOUT, heeded).await.unwrap();
+    // ovs-vswitchd applies a flag in its next iteration, which may be after a trace.
+    let applied = async { while receivers().await != 3 {} };
+    tokio::time::timeout(TIMEOUT, applied).await.unwrap();
     let no_flood = |ports: Vec<neighsteer::openflow::PortDescription>| {
         let set = ports.into_iter().filter(|port| port.no_flood);
         set.map(|port| port.ofport.get()).collect::<Vec<_>>()
@@ -247,6 +249,7 @@ async fn a_steered_reply_reaches_source_and_host_and_a_broadcast_no_follower() {
     let from = [172, 18, 0, 1].into();
     let to = [172, 18, 0, 3].into();
     let reply = hex(&arp_reply(NEIGHBOUR, from, mac(BRIDGE_MAC), to));
+
     for ingress in ["in_port=1", "in_port=7"] {
         let trace = control
             .call("ofproto/trace", &[BRIDGE, ingress, &reply])
@@ -258,7 +261,8 @@ async fn a_steered_reply_reaches_source_and_host_and_a_broadcast_no_follower() {
         );
         assert_eq!(outputs(&trace).len(), 2, "{trace}");
     }
-    // From the source itself it is not steered.
+
+    // A frame from the source itself is not steered.
     let trace = control
         .call("ofproto/trace", &[BRIDGE, "in_port=2", &reply])
         .await

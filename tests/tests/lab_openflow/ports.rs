@@ -1,3 +1,5 @@
+//! Lists ports and changes their no-flood flags.
+
 use std::{collections::BTreeMap, path::Path};
 
 use neighsteer::{
@@ -9,7 +11,7 @@ use tokio::{
     net::{UnixListener, UnixStream},
 };
 
-use crate::{BRIDGE, Ovs, TIMEOUT, native};
+use crate::{BRIDGE, Ovs, TIMEOUT, client};
 
 // Message types of OpenFlow 1.0.
 const HELLO: u8 = 0;
@@ -53,9 +55,10 @@ async fn relay(listener: UnixListener, bridge: &Path) -> BTreeMap<u8, usize> {
 async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_barrier() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=500);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let socket = format!("{BRIDGE}.mgmt");
     let bridge = ovs.rundir().join(&socket);
+
     for no_flood in [true, false] {
         let wanted: BTreeMap<OfPort, bool> =
             (1..=500).map(|number| (ofport(number), no_flood)).collect();
@@ -77,7 +80,7 @@ async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_b
         let ports = ovs.ports();
         assert_eq!(ports.len(), 500);
         assert!(ports.iter().all(|port| port.no_flood == no_flood));
-        assert_eq!(native.ports(BRIDGE).await.unwrap(), ports);
+        assert_eq!(client.ports(BRIDGE).await.unwrap(), ports);
     }
 }
 
@@ -85,14 +88,14 @@ async fn no_flood_of_500_ports_is_set_and_cleared_over_one_connection_with_one_b
 async fn a_port_that_is_missing_does_not_keep_the_others_from_being_changed() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let wanted = [(ofport(1), true), (ofport(2), true), (ofport(9), true)].into();
-    let error = native.set_no_flood(BRIDGE, &wanted).await.unwrap_err();
+    let error = client.set_no_flood(BRIDGE, &wanted).await.unwrap_err();
     assert!(
         matches!(error, SwitchError::NoSuchPort { ofport: missing, .. } if missing == ofport(9)),
         "{error:?}"
     );
-    let ports = native.ports(BRIDGE).await.unwrap();
+    let ports = client.ports(BRIDGE).await.unwrap();
     assert!(ports.iter().all(|port| port.no_flood), "{ports:?}");
 }
 
@@ -100,7 +103,7 @@ async fn a_port_that_is_missing_does_not_keep_the_others_from_being_changed() {
 async fn a_bridge_with_more_ports_than_one_message_holds_lists_them_all() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1_500);
-    let ports = native(&ovs).ports(BRIDGE).await.unwrap();
+    let ports = client(&ovs).ports(BRIDGE).await.unwrap();
     assert_eq!(ports.len(), 1_500);
     assert_eq!(ports[1_499].name, "p1500");
 }

@@ -1,6 +1,6 @@
-//! Decisions against Open vSwitch itself: `ofproto/trace` takes a priority-52 flow exactly where the
-//! decision is to steer, and the one of the right kind. `neighsteer_common::classify` lists where
-//! userspace's parser, which traces, differs from the kernel's, which the classifier follows.
+//! Compares the classifier with Open vSwitch: `ofproto/trace` must hit the matching priority-52
+//! flow if and only if the decision is to steer. Traces use the userspace parser, while the
+//! classifier follows the kernel's. `neighsteer_common::classify` lists the differences.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use proptest::{
 
 const GATEWAY_VLAN: u16 = 5;
 
-/// The bridges that the flows of a policy are on.
+/// The name and gateway VLAN of each test bridge.
 const BRIDGES: [(&str, Option<u16>); 2] = [("untagged", None), ("tagged", Some(GATEWAY_VLAN))];
 
 /// How many generated frames are traced.
@@ -39,7 +39,7 @@ fn port(name: &str, number: i64) -> IngressPort {
     }
 }
 
-/// A group of one router, whose flows are those that the agent would install: overlay.
+/// Returns the agent's overlay flows for a group of one router, and the flows below them.
 fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
     let patch = port("patch", 2);
     let group = BridgeGroup {
@@ -73,7 +73,8 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
     let steering = plan::plan(&group, Gates::new(true, true).unwrap(), Install::Overlay).flows;
 
     let vlan = gateway_vlan.map_or(String::new(), |id| format!("dl_vlan={id},"));
-    // What OVN-Kubernetes has below: IPv6 for the shared address to conntrack, the rest as usual.
+    // Stand-ins for OVN-Kubernetes' flows, which send IPv6 for the shared MAC to conntrack and
+    // switch the rest normally.
     let below = [
         format!("priority=50,in_port=1,{vlan}ipv6,dl_dst={BRIDGE_MAC},actions=output:2"),
         "priority=0,actions=NORMAL".to_owned(),
@@ -85,12 +86,13 @@ fn flows(bridge: &str, gateway_vlan: Option<u16>) -> Vec<String> {
         .collect()
 }
 
-/// A switch with both bridges, `None` where Open vSwitch is not installed.
+/// Starts a switch with both bridges. Returns `None` if Open vSwitch is not installed.
 fn switch() -> Option<DummySwitch> {
     let switch = DummySwitch::start_or_skip().unwrap()?;
     for (bridge, gateway_vlan) in BRIDGES {
         switch.add_bridge(bridge, &BRIDGE_MAC.to_string()).unwrap();
-        let [uplink, patch] = ["uplink", "patch"].map(|port| format!("{bridge}-{port}"));
+        let uplink = format!("{bridge}-uplink");
+        let patch = format!("{bridge}-patch");
         switch
             .add_ports(bridge, &[(&uplink, 1), (&patch, 2)])
             .unwrap();
@@ -106,8 +108,8 @@ async fn session(switch: &DummySwitch) -> UnixCtlSession {
     control.connect().await.unwrap()
 }
 
-/// Which of the four flows a frame takes, `None` if none of them.
-async fn traced(session: &mut UnixCtlSession, case: &Case) -> Option<Decision> {
+/// Returns the decision of the steering flow that a frame hits, or `None` if it hits none.
+async fn traced_decision(session: &mut UnixCtlSession, case: &Case) -> Option<Decision> {
     let (bridge, _) = BRIDGES
         .into_iter()
         .find(|(_, vlan)| *vlan == case.policy.gateway_vlan)
@@ -125,6 +127,7 @@ async fn traced(session: &mut UnixCtlSession, case: &Case) -> Option<Decision> {
     if first.priority != Some(52) {
         return None;
     }
+
     let fields: Vec<&str> = first.matched.split(',').collect();
     let decision = [
         ("arp", Decision::SteerArp),
@@ -145,7 +148,7 @@ fn steered(decision: Decision) -> Option<Decision> {
     }
 }
 
-/// A frame that is too short to be one: `ofproto/trace` wants an Ethernet header.
+/// Returns whether the frame has a whole Ethernet header, which `ofproto/trace` needs.
 fn is_traceable(case: &Case) -> bool {
     case.frame.len() >= 14
 }
@@ -165,7 +168,7 @@ async fn the_corpus_is_steered_where_open_vswitch_steers_it() {
             Some((decision, _)) => *decision,
             None => entry.verdict.decision,
         };
-        let taken = traced(&mut session, &entry.case).await;
+        let taken = traced_decision(&mut session, &entry.case).await;
         assert_eq!(
             taken,
             steered(expected),
@@ -202,12 +205,14 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
             outer_tag: case.outer_tag,
         };
         let decision = steered(classify(&frame, Some(&case.policy)).decision);
-        let [kernel, userspace] = [Datapath::Kernel, Datapath::Userspace].map(|datapath| {
+        let decision_of = |datapath| {
             let frame = &case.frame;
             let tag = case.outer_tag;
             steered(oracle::decision(frame, tag, &case.policy, datapath))
-        });
-        let taken = traced(&mut session, &case).await;
+        };
+        let kernel = decision_of(Datapath::Kernel);
+        let userspace = decision_of(Datapath::Userspace);
+        let taken = traced_decision(&mut session, &case).await;
         assert_eq!(
             taken, userspace,
             "left is the flow taken, right userspace's reading of {case:?}"
@@ -223,6 +228,7 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
         traced_frames += 1;
         steered_frames += usize::from(taken.is_some());
     }
+
     println!(
         "{traced_frames} traced, {steered_frames} steered, {differing} read differently by the kernel"
     );
@@ -230,25 +236,26 @@ async fn generated_frames_are_steered_where_open_vswitch_steers_them() {
     assert!(differing < GENERATED / 10, "{differing}");
 }
 
-/// What Open vSwitch says that it was asked about, without what no flow can match on.
-async fn flow(session: &mut UnixCtlSession, arguments: &[&str]) -> String {
+/// Returns the fields that `ofproto/trace` has parsed, except those that no flow can match on.
+async fn parsed_fields(session: &mut UnixCtlSession, arguments: &[&str]) -> String {
     let text = session.call("ofproto/trace", arguments).await.unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("Flow: "));
     let line = line.unwrap_or_else(|| panic!("{text}"));
     let has = |field: &str| line.contains(field);
     let fields = line.split(',').filter(|field| {
-        !match field.split('=').next().unwrap() {
+        let is_unmatchable = match field.split('=').next().unwrap() {
             // The inner tag.
             "vlan_tci1" | "dl_vlan1" | "dl_vlan_pcp1" => true,
-            // Of IGMP, and of ICMP in IPv6.
+            // The type and code of IGMP, and of ICMP in IPv6.
             "tp_src" | "tp_dst" => has("nw_proto="),
-            // An advertiser's source option, a solicitor's target option.
+            // The source option of an NA, and the target option of an NS.
             "nd_sll" => has("icmp_type=136"),
             "nd_tll" => has("icmp_type=135"),
             // The inner labels.
             "mpls_lse1" | "mpls_lse2" => true,
             _ => false,
-        }
+        };
+        !is_unmatchable
     });
     fields.collect::<Vec<_>>().join(",")
 }
@@ -268,9 +275,9 @@ async fn a_frames_fields_are_what_open_vswitch_reads_in_it() {
         let packet = hex(&frame);
         let fields = format!("in_port=1{}", Fields::of(&frame).text);
         assert_eq!(
-            flow(&mut session, &[bridge, &fields]).await,
-            flow(&mut session, &[bridge, "in_port=1", &packet]).await,
-            "left is what was made of the fields, right of the packet {packet}"
+            parsed_fields(&mut session, &[bridge, &fields]).await,
+            parsed_fields(&mut session, &[bridge, "in_port=1", &packet]).await,
+            "left is parsed from the fields, right from the packet {packet}"
         );
     }
 }

@@ -1,3 +1,5 @@
+//! Watches for flow changes, port changes and packet-ins.
+
 use std::{io::Write as _, time::Instant};
 
 use neighsteer::{
@@ -8,19 +10,19 @@ use neighsteer::{
     },
 };
 
-use crate::{BRIDGE, Ovs, TIMEOUT, native, soon};
+use crate::{BRIDGE, Ovs, TIMEOUT, client, within_timeout};
 
 const OURS: &str =
     "cookie=0x6e656967, priority=52, table=0, in_port=1, arp, actions=output:2,NORMAL";
 
 async fn next(watch: &mut FlowWatch) -> FlowEvent {
-    soon(watch.next()).await
+    within_timeout(watch.next()).await
 }
 
-/// The next event that is about this port.
-async fn next_of(watch: &mut PortWatch, name: &str) -> PortEvent {
+/// Returns the next event for the port `name`.
+async fn next_port_event(watch: &mut PortWatch, name: &str) -> PortEvent {
     loop {
-        let event = soon(watch.next()).await;
+        let event = within_timeout(watch.next()).await;
         let (PortEvent::Added(port) | PortEvent::Deleted(port) | PortEvent::Modified(port)) =
             &event;
         if port.name == name {
@@ -30,23 +32,23 @@ async fn next_of(watch: &mut PortWatch, name: &str) -> PortEvent {
 }
 
 #[tokio::test]
-async fn a_flow_watch_sees_what_is_there_and_what_others_and_we_do() {
+async fn a_flow_watch_reports_the_initial_flows_and_the_changes_of_any_client() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let ours: Flow = OURS.parse().unwrap();
-    native
+    client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
 
-    let (there, mut watch) = native.watch_flows(BRIDGE, &[]).await.unwrap();
-    assert_eq!(there, std::slice::from_ref(&ours));
+    let (initial, mut watch) = client.watch_flows(BRIDGE, &[]).await.unwrap();
+    assert_eq!(initial, std::slice::from_ref(&ours));
 
     ovs.ofctl(&["del-flows"], &["arp"]);
     assert_eq!(next(&mut watch).await, FlowEvent::Deleted(ours.clone()));
 
-    native
+    client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
@@ -68,9 +70,9 @@ async fn a_flow_watch_sees_what_is_there_and_what_others_and_we_do() {
 async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_reports_it() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let ours: Flow = OURS.parse().unwrap();
-    native
+    client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
@@ -78,24 +80,26 @@ async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_reports_it(
         protocol: Some(Protocol::Arp),
         ..Match::default()
     };
-    let (_, mut watch) = native.watch_flows(BRIDGE, &[arp]).await.unwrap();
+    let (_, mut watch) = client.watch_flows(BRIDGE, &[arp]).await.unwrap();
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for index in 0..130 {
         writeln!(file, "priority=7,ip,nw_dst=10.1.0.{index},actions=NORMAL").unwrap();
     }
+
     let path = file.path().to_str().unwrap();
     let mut gaps = Vec::new();
     for _ in 0..20 {
         ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
         assert_eq!(next(&mut watch).await, FlowEvent::Deleted(ours.clone()));
         let reported = Instant::now();
-        native
+        client
             .add_flows(BRIDGE, std::slice::from_ref(&ours))
             .await
             .unwrap();
         gaps.push(reported.elapsed());
         assert_eq!(next(&mut watch).await, FlowEvent::Added(ours.clone()));
     }
+
     gaps.sort();
     println!(
         "from the event to the flow's return, median: {:?}",
@@ -107,14 +111,18 @@ async fn a_flow_that_a_manager_replaces_is_back_as_soon_as_the_watch_reports_it(
 async fn a_flow_watch_reports_only_what_its_matches_cover() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
-    let of = |protocol| Match {
+    let client = client(&ovs);
+    let match_protocol = |protocol| Match {
         protocol: Some(protocol),
         ..Match::default()
     };
-    let wanted = [of(Protocol::Arp), of(Protocol::Icmp6)];
-    let (there, mut watch) = native.watch_flows(BRIDGE, &wanted).await.unwrap();
-    assert!(there.is_empty());
+    let wanted = [
+        match_protocol(Protocol::Arp),
+        match_protocol(Protocol::Icmp6),
+    ];
+    let (initial, mut watch) = client.watch_flows(BRIDGE, &wanted).await.unwrap();
+    assert!(initial.is_empty());
+
     for flow in [
         "priority=1,actions=NORMAL",
         "priority=2,ip,actions=NORMAL",
@@ -123,6 +131,7 @@ async fn a_flow_watch_reports_only_what_its_matches_cover() {
     ] {
         ovs.ofctl(&["add-flow"], &[flow]);
     }
+
     for priority in [3, 4] {
         match next(&mut watch).await {
             FlowEvent::Added(flow) => assert_eq!(flow.priority, priority),
@@ -135,13 +144,13 @@ async fn a_flow_watch_reports_only_what_its_matches_cover() {
 async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
+    let client = client(&ovs);
     let ours: Flow = OURS.parse().unwrap();
-    native
+    client
         .add_flows(BRIDGE, std::slice::from_ref(&ours))
         .await
         .unwrap();
-    let (_, mut watch) = native.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (_, mut watch) = client.watch_flows(BRIDGE, &[]).await.unwrap();
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for index in 0..20_000 {
@@ -153,8 +162,9 @@ async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
         )
         .unwrap();
     }
+
     let path = file.path().to_str().unwrap();
-    // Unread: more than the socket and the switch's queue hold.
+    // The watch is not read meanwhile, so the events overflow the socket and the switch's queue.
     ovs.ofctl(&["--bundle", "replace-flows"], &[path]);
     let mut added = 0;
     let mut deleted = false;
@@ -172,39 +182,39 @@ async fn a_flow_watch_that_falls_behind_loses_no_deletion() {
 }
 
 #[tokio::test]
-async fn a_port_watch_sees_ports_come_change_and_go() {
+async fn a_port_watch_reports_added_modified_and_deleted_ports() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=1);
-    let native = native(&ovs);
-    let (there, mut watch) = native.watch_ports(BRIDGE).await.unwrap();
-    assert_eq!(there.len(), 1);
+    let client = client(&ovs);
+    let (initial, mut watch) = client.watch_ports(BRIDGE).await.unwrap();
+    assert_eq!(initial.len(), 1);
 
     ovs.add_ports(7..=7);
-    let event = next_of(&mut watch, "p7").await;
+    let event = next_port_event(&mut watch, "p7").await;
     let PortEvent::Added(port) = event else {
         panic!("{event:?}")
     };
     assert_eq!(port.ofport, OfPort::from_column(Some(7)).unwrap());
 
     ovs.mod_port("7", "no-flood");
-    let event = next_of(&mut watch, "p7").await;
+    let event = next_port_event(&mut watch, "p7").await;
     assert!(
         matches!(&event, PortEvent::Modified(port) if port.no_flood),
         "{event:?}"
     );
 
-    native
+    client
         .set_no_flood(BRIDGE, &[(port.ofport, false)].into())
         .await
         .unwrap();
-    let event = next_of(&mut watch, "p7").await;
+    let event = next_port_event(&mut watch, "p7").await;
     assert!(
         matches!(&event, PortEvent::Modified(port) if !port.no_flood),
         "{event:?}"
     );
 
     ovs.vsctl(&["del-port", BRIDGE, "p7"]);
-    let event = next_of(&mut watch, "p7").await;
+    let event = next_port_event(&mut watch, "p7").await;
     assert!(matches!(event, PortEvent::Deleted(_)), "{event:?}");
 }
 
@@ -212,8 +222,8 @@ async fn a_port_watch_sees_ports_come_change_and_go() {
 async fn a_port_watch_gets_no_frames() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
-    let (_, mut watch) = native.watch_ports(BRIDGE).await.unwrap();
+    let client = client(&ovs);
+    let (_, mut watch) = client.watch_ports(BRIDGE).await.unwrap();
     ovs.ofctl(&["add-flow"], &["priority=1,actions=CONTROLLER"]);
     let control = UnixCtl::of_vswitchd(ovs.rundir()).unwrap();
     let mut control = control.connect().await.unwrap();
@@ -225,7 +235,7 @@ async fn a_port_watch_gets_no_frames() {
             .unwrap();
     }
     ovs.add_ports(9..=9);
-    let event = next_of(&mut watch, "p9").await;
+    let event = next_port_event(&mut watch, "p9").await;
     assert!(matches!(event, PortEvent::Added(_)), "{event:?}");
     assert_eq!(watch.ignored(), 0);
 }
@@ -234,9 +244,11 @@ async fn a_port_watch_gets_no_frames() {
 async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_forwarded() {
     let ovs = Ovs::start();
     ovs.add_ports(1..=2);
-    let native = native(&ovs);
-    let mut ours = native.watch_frames(BRIDGE, 7).await.unwrap();
-    let mut others = native.watch_frames(BRIDGE, 8).await.unwrap();
+    let client = client(&ovs);
+    let mut ours = client.watch_frames(BRIDGE, 7).await.unwrap();
+    let mut others = client.watch_frames(BRIDGE, 8).await.unwrap();
+
+    // Controller ID 7 gets the packets of port 1, and ID 8 those of port 2.
     let flow = |id| {
         let text = format!(
             "priority={id}, in_port={}, actions=controller(max_len=64,id={id}),NORMAL",
@@ -244,8 +256,8 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
         );
         text.parse::<Flow>().unwrap()
     };
-    native.add_flows(BRIDGE, &[flow(7), flow(8)]).await.unwrap();
-    let listed: Vec<Flow> = native
+    client.add_flows(BRIDGE, &[flow(7), flow(8)]).await.unwrap();
+    let listed: Vec<Flow> = client
         .dump_flows(BRIDGE, None)
         .await
         .unwrap()
@@ -260,22 +272,24 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
     let control = UnixCtl::of_vswitchd(ovs.rundir()).unwrap();
     let mut control = control.connect().await.unwrap();
     let frame = "eth(src=50:54:00:00:00:09,dst=ff:ff:ff:ff:ff:ff),eth_type(0x1234)";
+
     for (port, watch) in [("p1", &mut ours), ("p2", &mut others)] {
         control
             .call("netdev-dummy/receive", &[port, frame])
             .await
             .unwrap();
-        let copy = soon(watch.next()).await;
+        let copy = within_timeout(watch.next()).await;
         assert_eq!(copy.in_port.to_string(), port[1..]);
         assert_eq!(copy.bytes[6..12], [0x50, 0x54, 0, 0, 0, 9]);
     }
+
     let frame = [[0xff; 6], [0x50, 0x54, 0, 0, 0, 8]].concat();
     let port = OfPort::from_column(Some(2)).unwrap();
     ours.switch(port, &[&frame[..], &[0x12, 0x34, 5, 6, 7]].concat())
         .unwrap();
     let learnt = async {
         loop {
-            // The frame goes out while the next copy is awaited.
+            // The packet-out is only sent while the watch is polled.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(10), ours.next()).await;
             let fdb = control.call("fdb/show", &[BRIDGE]).await.unwrap();
             if fdb.contains("50:54:00:00:00:08") {
@@ -283,7 +297,7 @@ async fn a_packet_in_reaches_the_connection_with_its_id_and_the_frame_is_still_f
             }
         }
     };
-    let fdb = soon(learnt).await;
+    let fdb = within_timeout(learnt).await;
     assert!(fdb.contains("50:54:00:00:00:09"), "{fdb}");
 }
 
@@ -297,7 +311,7 @@ async fn a_frame_leaves_by_the_port_that_it_is_for_and_by_no_other() {
         ovs.vsctl(&["set", "interface", port, &option]);
         move || std::fs::read(&file).unwrap()
     });
-    let mut watch = native(&ovs).watch_frames(BRIDGE, 7).await.unwrap();
+    let mut watch = client(&ovs).watch_frames(BRIDGE, 7).await.unwrap();
     let frame = [
         &[0x50, 0x54, 0, 0, 0, 8][..],
         &[2; 6],
@@ -309,33 +323,33 @@ async fn a_frame_leaves_by_the_port_that_it_is_for_and_by_no_other() {
     let has_left = |file: &[u8]| file.windows(frame.len()).any(|window| window == frame);
     let leaves = async {
         while !has_left(&sent[1]()) {
-            // It goes out while the next copy is awaited.
+            // The packet-out is only sent while the watch is polled.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(10), watch.next()).await;
         }
         Ok::<_, SwitchError>(())
     };
-    soon(leaves).await;
+    within_timeout(leaves).await;
     assert!(!has_left(&sent[0]()));
 }
 
 #[tokio::test]
 async fn watches_end_with_the_bridge_and_with_the_daemon() {
     let mut ovs = Ovs::start();
-    let native = native(&ovs);
-    let (_, mut flows) = native.watch_flows(BRIDGE, &[]).await.unwrap();
-    let (_, mut ports) = native.watch_ports(BRIDGE).await.unwrap();
+    let client = client(&ovs);
+    let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (_, mut ports) = client.watch_ports(BRIDGE).await.unwrap();
     ovs.vsctl(&["del-br", BRIDGE]);
-    ends(async || flows.next().await.map(drop)).await;
-    ends(async || ports.next().await.map(drop)).await;
+    assert_closes(async || flows.next().await.map(drop)).await;
+    assert_closes(async || ports.next().await.map(drop)).await;
 
     ovs.add_bridge();
-    let (_, mut flows) = native.watch_flows(BRIDGE, &[]).await.unwrap();
+    let (_, mut flows) = client.watch_flows(BRIDGE, &[]).await.unwrap();
     ovs.kill_switch();
-    ends(async || flows.next().await.map(drop)).await;
+    assert_closes(async || flows.next().await.map(drop)).await;
 }
 
-/// The last events may still come, then the connection's end does.
-async fn ends(mut next: impl AsyncFnMut() -> Result<(), SwitchError>) {
+/// Skips the remaining events, and asserts that the connection then closes.
+async fn assert_closes(mut next: impl AsyncFnMut() -> Result<(), SwitchError>) {
     let error = loop {
         match tokio::time::timeout(TIMEOUT, next()).await.unwrap() {
             Ok(()) => {}

@@ -1,4 +1,4 @@
-//! A clustered database remembers its last transactions.
+//! Reconnects to a clustered database, which keeps a history of its latest transactions.
 
 use neighsteer::ovsdb::Operation;
 use neighsteer_tests::database::DatabaseServer;
@@ -12,13 +12,14 @@ async fn cluster_member_that_restarts_loses_nothing_and_repeats_nothing() {
     let datapath = peer.datapath().await;
     let uuids = peer.bind(datapath, &["a", "b", "c"]).await;
     peer.until(|peer| peer.rows.len() == 3).await;
+
     for round in 0..3_i64 {
         server.kill().unwrap();
         let errors = peer.errors.len();
         peer.until(|peer| peer.errors.len() > errors).await;
         server.resurrect().unwrap();
         let synced = peer.synced;
-        // `take` checks every change against what was known.
+        // `next_event` checks every change against the cached rows.
         peer.until(|peer| peer.synced > synced).await;
         assert_eq!(peer.rows.len(), 3);
         let update = Operation::update("MAC_Binding")
@@ -31,7 +32,7 @@ async fn cluster_member_that_restarts_loses_nothing_and_repeats_nothing() {
             .await
             .is_err()
         {
-            peer.take().await;
+            peer.next_event().await;
         }
         peer.until(|peer| peer.rows[&uuids[1]].integer("timestamp") == Ok(round))
             .await;

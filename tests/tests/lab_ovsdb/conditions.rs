@@ -1,4 +1,4 @@
-//! Which rows a monitor covers.
+//! Monitor conditions, which select the rows that a client receives.
 
 use neighsteer::ovsdb::{Clause, MonitorCondition, MonitorRequest, Options};
 use neighsteer_tests::database::DatabaseServer;
@@ -15,7 +15,7 @@ fn ports<'a>(ports: impl IntoIterator<Item = &'a str>) -> MonitorCondition {
 }
 
 #[tokio::test]
-async fn condition_that_changes_brings_and_takes_rows() {
+async fn changed_condition_adds_and_removes_rows() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(Options {
         monitor: MonitorRequest::new().table(bindings().filter(ports([]))),
@@ -24,7 +24,7 @@ async fn condition_that_changes_brings_and_takes_rows() {
     .await;
     let datapath = peer.datapath().await;
     peer.bind(datapath, &["a", "b", "c"]).await;
-    // The last one brings no row, and is confirmed as well.
+    // The last condition changes no row, but must still be confirmed.
     for (wanted, expected) in [
         (&["a", "b"][..], "ab"),
         (&["b", "c"], "bc"),
@@ -34,13 +34,13 @@ async fn condition_that_changes_brings_and_takes_rows() {
         let wanted = ports(wanted.iter().copied());
         let number = peer.client.set_condition("MAC_Binding", wanted).unwrap();
         peer.until(|peer| peer.conditions >= number).await;
-        assert_eq!(peer.texts("logical_port"), expected);
+        assert_eq!(peer.joined_values("logical_port"), expected);
     }
     assert!(peer.client.set_condition("Chassis", ports([])).is_err());
 }
 
 #[tokio::test]
-async fn condition_that_changes_while_away_holds_after_the_return() {
+async fn condition_changed_while_disconnected_applies_after_the_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -55,7 +55,7 @@ async fn condition_that_changes_while_away_holds_after_the_return() {
     server.resurrect().unwrap();
     peer.until(|peer| peer.synced == 2).await;
     assert_eq!(peer.conditions, number);
-    assert_eq!(peer.texts("logical_port"), "b");
+    assert_eq!(peer.joined_values("logical_port"), "b");
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn of_many_conditions_in_a_row_the_last_one_holds() {
         }
     }
     peer.until(|peer| peer.conditions >= last).await;
-    assert_eq!(peer.texts("logical_port"), "a");
+    assert_eq!(peer.joined_values("logical_port"), "a");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use crate::{
     writer::{self, Writer},
 };
 
-/// The southbound schema with another version, and a column more in `MAC_Binding` on request.
+/// Writes the southbound schema with a new version. `with_column` adds a column to `MAC_Binding`.
 fn schema(directory: &TempDir, version: &str, with_column: bool) -> PathBuf {
     let text = fs::read_to_string(DatabaseServer::SOUTHBOUND).unwrap();
     let mut schema: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -36,7 +36,7 @@ fn convert(server: &DatabaseServer, schema: &std::path::Path) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Follows the column if there is one.
+/// Returns options that also monitor the added column, if the schema has it.
 fn options(options: Options) -> Options {
     Options {
         monitor: MonitorRequest::new().table(bindings().optional_column("neighsteer_added")),
@@ -45,12 +45,12 @@ fn options(options: Options) -> Options {
     }
 }
 
-async fn survives_conversions(server: &DatabaseServer, other: Options) {
+async fn survives_conversions(server: &DatabaseServer, base_options: Options) {
     let directory = tempfile::tempdir().unwrap();
-    let mut peer = Peer::synced(options(other.clone())).await;
+    let mut peer = Peer::synced(options(base_options.clone())).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
     for (version, with_column) in [("90.1.0", true), ("90.2.0", false), ("90.3.0", true)] {
-        writer.progress().await;
+        writer.wait_for_commits().await;
         peer.errors.clear();
         let synced = peer.synced;
         convert(server, &schema(&directory, version, with_column));
@@ -68,9 +68,9 @@ async fn survives_conversions(server: &DatabaseServer, other: Options) {
         };
         assert_eq!(has_column(&peer), with_column);
     }
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let written = writer.stop().await;
-    writer::check(&mut peer, &written, options(other)).await;
+    writer::check(&mut peer, &written, options(base_options)).await;
 }
 
 #[tokio::test]
@@ -83,11 +83,11 @@ async fn converted_database_is_read_again_under_its_new_schema() {
 async fn converted_cluster_is_read_again_under_its_new_schema() {
     let cluster = Cluster::start(DatabaseServer::SOUTHBOUND, "OVN_Southbound", 3).unwrap();
     let leader = &cluster.members[cluster.leader().unwrap()];
-    let other = Options {
+    let base_options = Options {
         remotes: cluster.remotes(),
         ..southbound(leader)
     };
-    survives_conversions(leader, other).await;
+    survives_conversions(leader, base_options).await;
 }
 
 #[tokio::test]

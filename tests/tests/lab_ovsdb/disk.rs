@@ -16,7 +16,7 @@ use crate::{
     writer::{self, Writer},
 };
 
-/// A file system of a few pages.
+/// A tmpfs of 4 MiB.
 struct SmallDisk {
     directory: TempDir,
 }
@@ -55,7 +55,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Detached: a server that still runs goes on in it.
+        // Unmount lazily, because a server may still be using the file system.
         let _gone = umount2(self.path(), MntFlags::MNT_DETACH);
     }
 }
@@ -69,8 +69,9 @@ async fn full_disk_refuses_commits_and_loses_none() {
         .unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
-    writer.progress().await;
+    writer.wait_for_commits().await;
     disk.fill();
+
     // The last page may still have room.
     let error = loop {
         let insert = Operation::insert("Datapath_Binding").set("tunnel_key", tunnel_key());
@@ -79,15 +80,17 @@ async fn full_disk_refuses_commits_and_loses_none() {
         }
     };
     assert!(error.changed_nothing(), "{error:?}");
+
     let TransactError::Aborted(aborted) = error else {
         panic!("{error:?}");
     };
     assert_eq!(aborted.cause().unwrap().1.kind, ErrorKind::InputOutput);
     disk.empty();
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let written = writer.stop().await;
     writer::check(&mut peer, &written, southbound(&server)).await;
-    // What was committed is on the disk, too.
+
+    // The committed rows also survive a restart.
     server.kill().unwrap();
     server.resurrect().unwrap();
     writer::check(&mut peer, &written, southbound(&server)).await;

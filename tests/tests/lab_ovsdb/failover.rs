@@ -1,4 +1,4 @@
-//! Clusters whose leader goes, moves or cannot be reached.
+//! Clusters whose leader crashes, steps down or hangs.
 
 use std::time::Duration;
 
@@ -39,21 +39,16 @@ async fn leader_that_is_killed_is_replaced_by_the_next_one() {
         let mut cluster = start();
         let mut peer = Peer::synced(options(cluster.remotes(), leader_only)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
-        writer.progress().await;
-        let former = {
-            let leader = cluster.leader().unwrap();
-            cluster.members[leader].kill().unwrap();
-            leader
-        };
-        writer.progress().await;
+        writer.wait_for_commits().await;
+        let former = cluster.leader().unwrap();
+        cluster.members[former].kill().unwrap();
+        writer.wait_for_commits().await;
         // The killed member comes back as a follower of the others.
-        {
-            cluster.members[former].resurrect().unwrap();
-            cluster
-                .until(former, |status| status.contains("Role: follower"))
-                .unwrap();
-        }
-        writer.progress().await;
+        cluster.members[former].resurrect().unwrap();
+        cluster
+            .until(former, |status| status.contains("Role: follower"))
+            .unwrap();
+        writer.wait_for_commits().await;
         let written = writer.stop().await;
         writer::check(&mut peer, &written, options(cluster.remotes(), true)).await;
         if leader_only {
@@ -63,25 +58,25 @@ async fn leader_that_is_killed_is_replaced_by_the_next_one() {
 }
 
 #[tokio::test]
-async fn lead_that_moves_is_followed() {
+async fn client_follows_a_leadership_transfer() {
     let cluster = start();
     let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
     for _ in 0..3 {
-        writer.progress().await;
+        writer.wait_for_commits().await;
         peer.errors.clear();
         let (former, next) = cluster.transfer().unwrap();
         assert_ne!(former, next);
         let synced = peer.synced;
         peer.until(|peer| peer.synced > synced).await;
-        // It left on its own accord: the former leader lives.
+        // The client itself closed the connection: the former leader is still running.
         assert!(
             peer.errors.iter().any(|error| is_not_leader(error)),
             "{:?}",
             peer.errors
         );
     }
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let written = writer.stop().await;
     writer::check(&mut peer, &written, options(cluster.remotes(), true)).await;
 }
@@ -93,21 +88,22 @@ async fn client_that_does_not_need_the_leader_stays_when_the_lead_moves() {
     let remotes = vec![cluster.members[follower].remote()];
     let mut peer = Peer::synced(options(remotes.clone(), false)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
-    writer.progress().await;
+    writer.wait_for_commits().await;
     cluster.transfer().unwrap();
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let written = writer.stop().await;
     writer::check(&mut peer, &written, options(remotes, false)).await;
     assert_eq!(peer.synced, 1, "{:?}", peer.errors);
 }
 
 #[tokio::test]
-async fn follower_alone_is_waited_at_until_it_leads() {
+async fn client_waits_until_its_only_remote_becomes_the_leader() {
     let mut cluster = start();
     let follower = cluster.follower().unwrap();
     let remote = cluster.members[follower].remote();
     let mut peer = Peer::connect(options(vec![remote.clone()], true));
     peer.until(|peer| peer.errors.len() >= 3).await;
+
     for error in &peer.errors {
         assert!(is_not_leader(error), "{error:?}");
         assert!(
@@ -115,7 +111,8 @@ async fn follower_alone_is_waited_at_until_it_leads() {
             "{error}"
         );
     }
-    // One look is content with it.
+
+    // A one-off snapshot does not need the leader.
     let request = MonitorRequest::new().table(bindings());
     Snapshot::fetch(
         &[remote],
@@ -131,20 +128,20 @@ async fn follower_alone_is_waited_at_until_it_leads() {
 }
 
 #[tokio::test]
-async fn member_without_its_cluster_is_left_for_one_that_has_it() {
+async fn member_without_a_quorum_is_not_used_until_the_quorum_is_back() {
     let mut cluster = start();
     let follower = cluster.follower().unwrap();
     let remotes = vec![cluster.members[follower].remote()];
     let mut peer = Peer::synced(options(remotes.clone(), false)).await;
     let datapath = peer.datapath().await;
-    // Without a majority it can neither commit nor know what is new.
-    {
-        for (member, server) in cluster.members.iter_mut().enumerate() {
-            if member != follower {
-                server.kill().unwrap();
-            }
+
+    // Without a majority, the member can neither commit nor receive updates.
+    for (member, server) in cluster.members.iter_mut().enumerate() {
+        if member != follower {
+            server.kill().unwrap();
         }
     }
+
     peer.until(|peer| {
         peer.errors.iter().any(|error| {
             matches!(
@@ -154,16 +151,16 @@ async fn member_without_its_cluster_is_left_for_one_that_has_it() {
         })
     })
     .await;
-    {
-        for (member, server) in cluster.members.iter_mut().enumerate() {
-            if member != follower {
-                server.resurrect().unwrap();
-            }
+
+    for (member, server) in cluster.members.iter_mut().enumerate() {
+        if member != follower {
+            server.resurrect().unwrap();
         }
     }
+
     peer.until(|peer| peer.synced == 2).await;
     let mut writer = Writer::start(peer.client.clone(), datapath);
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let written = writer.stop().await;
     writer::check(&mut peer, &written, options(remotes, false)).await;
 }
@@ -173,7 +170,7 @@ async fn paused_leader_is_left_after_the_probe() {
     let cluster = start();
     let mut peer = Peer::synced(options(cluster.remotes(), true)).await;
     let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let leader = cluster.leader().unwrap();
     cluster.members[leader].pause().unwrap();
     peer.until(|peer| {
@@ -182,9 +179,9 @@ async fn paused_leader_is_left_after_the_probe() {
             .any(|error| matches!(**error, SessionError::Silent { .. }))
     })
     .await;
-    writer.progress().await;
+    writer.wait_for_commits().await;
     cluster.members[leader].resume().unwrap();
-    writer.progress().await;
+    writer.wait_for_commits().await;
     let written = writer.stop().await;
     writer::check(&mut peer, &written, options(cluster.remotes(), true)).await;
 }

@@ -1,4 +1,4 @@
-//! Servers that do what none should.
+//! Servers that violate the protocol or stop replying.
 
 use std::time::Duration;
 
@@ -18,17 +18,17 @@ const ROW: &str = "550e8400-e29b-41d4-a716-446655440000";
 const TRANSACTION: &str = "11111111-1111-4111-8111-111111111111";
 
 /// A server that sends only the bytes that the test writes.
-struct Puppet {
+struct FakeServer {
     listener: TcpListener,
 }
 
-/// One connection of it.
-struct Strings {
+/// A client's connection to a [`FakeServer`].
+struct Connection {
     stream: TcpStream,
     input: Vec<u8>,
 }
 
-impl Puppet {
+impl FakeServer {
     async fn new() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         Self { listener }
@@ -50,39 +50,40 @@ impl Puppet {
         }
     }
 
-    async fn accept(&self) -> Strings {
+    async fn accept(&self) -> Connection {
         let (stream, _) = self.listener.accept().await.unwrap();
-        Strings {
+        Connection {
             stream,
             input: Vec::new(),
         }
     }
 
-    /// A connection whose client knows one row; returns the params of its monitor request.
-    async fn serve(&self, reply: String) -> (Strings, serde_json::Value) {
-        let mut strings = self.accept().await;
-        // Like a server from before `_Server`.
-        let request = strings.request("get_schema").await;
-        strings.refuse(&request, "unknown database").await;
-        let request = strings.request("get_schema").await;
-        strings
+    /// Accepts a client and answers its monitor request with `reply`. Returns the connection and
+    /// the params of that request.
+    async fn serve(&self, reply: String) -> (Connection, serde_json::Value) {
+        let mut connection = self.accept().await;
+        // Act like an old server that has no `_Server` database.
+        let request = connection.request("get_schema").await;
+        connection.refuse(&request, "unknown database").await;
+        let request = connection.request("get_schema").await;
+        connection
             .answer(
                 &request,
                 r#"{"name":"D","version":"1","tables":{"T":{"columns":{"a":{"type":"integer"}}}}}"#,
             )
             .await;
-        let request = strings.request("monitor_cond_since").await;
-        strings.answer(&request, &reply).await;
-        (strings, request["params"].clone())
+        let request = connection.request("monitor_cond_since").await;
+        connection.answer(&request, &reply).await;
+        (connection, request["params"].clone())
     }
 }
 
-impl Strings {
+impl Connection {
     async fn send(&mut self, text: &str) {
         self.stream.write_all(text.as_bytes()).await.unwrap();
     }
 
-    /// The next request, which must be this one.
+    /// Reads the next request, and asserts that it calls `method`.
     async fn request(&mut self, method: &str) -> serde_json::Value {
         let request = self.next().await;
         let request = request.unwrap_or_else(|| panic!("the client left before {method}"));
@@ -90,7 +91,7 @@ impl Strings {
         request
     }
 
-    /// Answers echoes and nothing else, until the client leaves; how many.
+    /// Answers only echo requests until the client disconnects, and returns their number.
     async fn echo(&mut self) -> usize {
         let mut echoes = 0;
         while let Some(request) = self.next().await {
@@ -105,7 +106,7 @@ impl Strings {
         echoes
     }
 
-    /// The next request; `None` once the client has left.
+    /// Reads the next request. Returns `None` once the client has disconnected.
     async fn next(&mut self) -> Option<serde_json::Value> {
         loop {
             let mut values =
@@ -136,7 +137,7 @@ impl Strings {
         .await;
     }
 
-    /// Ends the connection by a reset.
+    /// Closes the connection with a TCP reset.
     fn reset(self) {
         let stream = self.stream.into_std().unwrap();
         let linger = nix::libc::linger {
@@ -147,15 +148,15 @@ impl Strings {
     }
 }
 
-/// A snapshot of one row.
+/// Returns a monitor reply with one row.
 fn snapshot() -> String {
     format!(r#"[false,"{TRANSACTION}",{{"T":{{"{ROW}":{{"initial":{{"a":1}}}}}}}}]"#)
 }
 
 #[tokio::test]
 async fn every_bad_message_ends_the_connection_with_its_own_error() {
-    let puppet = Puppet::new().await;
-    let mut peer = Peer::connect(puppet.options());
+    let server = FakeServer::new().await;
+    let mut peer = Peer::connect(server.options());
     let endless = format!("{{\"x\":\"{}", "y".repeat(200_000));
     let unknown = format!(
         r#"{{"id":null,"method":"update3","params":["monitor","{NIL}",{{"T":{{"{TRANSACTION}":{{"modify":{{"a":1}}}}}}}}]}}"#
@@ -188,21 +189,23 @@ async fn every_bad_message_ends_the_connection_with_its_own_error() {
             matches!(error, SessionError::Closed { partial: 16 })
         }),
     ];
+
     for (round, (message, expected)) in cases.into_iter().enumerate() {
-        let ((mut strings, params), ()) = tokio::join!(
-            puppet.serve(snapshot()),
+        let ((mut connection, params), ()) = tokio::join!(
+            server.serve(snapshot()),
             peer.until(|peer| peer.synced > round)
         );
-        // What is known may be wrong, or not: a snapshot is requested unless it is certain.
-        let certain = !matches!(round, 4..=6);
+        // After a bad update or a cancelled monitor (rounds 3 to 5), the cache may be wrong, so the
+        // client requests a full snapshot in the next round.
+        let cache_is_valid = !matches!(round, 4..=6);
         let last = params[3].as_str().unwrap();
         assert_eq!(
             last == TRANSACTION,
-            round > 0 && certain,
+            round > 0 && cache_is_valid,
             "round {round}: {last}"
         );
-        strings.send(message).await;
-        strings.stream.shutdown().await.unwrap();
+        connection.send(message).await;
+        connection.stream.shutdown().await.unwrap();
         peer.until(|peer| peer.errors.len() > round).await;
         assert!(expected(&peer.errors[round]), "{:?}", peer.errors[round]);
         assert_eq!(peer.rows.len(), 1);
@@ -211,14 +214,14 @@ async fn every_bad_message_ends_the_connection_with_its_own_error() {
 
 #[tokio::test]
 async fn connection_that_is_reset_leaves_the_outcome_open() {
-    let puppet = Puppet::new().await;
-    let mut peer = Peer::connect(puppet.options());
-    let ((mut strings, _), ()) =
-        tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let server = FakeServer::new().await;
+    let mut peer = Peer::connect(server.options());
+    let ((mut connection, _), ()) =
+        tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
     let client = peer.client.clone();
     let lost = tokio::spawn(async move { client.transact(&[Operation::comment("?")]).await });
-    strings.request("transact").await;
-    strings.reset();
+    connection.request("transact").await;
+    connection.reset();
     let error = lost.await.unwrap().unwrap_err();
     assert!(
         matches!(error, TransactError::ConnectionLost { .. }),
@@ -234,17 +237,17 @@ async fn connection_that_is_reset_leaves_the_outcome_open() {
 
 #[tokio::test]
 async fn difference_since_the_last_transaction_is_applied_to_what_is_known() {
-    let puppet = Puppet::new().await;
-    let mut peer = Peer::connect(puppet.options());
-    let ((strings, params), ()) = tokio::join!(
-        puppet.serve(snapshot()),
+    let server = FakeServer::new().await;
+    let mut peer = Peer::connect(server.options());
+    let ((connection, params), ()) = tokio::join!(
+        server.serve(snapshot()),
         peer.until(|peer| peer.synced == 1)
     );
     assert_eq!(params[3], NIL);
-    drop(strings);
+    drop(connection);
     let difference = format!(r#"[true,"{ROW}",{{"T":{{"{ROW}":{{"modify":{{"a":2}}}}}}}}]"#);
     let ((_strings, params), ()) = tokio::join!(
-        puppet.serve(difference),
+        server.serve(difference),
         peer.until(|peer| peer.synced == 2)
     );
     assert_eq!(params[3], TRANSACTION);
@@ -254,28 +257,33 @@ async fn difference_since_the_last_transaction_is_applied_to_what_is_known() {
 
 #[tokio::test]
 async fn answer_that_cannot_be_read_is_not_taken_for_a_commit() {
-    let puppet = Puppet::new().await;
-    let mut peer = Peer::connect(puppet.options());
-    let ((mut strings, _), ()) =
-        tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
-    for (result, open) in [("5", true), ("[{\"count\":\"x\"}]", true), ("[]", false)] {
+    let server = FakeServer::new().await;
+    let mut peer = Peer::connect(server.options());
+    let ((mut connection, _), ()) =
+        tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    for (result, may_have_committed) in [("5", true), ("[{\"count\":\"x\"}]", true), ("[]", false)]
+    {
         let client = peer.client.clone();
         let answer = tokio::spawn(async move {
             let delete = Operation::delete("T");
             client.transact(&[delete.into()]).await
         });
-        let request = strings.request("transact").await;
-        strings.answer(&request, result).await;
+        let request = connection.request("transact").await;
+        connection.answer(&request, result).await;
         let error = answer.await.unwrap().unwrap_err();
-        assert_eq!(error.changed_nothing(), !open, "{result}: {error:?}");
+        assert_eq!(
+            error.changed_nothing(),
+            !may_have_committed,
+            "{result}: {error:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn server_that_accepts_and_says_nothing_is_left_for_another() {
-    let puppet = Puppet::new().await;
+async fn client_moves_from_a_silent_server_to_another() {
+    let server = FakeServer::new().await;
     let silent = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-    let mut options = puppet.options();
+    let mut options = server.options();
     options.remotes.insert(
         0,
         Remote::Tcp {
@@ -285,25 +293,26 @@ async fn server_that_accepts_and_says_nothing_is_left_for_another() {
     );
     options.probe_interval = Some(Duration::from_secs(2));
     let mut peer = Peer::connect(options);
-    // Whichever chance picks first, the one that serves is found.
-    let (_served, ()) = tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    // The client picks a remote at random, and must end up at the working one.
+    let (_served, ()) = tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
 }
 
 #[tokio::test]
 async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
-    let puppet = Puppet::new().await;
-    let chatty = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-    let mut options = puppet.options();
+    let server = FakeServer::new().await;
+    let echo_only = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let mut options = server.options();
     let remotes = vec![Remote::Tcp {
         host: "127.0.0.1".to_owned(),
-        port: chatty.local_addr().unwrap().port(),
+        port: echo_only.local_addr().unwrap().port(),
     }];
     let good = std::mem::replace(&mut options.remotes, remotes);
     options.snapshot_timeout = Duration::from_secs(2);
     let mut peer = Peer::connect(options);
-    let (mut stream, _) = chatty.accept().await.unwrap();
-    // Sends echo requests all the time: to the probe it is alive.
-    let chat = async {
+    let (mut stream, _) = echo_only.accept().await.unwrap();
+
+    // Constant echo requests keep the inactivity probe from firing.
+    let send_echoes = async {
         loop {
             let echo = br#"{"id":"echo","method":"echo","params":[]}"#;
             if stream.write_all(echo).await.is_err() {
@@ -313,7 +322,7 @@ async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
         }
     };
     tokio::select! {
-        () = chat => {}
+        () = send_echoes => {}
         () = peer.until(|peer| !peer.errors.is_empty()) => {}
     }
     assert!(
@@ -322,15 +331,15 @@ async fn server_that_lives_but_never_sends_its_rows_is_left_for_another() {
         peer.errors
     );
     peer.client.set_remotes(good);
-    let (_served, ()) = tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let (_served, ()) = tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
 }
 
 #[tokio::test]
-async fn client_without_remotes_says_so() {
-    let puppet = Puppet::new().await;
+async fn client_without_remotes_reports_an_error() {
+    let server = FakeServer::new().await;
     let mut peer = Peer::connect(Options {
         remotes: Vec::new(),
-        ..puppet.options()
+        ..server.options()
     });
     peer.until(|peer| !peer.errors.is_empty()).await;
     assert!(matches!(
@@ -341,28 +350,28 @@ async fn client_without_remotes_says_so() {
 
 #[tokio::test]
 async fn server_that_answers_echoes_and_no_transaction_is_left() {
-    let puppet = Puppet::new().await;
-    let mut options = puppet.options();
+    let server = FakeServer::new().await;
+    let mut options = server.options();
     options.transact_timeout = Duration::from_secs(1);
-    // Two go unanswered only on a machine that does nothing else for a second.
+    // The probe only fails if the machine stalls for two intervals, a whole second.
     options.probe_interval = Some(Duration::from_millis(500));
     let mut peer = Peer::connect(options);
-    let ((mut strings, _), ()) =
-        tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+    let ((mut connection, _), ()) =
+        tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
     let client = peer.client.clone();
-    let server = async {
-        strings.request("transact").await;
-        strings.echo().await
+    let answer_echoes = async {
+        connection.request("transact").await;
+        connection.echo().await
     };
     let delete = [Operation::delete("T").into()];
     let (outcome, echoes, ()) = tokio::join!(
         client.transact(&delete),
-        server,
+        answer_echoes,
         peer.until(|peer| !peer.errors.is_empty())
     );
     let error = outcome.unwrap_err();
     assert!(!error.changed_nothing(), "{error:?}");
-    assert!(echoes > 0, "to the probe it is alive");
+    assert!(echoes > 0, "the server must have answered a probe");
     assert!(
         matches!(*peer.errors[0], SessionError::Unanswered { .. }),
         "{:?}",
@@ -373,20 +382,25 @@ async fn server_that_answers_echoes_and_no_transaction_is_left() {
 #[tokio::test]
 async fn server_that_answers_echoes_and_no_request_for_a_lock_or_other_rows_is_left() {
     for method in ["lock", "monitor_cond_change"] {
-        let puppet = Puppet::new().await;
-        let mut options = puppet.options();
+        let server = FakeServer::new().await;
+        let mut options = server.options();
         options.snapshot_timeout = Duration::from_secs(2);
         let mut peer = Peer::connect(options);
-        let ((mut strings, _), ()) =
-            tokio::join!(puppet.serve(snapshot()), peer.until(|peer| peer.synced > 0));
-        let lock = (method == "lock").then(|| peer.client.lock("a").unwrap());
-        if lock.is_none() {
+        let ((mut connection, _), ()) =
+            tokio::join!(server.serve(snapshot()), peer.until(|peer| peer.synced > 0));
+        let _lock = if method == "lock" {
+            Some(peer.client.lock("a").unwrap())
+        } else {
             peer.client
                 .set_condition("T", MonitorCondition::AnyOf(Vec::new()))
                 .unwrap();
-        }
-        strings.request(method).await;
-        tokio::join!(strings.echo(), peer.until(|peer| !peer.errors.is_empty()));
+            None
+        };
+        connection.request(method).await;
+        tokio::join!(
+            connection.echo(),
+            peer.until(|peer| !peer.errors.is_empty())
+        );
         let error = &*peer.errors[0];
         assert!(matches!(error, SessionError::Unanswered { .. }), "{error}");
     }

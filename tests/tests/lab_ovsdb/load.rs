@@ -1,4 +1,4 @@
-//! Many rows.
+//! Large snapshots and slow consumers.
 
 use neighsteer::ovsdb::Operation;
 use neighsteer_tests::database::DatabaseServer;
@@ -37,7 +37,7 @@ async fn slow_consumer_finds_the_newest_state_and_no_history() {
         let update = Operation::update("MAC_Binding").set("timestamp", round);
         peer.client.transact(&[update.into()]).await.unwrap();
     }
-    let changes = peer.take().await;
+    let changes = peer.next_event().await;
     assert_eq!(changes.len(), 2);
     for uuid in uuids {
         assert_eq!(peer.rows[&uuid].integer("timestamp"), Ok(499));

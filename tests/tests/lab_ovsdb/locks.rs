@@ -1,4 +1,4 @@
-//! Locks of a server.
+//! Acquiring, releasing and losing OVSDB locks.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::peer::{DEADLINE, Peer, southbound};
 
-async fn becomes(lock: &mut Lock, wanted: LockState) {
+async fn wait_for_state(lock: &mut Lock, wanted: LockState) {
     let waited = timeout(DEADLINE, async {
         while lock.state() != wanted {
             lock.changed().await;
@@ -27,7 +27,7 @@ async fn write(peer: &Peer, name: &str) -> Result<(), TransactError> {
 }
 
 #[tokio::test]
-async fn second_client_waits_until_the_first_one_goes() {
+async fn second_client_waits_until_the_first_disconnects() {
     for dedicated_writer in [false, true] {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let options = || Options {
@@ -36,10 +36,10 @@ async fn second_client_waits_until_the_first_one_goes() {
         };
         let first = Peer::synced(options()).await;
         let mut held = first.client.lock("one").unwrap();
-        becomes(&mut held, LockState::Held).await;
+        wait_for_state(&mut held, LockState::Held).await;
         let second = Peer::synced(options()).await;
         let mut waiting = second.client.lock("one").unwrap();
-        becomes(&mut waiting, LockState::Waiting).await;
+        wait_for_state(&mut waiting, LockState::Waiting).await;
         write(&first, "one").await.unwrap();
         let error = write(&second, "one").await.unwrap_err();
         assert!(
@@ -47,34 +47,34 @@ async fn second_client_waits_until_the_first_one_goes() {
             "{error:?}"
         );
         assert!(error.changed_nothing());
-        // As a crash would.
+        // Simulate a crash of the first client.
         first.driver.abort();
-        becomes(&mut waiting, LockState::Held).await;
+        wait_for_state(&mut waiting, LockState::Held).await;
         write(&second, "one").await.unwrap();
-        becomes(&mut held, LockState::Unknown).await;
+        wait_for_state(&mut held, LockState::Unknown).await;
     }
 }
 
 #[tokio::test]
-async fn lock_that_is_dropped_goes_to_the_next_and_can_be_wanted_again() {
+async fn dropped_lock_passes_to_the_next_client_and_can_be_requested_again() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let first = Peer::synced(southbound(&server)).await;
     let second = Peer::synced(southbound(&server)).await;
     let mut held = first.client.lock("one").unwrap();
-    becomes(&mut held, LockState::Held).await;
+    wait_for_state(&mut held, LockState::Held).await;
     let mut waiting = second.client.lock("one").unwrap();
-    becomes(&mut waiting, LockState::Waiting).await;
-    // Another handle of the same client wants the same.
-    let also = first.client.lock("one").unwrap();
-    assert_eq!(also.state(), LockState::Held);
-    drop(also);
+    wait_for_state(&mut waiting, LockState::Waiting).await;
+    // A second handle of the same client shares the lock.
+    let second_handle = first.client.lock("one").unwrap();
+    assert_eq!(second_handle.state(), LockState::Held);
+    drop(second_handle);
     write(&first, "one").await.unwrap();
     drop(held);
-    becomes(&mut waiting, LockState::Held).await;
+    wait_for_state(&mut waiting, LockState::Held).await;
     let mut again = first.client.lock("one").unwrap();
-    becomes(&mut again, LockState::Waiting).await;
+    wait_for_state(&mut again, LockState::Waiting).await;
     drop(waiting);
-    becomes(&mut again, LockState::Held).await;
+    wait_for_state(&mut again, LockState::Held).await;
 }
 
 #[tokio::test]
@@ -82,21 +82,21 @@ async fn lock_is_requested_again_after_a_reconnect() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
-    becomes(&mut lock, LockState::Held).await;
+    wait_for_state(&mut lock, LockState::Held).await;
     server.kill().unwrap();
-    becomes(&mut lock, LockState::Unknown).await;
+    wait_for_state(&mut lock, LockState::Unknown).await;
     server.resurrect().unwrap();
     peer.until(|peer| peer.synced == 2).await;
-    becomes(&mut lock, LockState::Held).await;
+    wait_for_state(&mut lock, LockState::Held).await;
     write(&peer, "one").await.unwrap();
 }
 
 #[tokio::test]
-async fn holder_from_whom_it_is_stolen_commits_nothing_until_it_is_back() {
+async fn client_commits_nothing_while_its_lock_is_stolen() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
-    becomes(&mut lock, LockState::Held).await;
+    wait_for_state(&mut lock, LockState::Held).await;
     let mut thief = std::process::Command::new("ovsdb-client")
         .arg("steal")
         .arg(server.remote().to_string())
@@ -105,7 +105,7 @@ async fn holder_from_whom_it_is_stolen_commits_nothing_until_it_is_back() {
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    becomes(&mut lock, LockState::Stolen).await;
+    wait_for_state(&mut lock, LockState::Stolen).await;
     let error = write(&peer, "one").await.unwrap_err();
     assert!(
         matches!(error, TransactError::NotLocked { .. }),
@@ -113,7 +113,7 @@ async fn holder_from_whom_it_is_stolen_commits_nothing_until_it_is_back() {
     );
     thief.kill().unwrap();
     thief.wait().unwrap();
-    becomes(&mut lock, LockState::Held).await;
+    wait_for_state(&mut lock, LockState::Held).await;
     write(&peer, "one").await.unwrap();
 }
 
@@ -122,7 +122,7 @@ async fn transaction_that_fails_under_a_lock_names_its_own_operations() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let mut lock = peer.client.lock("one").unwrap();
-    becomes(&mut lock, LockState::Held).await;
+    wait_for_state(&mut lock, LockState::Held).await;
     let operations = [Operation::comment("first"), Operation::Abort];
     let error = peer
         .client
@@ -137,7 +137,7 @@ async fn transaction_that_fails_under_a_lock_names_its_own_operations() {
 }
 
 #[tokio::test]
-async fn name_that_no_lock_can_have_is_refused_at_once() {
+async fn invalid_lock_name_is_refused_at_once() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::connect(southbound(&server));
     let name: Arc<str> = "a-b".into();

@@ -1,4 +1,4 @@
-//! What cached rows cost, in a process where nothing else happens.
+//! Measures the memory of cached rows, in a separate process.
 
 use std::{fmt::Write as _, fs};
 
@@ -15,19 +15,20 @@ use neighsteer_tests::{database::DatabaseServer, lab::memory_bytes, own_process}
 const FOLLOWERS: usize = 500;
 const BINDINGS: usize = 100;
 
-/// The memory that the process has filled, in bytes.
+/// Returns the process's resident anonymous memory, in bytes.
 fn resident() -> u64 {
     memory_bytes(std::process::id(), "RssAnon").unwrap()
 }
 
-/// A snapshot as a server sends it.
+/// Builds a monitor reply with all rows.
 fn snapshot() -> String {
     let mut json =
         String::from("[false,\"00000000-0000-0000-0000-000000000000\",{\"MAC_Binding\":{");
     for row in 0..FOLLOWERS * BINDINGS {
         let router = row / BINDINGS;
         let neighbor = row % BINDINGS;
-        let (uuid, datapath) = (Uuid::random(), uuid::Uuid::from_u128(router as u128));
+        let uuid = Uuid::random();
+        let datapath = uuid::Uuid::from_u128(router as u128);
         write!(
             json,
             r#"{}"{uuid}":{{"initial":{{"logical_port":"rtoe-GR_net{router}_node","ip":"10.0.0.{neighbor}","mac":"02:00:00:00:00:{neighbor:02x}","datapath":["uuid","{datapath}"],"timestamp":{}}}}}"#,

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Runs a client in the namespace at the client's end.
-fn at_the_other_end(cable: &Cable, client: impl AsyncFnOnce() + Send) {
+fn in_client_namespace(cable: &Cable, client: impl AsyncFnOnce() + Send) {
     cable
         .client
         .enter(|| {
@@ -45,10 +45,10 @@ fn options(server: &DatabaseServer) -> Options {
 fn network_that_is_cut_silently_is_noticed_by_the_probe() {
     let cable = Cable::lay().unwrap();
     let server = server(&cable);
-    at_the_other_end(&cable, async || {
+    in_client_namespace(&cable, async || {
         let mut peer = Peer::synced(options(&server)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
-        writer.progress().await;
+        writer.wait_for_commits().await;
         cable.cut().unwrap();
         peer.until(|peer| !peer.errors.is_empty()).await;
         assert!(
@@ -57,7 +57,7 @@ fn network_that_is_cut_silently_is_noticed_by_the_probe() {
             peer.errors
         );
         cable.mend().unwrap();
-        writer.progress().await;
+        writer.wait_for_commits().await;
         let written = writer.stop().await;
         writer::check(&mut peer, &written, options(&server)).await;
         assert!(peer.synced >= 2);
@@ -68,11 +68,11 @@ fn network_that_is_cut_silently_is_noticed_by_the_probe() {
 fn network_that_resets_connections_costs_only_a_reconnect() {
     let cable = Cable::lay().unwrap();
     let server = server(&cable);
-    at_the_other_end(&cable, async || {
+    in_client_namespace(&cable, async || {
         let mut peer = Peer::synced(options(&server)).await;
         let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
         for round in 1..=3 {
-            writer.progress().await;
+            writer.wait_for_commits().await;
             cable.reset().unwrap();
             peer.until(|peer| peer.synced > round).await;
         }
@@ -84,7 +84,7 @@ fn network_that_resets_connections_costs_only_a_reconnect() {
             "{:?}",
             peer.errors
         );
-        writer.progress().await;
+        writer.wait_for_commits().await;
         let written = writer.stop().await;
         writer::check(&mut peer, &written, options(&server)).await;
     });

@@ -19,22 +19,24 @@ use tokio::{task::JoinHandle, time::timeout};
 /// Far longer than anything here takes.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A key that no datapath has yet: the schema wants them unique.
+/// Returns an unused tunnel key. The schema requires unique keys.
 pub(crate) fn tunnel_key() -> i64 {
     static NEXT: AtomicI64 = AtomicI64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// A client whose driver runs, with what it has seen so far.
+/// A running client, with the state built from its events.
 pub(crate) struct Peer {
     pub(crate) client: Client,
     pub(crate) monitor: Monitor,
     pub(crate) driver: JoinHandle<()>,
-    /// The rows, by what the events say.
+    /// The rows according to the events received so far.
     pub(crate) rows: BTreeMap<Uuid, Row>,
+    /// The number of `Synced` events, one for each connection.
     pub(crate) synced: usize,
-    /// Why connections ended or were not made.
+    /// The errors of lost connections and failed connection attempts.
     pub(crate) errors: Vec<Arc<SessionError>>,
+    /// The number of the latest condition change that the server has confirmed.
     pub(crate) conditions: u64,
 }
 
@@ -52,15 +54,15 @@ impl Peer {
         }
     }
 
-    /// A client that knows the rows of its first connection.
+    /// Connects and waits for the first snapshot.
     pub(crate) async fn synced(options: Options) -> Self {
         let mut peer = Self::connect(options);
         peer.until(|peer| peer.synced > 0).await;
         peer
     }
 
-    /// Takes the next event in, checking that each change starts from what was known.
-    pub(crate) async fn take(&mut self) -> Vec<Change> {
+    /// Applies the next event, and checks each change's old row against `rows`.
+    pub(crate) async fn next_event(&mut self) -> Vec<Change> {
         let event = timeout(DEADLINE, self.monitor.next()).await;
         let batch = match event.expect("an event in time").expect("a driver") {
             Event::Synced(batch) => {
@@ -87,31 +89,31 @@ impl Peer {
         batch.changes
     }
 
-    /// Takes events in until something holds.
-    pub(crate) async fn until(&mut self, holds: impl Fn(&Self) -> bool) {
+    /// Applies events until `condition` is true.
+    pub(crate) async fn until(&mut self, condition: impl Fn(&Self) -> bool) {
         let taken = timeout(DEADLINE, async {
-            while !holds(self) {
-                self.take().await;
+            while !condition(self) {
+                self.next_event().await;
             }
         });
         if taken.await.is_err() {
             panic!(
-                "not in time; {} rows, errors {:?}",
+                "timed out; {} rows, errors {:?}",
                 self.rows.len(),
                 self.errors
             );
         }
     }
 
-    /// The values of a text column, sorted and strung together.
-    pub(crate) fn texts(&self, column: &str) -> String {
-        let mut texts: Vec<_> = self
+    /// Returns the values of a text column, sorted and concatenated.
+    pub(crate) fn joined_values(&self, column: &str) -> String {
+        let mut joined_values: Vec<_> = self
             .rows
             .values()
             .map(|row| row.string(column).unwrap())
             .collect();
-        texts.sort_unstable();
-        texts.concat()
+        joined_values.sort_unstable();
+        joined_values.concat()
     }
 
     /// Inserts a datapath for bindings to refer to.
@@ -145,7 +147,7 @@ impl Peer {
     }
 }
 
-/// The bindings, whole.
+/// Returns a request for all columns of `MAC_Binding`.
 pub(crate) fn bindings() -> TableRequest {
     TableRequest::new(
         "MAC_Binding",
@@ -153,7 +155,7 @@ pub(crate) fn bindings() -> TableRequest {
     )
 }
 
-/// Options for the bindings of a server.
+/// Returns options that monitor the server's `MAC_Binding` table.
 pub(crate) fn southbound(server: &DatabaseServer) -> Options {
     Options::new(
         vec![server.remote()],
@@ -162,7 +164,7 @@ pub(crate) fn southbound(server: &DatabaseServer) -> Options {
     )
 }
 
-/// A binding to insert, with the identity that it will have.
+/// Returns a new binding's UUID and the operation that inserts it.
 pub(crate) fn binding(datapath: Uuid, port: &str, ip: &str) -> (Uuid, Operation) {
     let uuid = Uuid::random();
     let insert = Operation::insert("MAC_Binding")

@@ -1,4 +1,4 @@
-//! Servers that go and come back.
+//! Reconnects after a server restarts, hangs or moves.
 
 use std::time::Duration;
 
@@ -28,8 +28,9 @@ async fn restart_of_the_server_shows_only_what_differs() {
     );
     assert!(error.changed_nothing());
     assert_eq!(peer.rows.len(), 2);
+
     server.resurrect().unwrap();
-    // `take` checks that a row that was known does not come as a new one.
+    // `next_event` checks that no cached row is reported as new.
     peer.until(|peer| peer.synced == 2).await;
     assert_eq!(peer.rows.len(), 2);
     let delete = Operation::delete("MAC_Binding").by_uuid(uuids[0]);
@@ -40,12 +41,12 @@ async fn restart_of_the_server_shows_only_what_differs() {
 #[tokio::test]
 async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    let mut away = Peer::synced(southbound(&server)).await;
-    let datapath = away.datapath().await;
-    let uuids = away.bind(datapath, &["a", "b", "c"]).await;
-    away.until(|peer| peer.rows.len() == 3).await;
+    let mut reader = Peer::synced(southbound(&server)).await;
+    let datapath = reader.datapath().await;
+    let uuids = reader.bind(datapath, &["a", "b", "c"]).await;
+    reader.until(|peer| peer.rows.len() == 3).await;
     server.kill().unwrap();
-    away.until(|peer| !peer.errors.is_empty()).await;
+    reader.until(|peer| !peer.errors.is_empty()).await;
     server.resurrect().unwrap();
     let writer = Peer::synced(southbound(&server)).await;
     writer
@@ -59,12 +60,13 @@ async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
         ])
         .await
         .unwrap();
-    away.until(|peer| {
-        peer.synced == 2
-            && peer.rows.len() == 2
-            && &*peer.rows[&uuids[1]].string("mac").unwrap() == "02:00:00:00:00:02"
-    })
-    .await;
+    reader
+        .until(|peer| {
+            peer.synced == 2
+                && peer.rows.len() == 2
+                && &*peer.rows[&uuids[1]].string("mac").unwrap() == "02:00:00:00:00:02"
+        })
+        .await;
 }
 
 #[tokio::test]
@@ -110,7 +112,7 @@ async fn quiet_server_that_answers_echoes_is_kept() {
         ..southbound(&server)
     })
     .await;
-    // Fifty probes, and nothing else.
+    // Fifty probe intervals pass without an event.
     let quiet = timeout(Duration::from_secs(10), peer.monitor.next()).await;
     assert!(quiet.is_err(), "{quiet:?}");
 }
@@ -149,7 +151,7 @@ async fn transaction_without_an_answer_times_out() {
 }
 
 #[tokio::test]
-async fn driver_ends_when_the_last_handle_goes() {
+async fn driver_ends_when_the_last_handle_is_dropped() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let clone = peer.client.clone();
@@ -186,15 +188,15 @@ async fn database_that_moves_is_followed_to_its_new_server() {
     let former = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let mut peer = Peer::synced(southbound(&former)).await;
-    let there = Peer::synced(southbound(&next)).await;
+    let next_peer = Peer::synced(southbound(&next)).await;
     peer.bind(peer.datapath().await, &["a", "b"]).await;
-    there.bind(there.datapath().await, &["c"]).await;
+    next_peer.bind(next_peer.datapath().await, &["c"]).await;
     peer.until(|peer| peer.rows.len() == 2).await;
     peer.client.set_remotes(vec![next.remote()]);
     peer.until(|peer| peer.rows.len() == 1).await;
-    assert_eq!(peer.texts("logical_port"), "c");
+    assert_eq!(peer.joined_values("logical_port"), "c");
     assert!(matches!(*peer.errors[0], SessionError::RemotesChanged));
-    // The same again is no change.
+    // Setting the same remotes again causes no reconnect.
     peer.client.set_remotes(vec![next.remote()]);
     peer.bind(peer.datapath().await, &["d"]).await;
     peer.until(|peer| peer.rows.len() == 2).await;
@@ -204,7 +206,7 @@ async fn database_that_moves_is_followed_to_its_new_server() {
 #[tokio::test]
 async fn database_that_moves_while_no_server_answers_is_followed_at_once() {
     let next = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
-    // Takes connections, and says nothing.
+    // This server accepts connections but never replies.
     let silent = tokio::net::TcpListener::bind(("127.0.0.1", 0))
         .await
         .unwrap();
@@ -214,7 +216,7 @@ async fn database_that_moves_while_no_server_answers_is_followed_at_once() {
         probe_interval: Some(Duration::ZERO),
         ..southbound(&next)
     });
-    let _silence = timeout(DEADLINE, silent.accept()).await.unwrap().unwrap();
+    let _connection = timeout(DEADLINE, silent.accept()).await.unwrap().unwrap();
     peer.client.set_remotes(vec![next.remote()]);
     peer.until(|peer| peer.synced == 1).await;
     assert!(peer.errors.is_empty(), "{:?}", peer.errors);

@@ -1,4 +1,4 @@
-//! One look, for commands.
+//! One-off snapshots, which the subcommands use.
 
 use std::{error::Error, time::Duration};
 
@@ -14,7 +14,7 @@ async fn fetch(remote: Remote, table: TableRequest) -> Result<Snapshot, Snapshot
     Snapshot::fetch(&[remote], "OVN_Southbound", request, DEADLINE).await
 }
 
-/// The session's error.
+/// Returns the session error that caused `error`.
 fn cause(error: &SnapshotError) -> &SessionError {
     error
         .source()
@@ -55,16 +55,17 @@ async fn missing_socket_and_dead_server_say_what_to_do() {
     let mut server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     server.kill().unwrap();
     let error = fetch(server.remote(), bindings()).await.unwrap_err();
-    let said = cause(&error).to_string();
+    let message = cause(&error).to_string();
     assert!(
-        said.starts_with("socket /") && said.contains(" refuses connections: is ovsdb-server"),
-        "{said}"
+        message.starts_with("socket /")
+            && message.contains(" refuses connections: is ovsdb-server"),
+        "{message}"
     );
     let error = fetch(server.tcp_remote(), bindings()).await.unwrap_err();
-    let said = cause(&error).to_string();
+    let message = cause(&error).to_string();
     assert!(
-        said.starts_with("cannot connect to tcp:127.0.0.1:"),
-        "{said}"
+        message.starts_with("cannot connect to tcp:127.0.0.1:"),
+        "{message}"
     );
 }
 
@@ -73,16 +74,16 @@ async fn table_and_column_that_the_schema_lacks_are_named() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let table = TableRequest::new("Old_Table", ["name"]);
     let error = fetch(server.remote(), table).await.unwrap_err();
-    let said = cause(&error).to_string();
-    assert!(said.contains("has no table Old_Table"), "{said}");
+    let message = cause(&error).to_string();
+    assert!(message.contains("has no table Old_Table"), "{message}");
     let table = TableRequest::new("Chassis", ["name", "old_column"]);
     let error = fetch(server.remote(), table).await.unwrap_err();
-    let said = cause(&error).to_string();
-    assert!(said.contains("has no column old_column"), "{said}");
+    let message = cause(&error).to_string();
+    assert!(message.contains("has no column old_column"), "{message}");
 }
 
 #[tokio::test]
-async fn server_that_says_nothing_is_left_in_time() {
+async fn snapshot_of_a_silent_server_times_out() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     server.pause().unwrap();
     let request = MonitorRequest::new().table(bindings());
@@ -94,6 +95,6 @@ async fn server_that_says_nothing_is_left_in_time() {
     )
     .await
     .unwrap_err();
-    let said = cause(&error).to_string();
-    assert!(said.contains("did not answer within 0.1 s"), "{said}");
+    let message = cause(&error).to_string();
+    assert!(message.contains("did not answer within 0.1 s"), "{message}");
 }

@@ -17,7 +17,7 @@ use crate::{
 
 const ADDRESS: &str = "DNS:localhost,IP:127.0.0.1";
 
-fn valid(authority: &Authority, file: &str) -> TlsFiles {
+fn issue_valid(authority: &Authority, file: &str) -> TlsFiles {
     authority
         .issue(file, file, Some(ADDRESS), Key::EcPkcs8, Validity::Valid)
         .unwrap()
@@ -38,7 +38,7 @@ fn options(server: &DatabaseServer, files: &TlsFiles) -> Options {
     }
 }
 
-/// The server by its name instead of its address.
+/// Returns the server's remote with a host name instead of an IP address.
 fn by_name(server: &DatabaseServer) -> Remote {
     server
         .tcp_remote()
@@ -65,8 +65,9 @@ async fn first_error(options: Options) -> (TlsError, String) {
     }
 }
 
-/// A certificate for the server, and whether it is good for each way to reach it.
-struct Named {
+/// The names in a server certificate, and whether it is accepted when connecting by address and by
+/// name.
+struct NameCase {
     common_name: &'static str,
     alternatives: Option<&'static str>,
     by_address: bool,
@@ -77,70 +78,73 @@ struct Named {
 async fn every_form_of_key_makes_a_connection() {
     let authority = Authority::new("authority").unwrap();
     for key in [Key::EcPkcs8, Key::EcSec1, Key::RsaPkcs8, Key::RsaPkcs1] {
-        let [ours, theirs] = ["client", "server"].map(|file| {
+        let issue = |file| {
             authority
                 .issue(file, file, Some(ADDRESS), key, Validity::Valid)
                 .unwrap()
-        });
-        let server = serve(&theirs);
+        };
+        let client_files = issue("client");
+        let server_files = issue("server");
+        let server = serve(&server_files);
         let mut peer = Peer::synced(Options {
             dedicated_writer: true,
-            ..options(&server, &ours)
+            ..options(&server, &client_files)
         })
         .await;
         let mut writer = Writer::start(peer.client.clone(), peer.datapath().await);
-        writer.progress().await;
+        writer.wait_for_commits().await;
         let written = writer.stop().await;
-        writer::check(&mut peer, &written, options(&server, &ours)).await;
+        writer::check(&mut peer, &written, options(&server, &client_files)).await;
         assert_eq!(peer.errors.len(), 0, "{key:?}: {:?}", peer.errors);
     }
 }
 
 #[tokio::test]
-async fn name_counts_if_the_certificate_has_one_of_its_kind() {
+async fn name_is_verified_if_the_certificate_has_a_name_of_the_same_kind() {
     let authority = Authority::new("authority").unwrap();
-    let ours = valid(&authority, "client");
-    let named = |common_name, alternatives, by_address, by_name| Named {
+    let client_files = issue_valid(&authority, "client");
+    let case = |common_name, alternatives, by_address, by_name| NameCase {
         common_name,
         alternatives,
         by_address,
         by_name,
     };
-    for named in [
-        named("ovnsb", Some(ADDRESS), true, true),
-        // The authority's word alone, as Open vSwitch has it.
-        named("ovnsb", None, true, true),
-        named("ovnsb id:1234", None, true, true),
-        named("ovnsb id:1234", Some("DNS:ovnsb id:1234"), true, true),
-        named("ovnsb", Some("DNS:ovnsb"), true, false),
-        named("x", Some("DNS:central.example,DNS:localhost"), true, true),
-        named("x", Some("DNS:central.example"), true, false),
-        named("x", Some("IP:10.9.9.9"), false, true),
-        named("127.0.0.1", Some("IP:10.9.9.9"), false, true),
-        named("127.0.0.1", None, true, false),
-        named("10.9.9.9", None, false, false),
-        named("central.example", None, false, false),
+
+    for case in [
+        case("ovnsb", Some(ADDRESS), true, true),
+        // Without a usable name, the CA's signature is enough, as in Open vSwitch.
+        case("ovnsb", None, true, true),
+        case("ovnsb id:1234", None, true, true),
+        case("ovnsb id:1234", Some("DNS:ovnsb id:1234"), true, true),
+        case("ovnsb", Some("DNS:ovnsb"), true, false),
+        case("x", Some("DNS:central.example,DNS:localhost"), true, true),
+        case("x", Some("DNS:central.example"), true, false),
+        case("x", Some("IP:10.9.9.9"), false, true),
+        case("127.0.0.1", Some("IP:10.9.9.9"), false, true),
+        case("127.0.0.1", None, true, false),
+        case("10.9.9.9", None, false, false),
+        case("central.example", None, false, false),
     ] {
-        let theirs = authority
+        let server_files = authority
             .issue(
                 "server",
-                named.common_name,
-                named.alternatives,
+                case.common_name,
+                case.alternatives,
                 Key::EcPkcs8,
                 Validity::Valid,
             )
             .unwrap();
-        let server = serve(&theirs);
-        for (remote, good) in [
-            (server.tcp_remote(), named.by_address),
-            (by_name(&server), named.by_name),
+        let server = serve(&server_files);
+        for (remote, is_trusted) in [
+            (server.tcp_remote(), case.by_address),
+            (by_name(&server), case.by_name),
         ] {
-            let what = format!("{} {:?} at {remote}", named.common_name, named.alternatives);
+            let what = format!("{} {:?} at {remote}", case.common_name, case.alternatives);
             let options = Options {
                 remotes: vec![remote],
-                ..options(&server, &ours)
+                ..options(&server, &client_files)
             };
-            if good {
+            if is_trusted {
                 let peer = Peer::synced(options).await;
                 assert_eq!(peer.errors.len(), 0, "{what}: {:?}", peer.errors);
             } else {
@@ -157,18 +161,19 @@ async fn name_counts_if_the_certificate_has_one_of_its_kind() {
 #[tokio::test]
 async fn an_untrusted_peer_gives_an_error_with_the_reason() {
     let authority = Authority::new("authority").unwrap();
-    let stranger = Authority::new("stranger").unwrap();
-    let namesake = Authority::new("authority").unwrap();
-    let ours = valid(&authority, "client");
-    let theirs = valid(&authority, "server");
-    let server = serve(&theirs);
-    for other in [&stranger, &namesake] {
+    let other_name = Authority::new("stranger").unwrap();
+    let same_name = Authority::new("authority").unwrap();
+    let client_files = issue_valid(&authority, "client");
+    let server_files = issue_valid(&authority, "server");
+    let server = serve(&server_files);
+
+    for other in [&other_name, &same_name] {
         // The server's certificate is from another authority than we expect.
         let (error, text) = first_error(options(
             &server,
             &TlsFiles {
                 ca_cert: other.certificate(),
-                ..ours.clone()
+                ..client_files.clone()
             },
         ))
         .await;
@@ -179,12 +184,13 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
             &server,
             &TlsFiles {
                 ca_cert: authority.certificate(),
-                ..valid(other, "client")
+                ..issue_valid(other, "client")
             },
         ))
         .await;
         assert!(is_refused(&error), "{text}");
     }
+
     for (validity, expected) in [
         (Validity::Expired, "has expired"),
         (Validity::NotYet, "not valid yet"),
@@ -192,7 +198,7 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
         let bad = authority
             .issue("bad", "bad", Some(ADDRESS), Key::EcPkcs8, validity)
             .unwrap();
-        let (error, text) = first_error(options(&serve(&bad), &ours)).await;
+        let (error, text) = first_error(options(&serve(&bad), &client_files)).await;
         assert!(
             matches!(error, TlsError::Expired(_) | TlsError::NotYetValid(_)),
             "{text}"
@@ -203,7 +209,8 @@ async fn an_untrusted_peer_gives_an_error_with_the_reason() {
     }
 }
 
-/// The server's reason may be lost if it leaves with our first request unread.
+/// Returns whether the server rejected the client. The TLS alert may be lost if the server closes
+/// the connection with our first request unread.
 fn is_refused(error: &TlsError) -> bool {
     matches!(error, TlsError::Refused { .. } | TlsError::Dropped(_))
 }
@@ -211,7 +218,7 @@ fn is_refused(error: &TlsError) -> bool {
 #[tokio::test]
 async fn server_without_tls_and_client_without_files_are_named() {
     let authority = Authority::new("authority").unwrap();
-    let ours = valid(&authority, "client");
+    let client_files = issue_valid(&authority, "client");
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let remote: Remote = server
         .tcp_remote()
@@ -221,7 +228,7 @@ async fn server_without_tls_and_client_without_files_are_named() {
         .unwrap();
     let plain = Options {
         remotes: vec![remote],
-        ..options(&server, &ours)
+        ..options(&server, &client_files)
     };
     let mut peer = Peer::connect(Options {
         tls: None,
@@ -244,11 +251,11 @@ async fn server_without_tls_and_client_without_files_are_named() {
 }
 
 #[tokio::test]
-async fn file_that_is_not_what_it_should_be_is_named_and_its_content_is_not() {
+async fn error_for_a_bad_file_names_the_file_but_not_its_content() {
     let authority = Authority::new("authority").unwrap();
-    let ours = valid(&authority, "client");
-    let theirs = valid(&authority, "server");
-    let server = serve(&theirs);
+    let client_files = issue_valid(&authority, "client");
+    let server_files = issue_valid(&authority, "server");
+    let server = serve(&server_files);
     type Change = fn(&mut TlsFiles, &TlsFiles);
     let cases: [(Change, &str); 6] = [
         (
@@ -276,19 +283,21 @@ async fn file_that_is_not_what_it_should_be_is_named_and_its_content_is_not() {
             "cannot be used together",
         ),
     ];
-    let secret = fs::read_to_string(&ours.private_key).unwrap();
+    let secret = fs::read_to_string(&client_files.private_key).unwrap();
     let secret = secret.lines().nth(1).unwrap();
+
     for (change, expected) in cases {
-        let mut files = ours.clone();
-        change(&mut files, &theirs);
+        let mut files = client_files.clone();
+        change(&mut files, &server_files);
         let (error, text) = first_error(options(&server, &files)).await;
         assert!(text.contains(expected), "{text}");
         assert!(!format!("{error:?} {text}").contains(secret));
     }
-    // Cut off in the middle.
-    let pem = fs::read_to_string(&ours.certificate).unwrap();
-    fs::write(&ours.certificate, &pem[..pem.len() / 2]).unwrap();
-    let (error, text) = first_error(options(&server, &ours)).await;
+
+    // Truncate the certificate.
+    let pem = fs::read_to_string(&client_files.certificate).unwrap();
+    fs::write(&client_files.certificate, &pem[..pem.len() / 2]).unwrap();
+    let (error, text) = first_error(options(&server, &client_files)).await;
     assert!(matches!(error, TlsError::Unusable { .. }), "{text}");
     assert!(text.contains("is not well-formed PEM"), "{text}");
 }
@@ -301,11 +310,11 @@ async fn certificate_that_expired_heals_when_it_is_renewed_on_either_side() {
             .issue(file, file, Some(ADDRESS), Key::EcPkcs8, validity)
             .unwrap()
     };
-    let ours = issue("client", Validity::Expired);
-    let theirs = issue("server", Validity::Expired);
-    let mut server = serve(&theirs);
-    let mut peer = Peer::connect(options(&server, &ours));
-    let said = |peer: &Peer, wanted: fn(&TlsError) -> bool| {
+    let client_files = issue("client", Validity::Expired);
+    let server_files = issue("server", Validity::Expired);
+    let mut server = serve(&server_files);
+    let mut peer = Peer::connect(options(&server, &client_files));
+    let has_error = |peer: &Peer, wanted: fn(&TlsError) -> bool| {
         peer.errors.iter().any(|error| match &**error {
             SessionError::Connect(ConnectError::Tls { source, .. }) | SessionError::Tls(source) => {
                 wanted(source)
@@ -313,13 +322,14 @@ async fn certificate_that_expired_heals_when_it_is_renewed_on_either_side() {
             _ => false,
         })
     };
-    peer.until(|peer| said(peer, |error| matches!(error, TlsError::Expired(_))))
+    peer.until(|peer| has_error(peer, |error| matches!(error, TlsError::Expired(_))))
         .await;
     issue("server", Validity::Valid);
-    // It looks at its files now and then; a restart is quicker.
+
+    // The server reloads its files only periodically, so a restart is quicker.
     server.kill().unwrap();
     server.resurrect().unwrap();
-    peer.until(|peer| said(peer, is_refused)).await;
+    peer.until(|peer| has_error(peer, is_refused)).await;
     assert_eq!(peer.synced, 0);
     issue("client", Validity::Valid);
     peer.until(|peer| peer.synced == 1).await;
@@ -353,10 +363,10 @@ async fn certificates_of_ovs_pki_are_good() {
             ca_cert: Path::new(directory.path()).join("pki/switchca/cacert.pem"),
         }
     };
-    let ours = files("chassis", "switch");
-    let theirs = files("ovnsb", "switch");
-    let server = serve(&theirs);
-    let mut peer = Peer::synced(options(&server, &ours)).await;
+    let client_files = files("chassis", "switch");
+    let server_files = files("ovnsb", "switch");
+    let server = serve(&server_files);
+    let mut peer = Peer::synced(options(&server, &client_files)).await;
     assert_eq!(peer.errors.len(), 0, "{:?}", peer.errors);
     let datapath = peer.datapath().await;
     peer.bind(datapath, &["a"]).await;

@@ -1,4 +1,4 @@
-//! What is written, and what is refused.
+//! Transactions that commit, and the errors of those that fail.
 
 use neighsteer::ovsdb::{
     Clause, ErrorKind, Event, Function, MonitorCondition, Mutator, Operation, OperationResult,
@@ -94,6 +94,7 @@ async fn select_and_wait_see_the_rows_that_match() {
         .await
         .unwrap();
     assert_eq!(results[0], OperationResult::Done);
+
     let OperationResult::Rows(rows) = &results[1] else {
         panic!("{results:?}");
     };
@@ -112,8 +113,8 @@ async fn select_and_wait_see_the_rows_that_match() {
     let TransactError::Aborted(aborted) = error else {
         panic!("{error:?}");
     };
-    let (place, cause) = aborted.cause().unwrap();
-    assert_eq!((place, cause.kind), (Some(0), ErrorKind::TimedOut));
+    let (position, cause) = aborted.cause().unwrap();
+    assert_eq!((position, cause.kind), (Some(0), ErrorKind::TimedOut));
     assert_eq!(aborted.operations[1], Outcome::Skipped);
 }
 
@@ -131,6 +132,7 @@ async fn duplicate_in_an_index_undoes_everything_and_names_both_rows() {
         .await
         .unwrap_err();
     assert!(error.changed_nothing());
+
     let TransactError::Aborted(aborted) = error else {
         panic!("{error:?}");
     };
@@ -138,22 +140,25 @@ async fn duplicate_in_an_index_undoes_everything_and_names_both_rows() {
         aborted.operations[0],
         Outcome::Undone(OperationResult::Inserted(good))
     );
-    let (place, cause) = aborted.cause().unwrap();
-    assert_eq!((place, cause.kind), (None, ErrorKind::ConstraintViolation));
+    let (position, cause) = aborted.cause().unwrap();
+    assert_eq!(
+        (position, cause.kind),
+        (None, ErrorKind::ConstraintViolation)
+    );
     let details = cause.details.as_deref().unwrap();
     let named = [present, bad, good].map(|row| details.contains(&row.to_string()));
     assert_eq!(named, [true, true, false], "{details}");
     peer.until(|peer| !peer.rows.is_empty()).await;
-    assert_eq!(peer.texts("logical_port"), "rtoe-GR_a");
+    assert_eq!(peer.joined_values("logical_port"), "rtoe-GR_a");
 }
 
 #[tokio::test]
-async fn row_that_refers_to_nothing_is_named() {
+async fn error_names_the_row_with_a_dangling_reference() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let (bad, insert) = binding(Uuid::random(), "rtoe-GR_a", "10.0.0.1");
     let Err(TransactError::Aborted(aborted)) = peer.client.transact(&[insert]).await else {
-        panic!("it was committed");
+        panic!("the insert was committed");
     };
     let (_, cause) = aborted.cause().unwrap();
     assert_eq!(cause.kind, ErrorKind::ReferentialIntegrity);
@@ -161,7 +166,7 @@ async fn row_that_refers_to_nothing_is_named() {
 }
 
 #[tokio::test]
-async fn insert_under_an_identity_that_exists_is_recognised() {
+async fn insert_with_an_existing_uuid_is_recognised() {
     let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
     let peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
@@ -171,7 +176,7 @@ async fn insert_under_an_identity_that_exists_is_recognised() {
         .await
         .unwrap();
     let Err(TransactError::Aborted(aborted)) = peer.client.transact(&[insert]).await else {
-        panic!("it was committed twice");
+        panic!("the insert was committed twice");
     };
     let (_, cause) = aborted.cause().unwrap();
     assert_eq!(cause.kind, ErrorKind::DuplicateUuid, "{cause}");
@@ -183,7 +188,8 @@ async fn many_transactions_in_flight_are_executed_in_order() {
     let peer = Peer::synced(southbound(&server)).await;
     let datapath = peer.datapath().await;
     let uuid = peer.bind(datapath, &["a"]).await[0];
-    // More than may be in flight at once. A task's first poll queues its transaction.
+
+    // 200 exceeds the limit of transactions in flight. A task's first poll queues its transaction.
     let tasks: Vec<_> = (0..200_i64)
         .map(|number| {
             let client = peer.client.clone();
@@ -237,6 +243,7 @@ async fn transactions_have_a_connection_of_their_own_if_configured() {
         ..southbound(&server)
     })
     .await;
+
     for round in 1..=2_usize {
         let datapath = peer.datapath().await;
         let (good, insert) = binding(datapath, &round.to_string(), "10.0.0.1");

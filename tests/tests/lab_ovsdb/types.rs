@@ -1,4 +1,4 @@
-//! Every type that a column can have, changed at random, as the server itself reports the changes.
+//! Changes columns of every type at random, and compares the client's cache with the database.
 
 use std::{collections::BTreeMap, fs};
 
@@ -19,7 +19,7 @@ const SHAPES: [(&str, u64, Option<u64>); 4] = [
     ("some", 1, Some(8)),
 ];
 
-/// A table with every atom in every shape, and every pair of atoms as an optional pair and a map.
+/// Builds a table with every atom in every shape, and every pair of atoms as an optional pair and a map.
 fn schema() -> (serde_json::Value, Vec<String>) {
     let mut columns = serde_json::Map::new();
     let mut add = |name: String, key: &str, value: Option<&str>, min, max: Option<u64>| {
@@ -30,6 +30,7 @@ fn schema() -> (serde_json::Value, Vec<String>) {
         }
         columns.insert(name, serde_json::json!({"type": kind}));
     };
+
     for key in ATOMS {
         for (shape, min, max) in SHAPES {
             add(format!("{key}_{shape}"), key, None, min, max);
@@ -39,6 +40,7 @@ fn schema() -> (serde_json::Value, Vec<String>) {
             add(format!("{key}_{value}_map"), key, Some(value), 0, None);
         }
     }
+
     let names = columns.keys().cloned().collect();
     let schema = serde_json::json!({
         "name": "Types",
@@ -48,7 +50,7 @@ fn schema() -> (serde_json::Value, Vec<String>) {
     (schema, names)
 }
 
-/// One of a few values, the default among them.
+/// Picks one of a few values, which include the type's default.
 fn atom(kind: &str, random: &mut fastrand::Rng) -> neighsteer::ovsdb::Atom {
     let number = random.i64(-2..3);
     match kind {
@@ -87,7 +89,8 @@ async fn cache_equals_the_database_after_random_changes_of_every_type() {
     let path = directory.path().join("types.ovsschema");
     fs::write(&path, schema.to_string()).unwrap();
     let mut server = DatabaseServer::start(&path).unwrap();
-    // The table is no root: without this it would lose its rows at once.
+
+    // The schema marks no table as a root, so the server keeps unreferenced rows.
     let table = TableRequest::new("Thing", columns.iter().map(String::as_str));
     let request = MonitorRequest::new().table(table);
     let options = Options::new(vec![server.remote()], "Types", request.clone());
@@ -114,21 +117,19 @@ async fn cache_equals_the_database_after_random_changes_of_every_type() {
                 0..4 => {
                     let thing = Uuid::random();
                     things.push(thing);
-                    let insert = Operation::insert("Thing").uuid(thing);
-                    operations.push(
-                        row.into_iter()
-                            .fold(insert, |insert, (column, value)| insert.set(column, value))
-                            .into(),
-                    );
+                    let mut insert = Operation::insert("Thing").uuid(thing);
+                    for (column, value) in row {
+                        insert = insert.set(column, value);
+                    }
+                    operations.push(insert.into());
                 }
                 4..9 if !things.is_empty() => {
                     let thing = things[random.usize(..things.len())];
-                    let update = Operation::update("Thing").by_uuid(thing);
-                    operations.push(
-                        row.into_iter()
-                            .fold(update, |update, (column, value)| update.set(column, value))
-                            .into(),
-                    );
+                    let mut update = Operation::update("Thing").by_uuid(thing);
+                    for (column, value) in row {
+                        update = update.set(column, value);
+                    }
+                    operations.push(update.into());
                 }
                 _ if !things.is_empty() => {
                     let thing = things.swap_remove(random.usize(..things.len()));
@@ -146,8 +147,10 @@ async fn cache_equals_the_database_after_random_changes_of_every_type() {
             .map(|(uuid, row)| (uuid, row.clone()))
             .collect();
         assert_eq!(expected.len(), things.len());
-        // What the transaction changed was queued before its answer.
-        while let Ok(changes) = tokio::time::timeout(std::time::Duration::ZERO, peer.take()).await {
+        // The transaction's updates were queued before its reply.
+        while let Ok(changes) =
+            tokio::time::timeout(std::time::Duration::ZERO, peer.next_event()).await
+        {
             assert!(!changes.is_empty());
         }
         assert_eq!(peer.rows, expected, "round {round}");

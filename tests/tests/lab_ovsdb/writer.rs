@@ -1,4 +1,4 @@
-//! Writes while something goes wrong, and knows afterwards what must be there.
+//! Inserts rows during a fault, and checks afterwards which of them the database has.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ pub(crate) struct Writer {
     pub(crate) committed: watch::Receiver<usize>,
 }
 
-/// What became of the inserts.
+/// The outcomes of the inserts.
 pub(crate) struct Written {
     datapath: Uuid,
     committed: BTreeSet<Uuid>,
@@ -60,10 +60,10 @@ impl Writer {
         }
     }
 
-    /// Waits for more commits than there are now.
-    pub(crate) async fn progress(&mut self) {
-        let more = *self.committed.borrow() + 5;
-        let waited = timeout(DEADLINE, self.committed.wait_for(|count| *count >= more));
+    /// Waits for five more commits.
+    pub(crate) async fn wait_for_commits(&mut self) {
+        let target = *self.committed.borrow() + 5;
+        let waited = timeout(DEADLINE, self.committed.wait_for(|count| *count >= target));
         waited.await.expect("commits in time").unwrap();
     }
 
@@ -73,13 +73,13 @@ impl Writer {
     }
 }
 
-/// Checks that nothing is lost and nothing wrong: every commit is there, nothing is there that was
-/// refused, and the peer has what a server of `options` has.
+/// Checks that the server in `options` has every committed row and no refused row, and that `peer`
+/// has the same rows.
 pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) {
     let checked = timeout(DEADLINE, async {
-        // The last commit of all: a client that has it has everything before it.
+        // Commit a marker last. A snapshot with the marker has all earlier commits too.
         let marker = loop {
-            // A former one may be committed although its answer was lost.
+            // Use a new name, because an earlier attempt may have committed and lost its reply.
             let name = format!("marker{}", fastrand::u64(..));
             let (uuid, insert) = binding(written.datapath, &name, "10.0.0.2");
             match peer.client.transact(&[insert]).await {
@@ -88,7 +88,7 @@ pub(crate) async fn check(peer: &mut Peer, written: &Written, options: Options) 
             }
         };
         loop {
-            // A leader that was paused may take itself for one a moment longer.
+            // A resumed leader may briefly act as the leader still, and serve stale rows.
             if let Ok(snapshot) = Snapshot::fetch_with(options.clone()).await {
                 let rows: BTreeMap<_, _> = snapshot
                     .rows("MAC_Binding")

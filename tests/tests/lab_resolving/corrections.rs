@@ -59,7 +59,7 @@ pub fn a_failover_reaches_followers_if_the_source_has_no_row(version: OvnVersion
     wait_for_mac(&rig, IP.into(), MACS[1], TIMEOUT);
     send(&rig, who_has(MACS[2], IP, Ipv4Addr::new(172, 18, 7, 8)));
     wait_for_mac(&rig, IP.into(), MACS[2], TIMEOUT);
-    // As without steering, no other router has learnt it.
+    // As without steering, no other router has learnt the address.
     rig.wait_for_bindings(HOSTS[0], &[1, 3]);
 }
 

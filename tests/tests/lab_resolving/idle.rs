@@ -26,17 +26,17 @@ use crate::{
 /// The flags of the agent; `None` is a node without one.
 const MODES: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["--mirror=all"])];
 
-/// The idle hosts of each family.
+/// The number of idle hosts of each family.
 const HOSTS: u8 = 10;
 
-/// The routers' age threshold. A real node has 300 s.
+/// Returns the routers' age threshold. A real node has 300 s.
 fn threshold() -> Duration {
     let seconds = env::var("NEIGHSTEER_LAB_AGE").map_or(32, |text| text.parse().unwrap());
     Duration::from_secs(seconds)
 }
 
-/// These tests mostly wait, so their labs run side by side.
-pub fn at_once<I: Send, T: Send, const N: usize>(
+/// Runs `work` on each item in its own thread. This saves time, because the labs mostly wait.
+pub fn in_parallel<I: Send, T: Send, const N: usize>(
     items: [I; N],
     work: impl Fn(I) -> T + Sync,
 ) -> [T; N] {
@@ -53,13 +53,15 @@ fn measure<T: Send, const N: usize>(
     work: impl Fn(&Rig, bool) -> T + Sync,
 ) -> [(OvnVersion, [T; N]); 2] {
     let versions = [OvnVersion::V25_03, OvnVersion::newest()];
-    let nodes =
-        versions.map(|version| (version, at_once(modes, |mode| start(version, udns, mode))));
-    at_once(nodes.each_ref(), |(version, nodes)| {
+    let nodes = versions.map(|version| {
         (
-            *version,
-            at_once(nodes.each_ref(), |(agent, rig)| work(rig, agent.is_some())),
+            version,
+            in_parallel(modes, |mode| start(version, udns, mode)),
         )
+    });
+    in_parallel(nodes.each_ref(), |(version, nodes)| {
+        let results = in_parallel(nodes.each_ref(), |(agent, rig)| work(rig, agent.is_some()));
+        (*version, results)
     })
 }
 
@@ -71,7 +73,8 @@ fn start(version: OvnVersion, udns: u16, mode: Option<&[&str]>) -> (Option<Agent
     (agent, rig)
 }
 
-/// The hosts send one frame each. Returns the node's ARP requests and NS for them in three thresholds.
+/// Sends one frame from each host, and counts the node's ARP requests and NS for the hosts during
+/// three age thresholds.
 fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     let families = Family::ALL.map(|family| {
         (1..=HOSTS)
@@ -95,6 +98,7 @@ fn idle_requests(rig: &Rig, has_agent: bool) -> [usize; 2] {
     if has_agent {
         wait_for_source(rig, &hosts);
     }
+
     // The window of the measurement.
     thread::sleep((3 * threshold()).saturating_sub(start.elapsed()));
     if has_agent {
@@ -112,10 +116,10 @@ fn the_node_sends_no_more_requests_than_without_the_agent() {
     println!("ARP requests and NS with {modes:?}: {counts:?}");
     for (version, [without, with @ ..]) in counts {
         // Without the agent, OVN 25.03 probes a host once or never, by the phase of its timer.
-        let most = without.map(|requests| requests.max(HOSTS.into()));
+        let max_requests = without.map(|requests| requests.max(HOSTS.into()));
         let is_quiet = with
             .iter()
-            .all(|with| with[0] <= most[0] && with[1] <= most[1]);
+            .all(|with| with[0] <= max_requests[0] && with[1] <= max_requests[1]);
         assert!(
             is_quiet,
             "OVN {version}: {with:?}, and {without:?} without the agent"
@@ -146,6 +150,7 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
     wait_for_source(rig, &hosts);
     rig.lab.sync().unwrap();
     use_rows(rig, &hosts);
+
     for host in dead {
         rig.lab.remove_external_host(host).unwrap();
     }
@@ -158,10 +163,10 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
     ];
     stdout(rig.lab.external_netns().command("ip").args(new_mac));
     let start = Instant::now();
-    at_once(hosts, |host| {
+    in_parallel(hosts, |host| {
         wait_until(
             6 * threshold(),
-            format_args!("the old MAC of {host} to go"),
+            format_args!("the old MAC of {host} to be removed"),
             || {
                 let has_recovered = if dead.contains(&host) {
                     rig.lab.mac_bindings(host).unwrap().is_empty()
@@ -171,9 +176,11 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
                         .unwrap()
                         .is_some()
                 };
-                has_recovered
-                    .then(|| start.elapsed())
-                    .ok_or("a router has it")
+                if has_recovered {
+                    Ok(start.elapsed())
+                } else {
+                    Err("a router still has the old MAC")
+                }
             },
         )
         .unwrap()
@@ -184,18 +191,21 @@ fn recovery_times(rig: &Rig, _: bool) -> [Duration; 4] {
 fn a_dead_neighbour_expires_and_a_silent_move_is_found_about_as_soon_as_without_the_agent() {
     let times = measure(MODES, 3, recovery_times);
     println!("dead and moved hosts with {MODES:?}: {times:.1?}");
-    // ovn-controller looks at rows every 3/16 of the threshold, and the labs do not share the phase.
+    // ovn-controller checks rows every 3/16 of the threshold, and the labs do not share the phase.
     let tolerance = threshold() / 2;
-    // For one threshold after the last reply, each look either refreshes a row or probes it, by a race of milliseconds.
-    // So only a probe two looks later is certain. Without any probe, the row would live for about two thresholds.
+
+    // For one threshold after the last reply, each check either refreshes a row or probes it, by a race of milliseconds.
+    // So only a probe two checks later is certain. Without any probe, the row would live for about two thresholds.
     let latest_probe = threshold() * 13 / 8;
     // `--mirror all` refreshes its copies up to half a threshold after the source's row.
-    let [dead, moved] = [threshold() / 2, Duration::ZERO];
+    let dead_lag = threshold() / 2;
+    let moved_lag = Duration::ZERO;
+
     for (version, [without, auto, all]) in times {
         let limits = without.map(|time| (time + tolerance).max(latest_probe));
         for (with, lags) in [
             (auto, [Duration::ZERO; 4]),
-            (all, [dead, dead, moved, moved]),
+            (all, [dead_lag, dead_lag, moved_lag, moved_lag]),
         ] {
             let is_in_time = (0..4).all(|host| with[host] <= limits[host] + lags[host]);
             assert!(

@@ -25,14 +25,14 @@ const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6
 const OTHER: Mac = Mac([2, 0xaa, 0, 0, 0, 9]);
 /// After this time, the resolver no longer answers with an earlier reply. Nothing shows that moment.
 const REPLY_REUSE: Duration = Duration::from_secs(6);
-/// Between ARP frames that OVN's meter is to let pass.
+/// An interval between ARP frames that stays below the rate of OVN's meter.
 const METERED_PACE: Duration = Duration::from_millis(50);
 
 fn rig(version: OvnVersion, release: Release, udns: u16, pods: u16) -> Rig {
     rig_of(Lab::builder().version(version).release(release), udns, pods)
 }
 
-/// A node with the fan-out, and with pods in its first UDNs.
+/// Starts a node with the fan-out, and with pods in its first UDNs.
 pub fn rig_of(builder: Builder, udns: u16, pods: u16) -> Rig {
     let rig = Rig::on(builder.udns(udns).pods(1..=pods).start().unwrap());
     // The external host's own requests would correct wrong rows.
@@ -48,7 +48,7 @@ pub fn rig_of(builder: Builder, udns: u16, pods: u16) -> Rig {
     rig
 }
 
-/// An address on the external network.
+/// Returns an address on the external network.
 pub fn host(family: Family, number: u8) -> IpAddr {
     match family {
         Family::Ipv4 => Ipv4Addr::new(172, 18, 60, number).into(),
@@ -63,7 +63,7 @@ pub fn add_host(rig: &Rig, family: Family, number: u8) -> IpAddr {
     host
 }
 
-/// A host of each family that the first UDN uses.
+/// Adds a host of each family, and pings it from the first UDN.
 pub fn used_hosts(rig: &Rig, number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| {
         let host = add_host(rig, family, number);
@@ -93,7 +93,7 @@ pub fn wait_for_source(rig: &Rig, hosts: &[IpAddr]) {
     });
 }
 
-/// Lets pods resolve their own routers, which is not what is tested.
+/// Makes the pods resolve their own routers, so that this step does not affect the test.
 pub fn warm_up(rig: &Rig, networks: &[Network]) {
     for gateway in GATEWAYS {
         rig.lab
@@ -117,7 +117,7 @@ fn has_mac(rig: &Rig, network: Network, host: IpAddr, mac: Mac) -> bool {
         .any(|row| row.logical_port == network.external_port() && row.mac == mac.to_string())
 }
 
-/// The pods send 20 pings to each host, over two seconds or more. None may be lost, and no row may change.
+/// Sends 20 pings from the pods to each host, over two seconds or more. None may be lost, and no row may change.
 #[track_caller]
 fn assert_no_loss(rig: &Rig, networks: &[Network], hosts: &[IpAddr], case: &str) {
     for &network in networks.iter().cycle().take(20) {
@@ -144,6 +144,7 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
     let hosts = used_hosts(&rig, 200);
     wait_until_shared(&rig, &hosts);
     warm_up(&rig, &[Network(2), Network(3)]);
+
     for host in hosts {
         assert_no_retry(&rig, &[(Network(2), host); 20]);
     }
@@ -174,13 +175,8 @@ pub fn known_neighbours_need_no_retry_from_a_pool_or_a_monitor_and_no_ovn_contro
             }
         });
         wait_until_shared(&rig, &hosts);
-        assert_no_retry(
-            &rig,
-            &hosts
-                .iter()
-                .map(|host| (Network(2), *host))
-                .collect::<Vec<_>>(),
-        );
+        let pairs: Vec<_> = hosts.iter().map(|host| (Network(2), *host)).collect();
+        assert_no_retry(&rig, &pairs);
     }
 }
 
@@ -199,7 +195,8 @@ pub fn known_neighbours_need_no_retry_from_24_networks_at_once(version: OvnVersi
 
 pub fn known_neighbours_stay_reachable_if_a_firewall_replies_for_them_too(version: OvnVersion) {
     let rig = rig(version, Release::LATEST, 5, 2);
-    let [first, second] = [1, 2].map(Network);
+    let first = Network(1);
+    let second = Network(2);
     // With `asked` the second network sends a request, and may get the firewall's MAC.
     for (number, flags, unharmed) in [
         (1, &[][..], &[first, second][..]),
@@ -248,7 +245,7 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
     // On master's bridge, a request for the node reaches only the default network's router.
     let rig = rig(version, Release::Master, 3, 2);
     let followers = [1, 2].map(Network);
-    let stray = |number, case| {
+    let check_stray_requests = |number, case| {
         let hosts = used_hosts(&rig, number);
         warm_up(&rig, &followers);
         for host in hosts {
@@ -260,8 +257,9 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
         }
         assert_no_loss(&rig, &followers, &[GATEWAYS, hosts].concat(), case);
     };
-    stray(1, "without the agent");
+    check_stray_requests(1, "without the agent");
     rig.lab.clear_mac_bindings().unwrap();
+
     let _agent = rig.steering_agent();
     rig.wait_for_lease(true);
 
@@ -285,7 +283,7 @@ pub fn known_neighbours_move_after_a_stray_request_only_if_their_old_mac_is_dead
     )
     .unwrap();
 
-    stray(3, "with the agent");
+    check_stray_requests(3, "with the agent");
 }
 
 pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_probes(
@@ -294,6 +292,7 @@ pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_p
     /// Several times the probes' timeouts. The stall is the test's input.
     const STALL: Duration = Duration::from_secs(1);
     let rig = rig(version, Release::Master, 2, 1);
+
     let _agent = rig.steering_agent();
     rig.wait_for_lease(true);
     let hosts = used_hosts(&rig, 1);
@@ -305,6 +304,7 @@ pub fn known_neighbours_keep_their_mac_if_ovs_vswitchd_is_too_busy_to_send_the_p
     for host in hosts {
         send_request(&rig, host, false);
     }
+
     // The stall's length is the test's input. No condition marks a timeout that must not fire.
     thread::sleep(STALL);
     let has_moved = hosts.map(|host| has_mac(&rig, Network(1), host, OTHER));

@@ -1,4 +1,4 @@
-//! Gateway routers resolve neighbours, on both pairs of versions.
+//! Tests how gateway routers resolve neighbours, on OVN 25.03 and on the newest version.
 
 mod corrections;
 mod idle;
@@ -57,7 +57,7 @@ on_both_versions! {
     routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_old_mac,
     a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed,
     addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vlan,
-    a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent,
+    a_redirect_is_shown_and_restored_and_ends_with_a_pause_or_the_agent,
     no_redirect_overrides_a_static_binding_or_the_flag,
     a_multicast_mac_reaches_followers,
     the_last_mac_of_a_dispute_reaches_followers_before_their_pause_ends,
@@ -65,10 +65,10 @@ on_both_versions! {
     a_router_resolves_again_once_the_learn_flows_are_back,
     a_limited_router_keeps_its_gateway_in_both_families,
     a_tenant_that_scans_is_limited_so_that_others_can_resolve,
-    the_agent_steers_says_so_and_is_cleaned_up_after,
+    the_agent_steers_and_cleanup_restores_the_bridge,
     a_request_for_the_routers_address_makes_a_binding_and_a_solicitation_only_changes_one,
     the_first_packet_of_a_pod_to_an_unresolved_host_is_answered,
     a_gateway_with_another_mac_reaches_every_follower,
     a_followers_row_that_vanishes_under_a_live_source_is_put_back,
-    one_sign_of_the_source_restores_the_rows_of_all_followers,
+    one_update_of_the_source_restores_the_rows_of_all_followers,
 }

@@ -21,15 +21,15 @@ const FLAGS: [&str; 3] = [STEER[0], STEER[1], LONG_GRACE];
 const POD: Network = Network(2);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 const OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 8));
-const A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
-const B: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
-const C: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
+const MAC_A: Mac = Mac([2, 0xaa, 0, 0, 0, 1]);
+const MAC_B: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
+const MAC_C: Mac = Mac([2, 0xaa, 0, 0, 0, 3]);
 
-fn at(ips: &[IpAddr], mac: Mac) -> Vec<(IpAddr, Mac)> {
+fn with_mac(ips: &[IpAddr], mac: Mac) -> Vec<(IpAddr, Mac)> {
     ips.iter().map(|ip| (*ip, mac)).collect()
 }
 
-/// A lab whose external host has no address: its own ARP and NDP would announce the gateway's first MAC again.
+/// Starts a lab whose external host has no address: its own ARP and NDP would announce the gateway's first MAC again.
 fn rig(version: OvnVersion) -> Rig {
     let rig = Rig::build(Lab::builder().version(version), 2, &[0, POD.0]);
     for gateway in GATEWAYS {
@@ -39,18 +39,18 @@ fn rig(version: OvnVersion) -> Rig {
     rig
 }
 
-/// What a command that queries the agent prints.
+/// Runs a subcommand that queries the agent, and returns its stdout.
 fn query(rig: &Rig, arguments: &[&str]) -> String {
     let mut command = rig.lab.neighsteer(arguments).unwrap();
     let output = command.envs(rig.lab.shell_environment()).output().unwrap();
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The agent hangs up on a client that stalls, so the command is retried.
-fn run(rig: &Rig, verb: &str) {
-    let mut command = rig.lab.neighsteer(&[verb]).unwrap();
+/// Runs a subcommand until it succeeds, because the agent disconnects a client that stalls.
+fn run(rig: &Rig, subcommand: &str) {
+    let mut command = rig.lab.neighsteer(&[subcommand]).unwrap();
     command.envs(rig.lab.shell_environment());
-    eventually(verb, || {
+    eventually(subcommand, || {
         let output = command.output().unwrap();
         if output.status.success() {
             Ok(())
@@ -63,11 +63,11 @@ fn run(rig: &Rig, verb: &str) {
 fn wait_for_text(rig: &Rig, arguments: &[&str], text: &str, before: impl Fn()) {
     eventually(format_args!("{text:?} from {arguments:?}"), || {
         before();
-        let said = query(rig, arguments);
-        if said.contains(text) {
+        let printed = query(rig, arguments);
+        if printed.contains(text) {
             Ok(())
         } else {
-            Err(said)
+            Err(printed)
         }
     });
 }
@@ -76,38 +76,42 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
     version: OvnVersion,
 ) {
     let rig = rig(version);
-    let before = at(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
+    let before = with_mac(&[GATEWAYS, HOSTS].concat(), GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
+
     let _agent = rig.steering_agent_with(&FLAGS);
     for network in [Network::DEFAULT, POD] {
-        wire.expect(&[], network, &at(&REMOTE, GATEWAY_MAC))
+        wire.expect(&[], network, &with_mac(&REMOTE, GATEWAY_MAC))
             .unwrap();
     }
+
     wire.stop_controller().unwrap();
 
-    let moved = at(&GATEWAYS, A);
-    let expected = [at(&[REMOTE, GATEWAYS].concat(), A), at(&HOSTS, GATEWAY_MAC)].concat();
+    let moved = with_mac(&GATEWAYS, MAC_A);
+    let expected = [
+        with_mac(&[REMOTE, GATEWAYS].concat(), MAC_A),
+        with_mac(&HOSTS, GATEWAY_MAC),
+    ]
+    .concat();
+
     for network in [Network::DEFAULT, POD] {
         wire.expect(&moved, network, &expected).unwrap();
     }
     let node = rig.lab.node_netns();
     let neighbour =
         format!("neigh replace {GATEWAY_IPV4} lladdr {GATEWAY_MAC} dev br-ex nud permanent");
-    assert!(
-        node.command("ip")
-            .args(neighbour.split(' '))
-            .status()
-            .unwrap()
-            .success()
-    );
+    let status = node.command("ip").args(neighbour.split(' ')).status();
+    assert!(status.unwrap().success());
+
     let [pod, host] = eventually("a pod's redirected frame and one of the host", || {
         wire.announce(&moved)?;
         let host = wire.frame(node, GATEWAYS[0])?;
         let pod = wire.frame(&rig.lab.pod_netns(POD), REMOTE[0])?;
-        anyhow::ensure!(pod[..6] == A.0);
+        anyhow::ensure!(pod[..6] == MAC_A.0);
         Ok([pod, host])
     });
     assert_eq!(host[..6], GATEWAY_MAC.0, "the host has a table of its own");
+
     // The manager's flow has translated the network's masquerade address.
     assert_eq!(
         (&pod[6..12], &pod[26..30]),
@@ -116,7 +120,7 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
 
     wire.resume_controller().unwrap();
     let ended =
-        format!("the redirect of {GATEWAY_IPV4} to {A} has ended: no router uses an old MAC");
+        format!("the redirect of {GATEWAY_IPV4} to {MAC_A} has ended: no router uses an old MAC");
     wait_for_text(&rig, &["events", "--recent"], &ended, || {
         wire.announce(&moved).unwrap()
     });
@@ -127,9 +131,10 @@ pub fn a_gateway_is_redirected_in_both_families_and_other_traffic_to_its_old_mac
 
 pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(version: OvnVersion) {
     let rig = rig(version);
-    let wire = Failovers::start(&rig.lab, None, &at(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let wire = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &at(&REMOTE, GATEWAY_MAC)).unwrap();
+    wire.expect(&[], POD, &with_mac(&REMOTE, GATEWAY_MAC))
+        .unwrap();
     wire.stop_controller().unwrap();
 
     // ovnkube's flows for the host's Geneve packets, above those that match the node's subnet.
@@ -138,6 +143,7 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
         let flow = format!("priority=200,{udp},in_port=LOCAL,tp_dst=6081,actions={uplink}");
         rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[&flow]).unwrap();
     }
+
     let families = [
         format!("udp,nw_src={NODE_IPV4},nw_dst={}", REMOTE[0]),
         format!("udp6,ipv6_src={NODE_IPV6},ipv6_dst={}", REMOTE[1]),
@@ -163,8 +169,8 @@ pub fn a_redirect_does_not_split_the_datapath_flows_of_the_host_or_the_uplink(ve
         .map(|frame| (datapath_flow(&trace(&frame)), frame))
         .collect();
 
-    let moved = at(&GATEWAYS, A);
-    wire.expect(&moved, POD, &at(&REMOTE, A)).unwrap();
+    let moved = with_mac(&GATEWAYS, MAC_A);
+    wire.expect(&moved, POD, &with_mac(&REMOTE, MAC_A)).unwrap();
     for (before, packet) in before {
         let during = eventually("a trace through a redirect's flow", || {
             wire.announce(&moved)?;
@@ -188,7 +194,7 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
     version: OvnVersion,
 ) {
     let rig = rig(version);
-    let before = at(&[GATEWAYS[0], OTHER], GATEWAY_MAC);
+    let before = with_mac(&[GATEWAYS[0], OTHER], GATEWAY_MAC);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let router = POD.gateway_router();
     let nbctl = |arguments: String| rig.nbctl(&arguments.split(' ').collect::<Vec<_>>());
@@ -196,26 +202,27 @@ pub fn routed_packets_are_not_redirected_while_a_route_or_policy_leads_to_the_ol
         "--wait=hv lr-route-add {router} {} {OTHER}",
         REMOTE[0]
     ));
+
     let _agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &[(REMOTE[0], GATEWAY_MAC)]).unwrap();
     wire.stop_controller().unwrap();
 
     // ovn-controller keeps the route, so only the agent's view of it changes below.
-    let moved = [(GATEWAYS[0], A)];
+    let moved = [(GATEWAYS[0], MAC_A)];
     let expect = |remote| {
         wire.expect(&moved, POD, &[moved[0], (REMOTE[0], remote), moved[0]])
             .unwrap()
     };
     expect(GATEWAY_MAC);
     nbctl(format!("lr-route-del {router} {}", REMOTE[0]));
-    expect(A);
+    expect(MAC_A);
     nbctl(format!(
         "lr-policy-add {router} 10 ip4.dst=={} reroute {OTHER}",
         REMOTE[0]
     ));
     expect(GATEWAY_MAC);
     nbctl(format!("lr-policy-del {router} 10"));
-    expect(A);
+    expect(MAC_A);
 }
 
 pub fn a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed(version: OvnVersion) {
@@ -223,14 +230,15 @@ pub fn a_gateway_is_redirected_behind_a_bond_also_after_a_member_has_failed(vers
     rig.lab
         .bond_uplink(BondOn::PhysicalBridge(Some(100)), FlowSet::Legacy)
         .unwrap();
-    let wire = Failovers::start(&rig.lab, None, &at(&GATEWAYS, GATEWAY_MAC)).unwrap();
+    let wire = Failovers::start(&rig.lab, None, &with_mac(&GATEWAYS, GATEWAY_MAC)).unwrap();
     let _agent = rig.steering_agent_with(&FLAGS);
-    wire.expect(&[], POD, &at(&REMOTE, GATEWAY_MAC)).unwrap();
+    wire.expect(&[], POD, &with_mac(&REMOTE, GATEWAY_MAC))
+        .unwrap();
     wire.stop_controller().unwrap();
-    wire.expect(&at(&GATEWAYS, A), POD, &at(&REMOTE, A))
+    wire.expect(&with_mac(&GATEWAYS, MAC_A), POD, &with_mac(&REMOTE, MAC_A))
         .unwrap();
     rig.lab.set_carrier(MEMBERS[0], false).unwrap();
-    wire.expect(&at(&GATEWAYS, B), POD, &at(&REMOTE, B))
+    wire.expect(&with_mac(&GATEWAYS, MAC_B), POD, &with_mac(&REMOTE, MAC_B))
         .unwrap();
 }
 
@@ -250,33 +258,38 @@ pub fn addresses_that_swap_move_on_and_move_back_are_redirected_on_a_gateway_vla
         northbound.transact(updates)
     });
     tagged.unwrap();
-    // An address has three redirects a minute, and a stall may take one: so each of these moves only twice.
-    let [first, second, third] = [HOSTS[0], OTHER, HOSTS[1]];
-    let before = [(first, A), (second, B), (third, A)];
+
+    // An address gets at most three redirects a minute, and a stall may use one up. So each address
+    // moves only twice.
+    let first = HOSTS[0];
+    let second = OTHER;
+    let third = HOSTS[1];
+    let before = [(first, MAC_A), (second, MAC_B), (third, MAC_A)];
     let wire = Failovers::start(&rig.lab, Some(VLAN), &before).unwrap();
+
     let _agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();
     for owners in [
-        [(first, B), (second, A), (third, C)],
-        [(first, C), (second, B), (third, B)],
+        [(first, MAC_B), (second, MAC_A), (third, MAC_C)],
+        [(first, MAC_C), (second, MAC_B), (third, MAC_B)],
     ] {
         wire.expect(&owners, POD, &owners).unwrap();
     }
 }
 
-pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(version: OvnVersion) {
+pub fn a_redirect_is_shown_and_restored_and_ends_with_a_pause_or_the_agent(version: OvnVersion) {
     let rig = rig(version);
-    let before = at(&[HOSTS[0], OTHER, GATEWAYS[1]], A);
+    let before = with_mac(&[HOSTS[0], OTHER, GATEWAYS[1]], MAC_A);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let mut agent = rig.steering_agent_with(&FLAGS);
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();
-    let moved = [(HOSTS[0], B), (GATEWAYS[1], B)];
+    let moved = [(HOSTS[0], MAC_B), (GATEWAYS[1], MAC_B)];
     let announce = || wire.announce(&moved).unwrap();
     wire.expect(&moved, POD, &moved).unwrap();
 
-    let text = format!("packets to {} go to {B} instead of {A}", HOSTS[0]);
+    let text = format!("packets to {} go to {MAC_B} instead of {MAC_A}", HOSTS[0]);
     wait_for_text(
         &rig,
         &["status", "--details"],
@@ -289,7 +302,7 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     let address = HOSTS[0].to_string();
     let why = ["why", &router, &address, "--passive"];
     wait_for_text(&rig, &why, &text, announce);
-    let stale = format!("still has {A} for {address} (MAC_Binding), and a redirect takes");
+    let stale = format!("still has {MAC_A} for {address} (MAC_Binding), and a redirect takes");
     wait_for_text(&rig, &why, &stale, announce);
     eventually("two redirects in the metrics", || {
         announce();
@@ -326,9 +339,10 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
     wire.expect(&moved, POD, &before).unwrap();
     run(&rig, "resume");
 
-    // No manager takes the flows of the dead agent.
+    // Pause the manager, so that it does not delete the dead agent's flows.
     rig.lab.pause_manager().unwrap();
-    wire.expect(&[(OTHER, C)], POD, &[(OTHER, C)]).unwrap();
+    wire.expect(&[(OTHER, MAC_C)], POD, &[(OTHER, MAC_C)])
+        .unwrap();
     agent.kill().unwrap();
     wire.expect_no_flows().unwrap();
     wire.expect(&[], POD, &before).unwrap();
@@ -336,13 +350,14 @@ pub fn a_redirect_is_shown_and_restored_and_goes_with_a_pause_or_the_agent(versi
 
 pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     let rig = rig(version);
-    let before = at(&[HOSTS[0], OTHER], A);
+    let before = with_mac(&[HOSTS[0], OTHER], MAC_A);
     let wire = Failovers::start(&rig.lab, None, &before).unwrap();
     let port = POD.external_port();
     let ip = OTHER.to_string();
-    let mac = A.to_string();
+    let mac = MAC_A.to_string();
     let masquerade = rig.lab.masquerade_bindings().unwrap().len();
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
+
     let mut agent = rig.steering_agent_with(&FLAGS);
     rig.wait_for_status("the static binding", |status| {
         let rows = status["nodes"]["static_rows"]["rows"].as_u64()?;
@@ -354,8 +369,8 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     });
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();
-    let moved = at(&[OTHER, HOSTS[0]], B);
-    wire.expect(&moved, POD, &[(HOSTS[0], B), (OTHER, A)])
+    let moved = with_mac(&[OTHER, HOSTS[0]], MAC_B);
+    wire.expect(&moved, POD, &[(HOSTS[0], MAC_B), (OTHER, MAC_A)])
         .unwrap();
 
     agent.kill().unwrap();
@@ -366,7 +381,7 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     let _agent = rig.steering_agent_with(&[&FLAGS[..], &["--no-redirect"]].concat());
     wire.expect(&moved, POD, &before).unwrap();
     wire.resume_controller().unwrap();
-    wire.expect(&moved, POD, &[(HOSTS[0], B)]).unwrap();
+    wire.expect(&moved, POD, &[(HOSTS[0], MAC_B)]).unwrap();
     let redirects = rig.wait_for_status("an answer", |status| status.get("redirects").cloned());
     assert_eq!(redirects, Value::from(serde_json::Map::new()));
 }

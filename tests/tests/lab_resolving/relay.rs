@@ -31,9 +31,10 @@ pub fn ipv6(host: u16) -> Ipv6Addr {
     Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host)
 }
 
-/// Five networks send one packet each to an address, and one reply comes. OVN makes all their rows, and no more requests
-/// go out than they have sent. The source knows the MAC before, so that its row shows nothing of the reply.
-fn all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
+/// Sends one packet to `ip` from each of five networks, then calls `reply`. Asserts that OVN writes
+/// all their rows, with at most five requests on the wire. The source already has the MAC, so the
+/// reply cannot be detected from its row.
+fn assert_all_learn(rig: &Rig, ip: IpAddr, reply: impl FnOnce()) {
     let text = ip.to_string();
     let mac = MAC.to_string();
     let source = rig
@@ -89,7 +90,7 @@ pub fn one_reply_in_any_form_reaches_five_routers_that_wait_for_it(version: OvnV
         ),
         (ipv6(2).into(), unsolicited_advertisement(MAC, ipv6(2))),
     ] {
-        all_learn(&rig, ip, || {
+        assert_all_learn(&rig, ip, || {
             rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap()
         });
     }
@@ -113,6 +114,7 @@ pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: Ov
     });
     tagged.unwrap();
     lab.sync().unwrap();
+
     let _agent = rig.agent(&ASKED);
     rig.wait_for_status("two ingress ports", |status| {
         let ports = status["groups"][0]["external_ingress_ports"].as_array()?;
@@ -136,16 +138,18 @@ pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: Ov
             (IpAddr::from(v6), tag(advertisement)),
         ]
     };
+
     for (ip, reply) in replies(1) {
-        all_learn(&rig, ip, || {
+        assert_all_learn(&rig, ip, || {
             lab.send_from_outside(&[reply], Duration::ZERO).unwrap()
         });
     }
+
     let port = lab.ofport(&localnet.patch_port()).unwrap();
     for (ip, reply) in replies(2) {
         let packet = format!("in_port={port} packet={} actions=table", hex(&reply));
-        all_learn(&rig, ip, || {
-            drop(lab.ofctl_on("br-ex", &["packet-out"], &[&packet]).unwrap())
+        assert_all_learn(&rig, ip, || {
+            lab.ofctl_on("br-ex", &["packet-out"], &[&packet]).unwrap();
         });
     }
 }
@@ -162,14 +166,19 @@ fn ping_together(rig: &Rig, host: IpAddr) {
 pub fn first_pings_of_five_networks_are_answered_also_in_a_flood_of_replies(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 5, &[0, 1, 2, 3, 4, 5]);
     let _agent = rig.steering_agent_with(&ASKED);
-    let [new, known] = [ipv4(1), ipv4(2)].map(IpAddr::from);
+    let new = IpAddr::from(ipv4(1));
+    let known = IpAddr::from(ipv4(2));
     for host in HOSTS.into_iter().chain([new, known]) {
         rig.lab.add_external_host(host).unwrap();
     }
-    HOSTS.into_iter().for_each(|host| ping_together(&rig, host));
+
+    for host in HOSTS {
+        ping_together(&rig, host);
+    }
     rig.ping(Network(0), known);
 
-    // Of a neighbour that the source knows: OVN's own meter is not what is tested.
+    // Flood with replies of a neighbour that the source knows, so that OVN's own meter plays no
+    // part.
     rig.source_learns(&ipv4(9).to_string());
     rig.lab.sync().unwrap();
     let flood = vec![arp_reply(MAC, ipv4(9), BRIDGE_MAC, NODE_IPV4); 100];
@@ -207,6 +216,7 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
     let mut agent = rig.steering_agent_with(&STEER);
     agent.kill().unwrap();
     rig.wait_for_lease(false);
+
     for (udn, host) in [1, 2].into_iter().zip(HOSTS) {
         rig.lab.add_external_host(host).unwrap();
         rig.ping(Network(udn), host);
@@ -217,7 +227,8 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
             .unwrap()
     };
     assert_eq!(ofctl("dump-meters", &[]).matches("meter=").count(), 2);
-    // With the number of ours, but of another program.
+
+    // Simulate another program's meter that has one of our IDs.
     let foreign = format!("meter={},pktps,band=type=drop,rate=7", METERS[1]);
     ofctl("mod-meter", &[&foreign]);
     rig.lab
@@ -228,9 +239,9 @@ pub fn followers_resolve_neighbours_while_no_agent_runs_and_cleanup_takes_the_me
         )
         .unwrap();
     let cleanup = rig.run(&["cleanup"]);
-    let said = String::from_utf8_lossy(&cleanup.stdout);
+    let printed = String::from_utf8_lossy(&cleanup.stdout);
     assert!(
-        cleanup.status.success() && said.contains("1 meter deleted"),
+        cleanup.status.success() && printed.contains("1 meter deleted"),
         "{cleanup:?}"
     );
     let meters = ofctl("dump-meters", &[]);
@@ -270,7 +281,7 @@ pub fn with_default_settings_known_neighbours_stay_reachable_beside_a_scan(versi
     let lab = &rig.lab;
     thread::scope(|scope| {
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
-        let _ends_the_scan = stop;
+        let _stop_on_drop = stop;
         rig.wait_for_bindings(host, &[0]);
         rig.wait_for_lookup("br-ex", "active");
         lab.sync_datapath().unwrap();

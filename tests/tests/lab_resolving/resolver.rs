@@ -26,9 +26,19 @@ use crate::{
 
 /// Waits until OVN's meters have their whole burst again: they allow 25 packets a second.
 fn wait_for_meters() {
-    let last_use = Instant::now();
-    let is_full = || (last_use.elapsed() > Duration::from_millis(1_100)).then_some(());
-    eventually("full meters", || is_full().ok_or("not yet"));
+    wait_for_duration("full meters", Duration::from_millis(1_100));
+}
+
+/// Waits for a state that depends only on the elapsed time.
+fn wait_for_duration(what: &str, duration: Duration) {
+    let start = Instant::now();
+    eventually(what, || {
+        if start.elapsed() > duration {
+            Ok(())
+        } else {
+            Err("not yet")
+        }
+    });
 }
 
 pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
@@ -36,11 +46,12 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
 ) {
     let udns: Vec<_> = (1..=20).collect();
     let rig = Rig::build(Lab::builder().version(version), 20, &udns);
+
     let _agent = rig.steering_agent_with(&STEER);
     let capture = rig.lab.capture_outside().unwrap();
     let mut hosts = (1..=40).flat_map(|host| [IpAddr::from(ipv4(host)), ipv6(host.into()).into()]);
     let announcements = || capture.count(|frame| is_request(frame, NODE_IPV4.into()));
-    for (networks, each) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
+    for (networks, connections_per_network) in [(20, 1), (12, 2), (7, 2), (6, 4)] {
         let networks: Vec<_> = (1..=networks).map(Network).collect();
         let mut families = [true, false].into_iter().peekable();
         while let Some(is_ipv4) = families.peek() {
@@ -51,7 +62,7 @@ pub fn connections_that_start_together_wait_for_no_retry_and_cause_one_request(
             rig.wait_for_lease(true);
             let times = rig
                 .lab
-                .connect_together(&networks, each, host, PING)
+                .connect_together(&networks, connections_per_network, host, PING)
                 .unwrap();
             // New routers of OVN 25.03 send five gratuitous ARP requests each, which can use up OVN's meter, with or
             // without the agent. The trial is repeated then.
@@ -85,11 +96,14 @@ pub fn a_scan_causes_no_revalidation_for_each_address(version: OvnVersion) {
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
     let before = revalidations();
-    // IPv6, for which OVN has no meter. One at a time, so that no two could share a revalidation.
+    // Use IPv6, for which OVN has no meter. Send one request at a time, so that no two share a
+    // revalidation.
     for host in (1..=ADDRESSES).map(|host| ipv6(host.into())) {
         socket.send_to(b"scan", (host, 9)).unwrap();
-        let is_sent = || (capture.count(|frame| is_request(frame, host.into())) > 0).then_some(());
-        eventually("a request", || is_sent().ok_or(host));
+        eventually("a request", || {
+            let requests = capture.count(|frame| is_request(frame, host.into()));
+            if requests > 0 { Ok(()) } else { Err(host) }
+        });
     }
     let caused = revalidations() - before;
     assert!(caused < u64::from(ADDRESSES) / 8, "{caused}");
@@ -119,6 +133,7 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
     rig.lab.add_external_host(host).unwrap();
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
+
     // On a busy machine, ovn-controller turns a scan into fewer than 500 NS a second, which is no flood.
     eventually("the flood's bypass", || {
         send_ns_burst(&rig, Network(1));
@@ -156,16 +171,18 @@ pub fn during_a_flood_of_ns_no_request_depends_on_the_agents_queue(version: OvnV
         });
     });
     assert!(agent.log().contains("floods NS"), "{}", agent.log());
+
     let mut learnt = rig.lab.flows(BRIDGE).unwrap();
     learnt.retain(|flow| flow.contains(" table=52,"));
     assert_eq!(learnt, [""; 0], "a pod's packets must change no flow table");
     rig.wait_for_lease(true);
 }
 
-/// Ends the agent's work in each way, and has a follower resolve a new neighbour in each family after it.
+/// Stops the agent, steals its lock, freezes it and kills it. After each fault, a follower must
+/// resolve a new neighbour in each family.
 fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
     let mut number = 0;
-    let mut resolves = || {
+    let mut assert_resolves = || {
         number += 1;
         for host in [IpAddr::from(ipv4(number)), ipv6(number.into()).into()] {
             rig.lab.add_external_host(host).unwrap();
@@ -177,28 +194,29 @@ fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
         rig.wait_for_lease(true);
         agent
     };
+
     let mut agent = start();
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     assert!(!rig.has_lease(), "a clean stop gives the lease up");
-    resolves();
+    assert_resolves();
 
     let mut agent = start();
     let holder = Holder::start(rig, "steal");
     rig.wait_for_lease(false);
-    resolves();
+    assert_resolves();
     drop(holder);
     rig.wait_for_lease(true);
 
     agent.signal(Signal::SIGSTOP).unwrap();
     rig.wait_for_lease(false);
-    resolves();
+    assert_resolves();
     agent.signal(Signal::SIGCONT).unwrap();
     rig.wait_for_lease(true);
 
     agent.kill().unwrap();
     let outage = rig.wait_for_lease(false);
     assert!(outage < Duration::from_secs(3), "{outage:?}");
-    resolves();
+    assert_resolves();
 }
 
 pub fn followers_resolve_without_a_working_agent_beside_a_manager(version: OvnVersion) {
@@ -212,12 +230,13 @@ pub fn followers_resolve_without_a_working_agent_and_without_a_manager(version: 
     let rig = Rig::build(Lab::builder().version(version).manager(false), 2, &[1, 2]);
     // The pods need the flows for NAT, under a cookie that is not ovnkube-node's.
     let flows = rig.lab.manager_flows(0).unwrap();
-    let for_pods = flows
+    let for_pods: String = flows
         .lines()
-        .filter(|flow| flow.contains("ct(") || flow.contains("ct_state"));
-    let for_pods = for_pods.map(|flow| flow.replace("0xdeff105", "0x1") + "\n");
+        .filter(|flow| flow.contains("ct(") || flow.contains("ct_state"))
+        .map(|flow| flow.replace("0xdeff105", "0x1") + "\n")
+        .collect();
     let file = rig.lab.directory().join("pods.flows");
-    fs::write(&file, for_pods.into_iter().collect::<String>()).unwrap();
+    fs::write(&file, for_pods).unwrap();
     let file = file.display().to_string();
     rig.lab
         .ofctl_on(
@@ -259,9 +278,11 @@ pub fn a_first_packet_does_not_wait_for_the_agents_main_thread(version: OvnVersi
 
 /// The announcement's report overtakes the packet-in of the old owner's reply.
 pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
-    let [old, new] = [1, 2].map(|last| Mac([2, 0xaa, 0, 0, 0, last]));
+    let old = Mac([2, 0xaa, 0, 0, 0, 1]);
+    let new = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::build(Lab::builder().version(version), 1, &[]);
-    let [moved, marker] = [ipv4(1), ipv4(2)];
+    let moved = ipv4(1);
+    let marker = ipv4(2);
     for (ip, network) in [(moved, 0), (moved, 1), (marker, 1)] {
         let ip = ip.to_string();
         let mac = old.to_string();
@@ -269,6 +290,7 @@ pub fn a_late_packet_in_does_not_undo_a_failover(version: OvnVersion) {
             .insert_mac_binding(Network(network), &ip, &mac, now_ms())
             .unwrap();
     }
+
     rig.lab.sync().unwrap();
     let _agent = rig.steering_agent_with(&ASKED);
     rig.wait_for_lease(true);
@@ -308,9 +330,7 @@ pub fn addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_nex
     move_a_thousand_addresses(version, |rig, agent, announce| {
         agent.signal(Signal::SIGSTOP).unwrap();
         announce();
-        let announced = Instant::now();
-        let are_old = || (announced.elapsed() > Duration::from_secs(3)).then_some(());
-        eventually("reports that are too old", || are_old().ok_or("not yet"));
+        wait_for_duration("reports that are too old", Duration::from_secs(3));
         agent.signal(Signal::SIGCONT).unwrap();
         rig.wait_for_status("the count of lost reports", |status| {
             if status["resolver"]["br-ex"]["lost_mac_changes"].as_u64()? >= 1_000 {
@@ -331,6 +351,7 @@ fn move_a_thousand_addresses(
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let rig = Rig::build(Lab::builder().version(version), 2, &[]);
     let addresses = (0..1_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
+
     // Only a follower has every third address.
     let rows = addresses
         .clone()
@@ -344,6 +365,7 @@ fn move_a_thousand_addresses(
                 .unwrap();
         }
     }
+
     rig.lab.sync().unwrap();
     let agent = rig.steering_agent_with(&ASKED);
     rig.wait_for_status("the eBPF program's reports", |status| {
@@ -363,6 +385,7 @@ fn move_a_thousand_addresses(
     eventually("the new MAC in all rows", || {
         let rows = rig.lab.all_mac_bindings().unwrap();
         let new = rows.iter().filter(|row| row.mac == NEW.to_string()).count();
+        // The addresses have three, two and one rows in turn.
         if new == 334 * 3 + 333 * 2 + 333 {
             Ok(())
         } else {
@@ -383,6 +406,7 @@ pub fn a_row_ages_out_if_its_probes_get_no_reply(version: OvnVersion) {
     let mut ip = rig.lab.external_netns().command("ip");
     let removed = ip.args(["address", "flush", "to", &format!("{host}/32")]);
     assert!(removed.status().unwrap().success());
+
     eventually("no row", || {
         for udn in [1, 2] {
             let timeout = Duration::from_millis(200);
@@ -413,6 +437,7 @@ pub fn the_hosts_reply_reaches_the_follower_that_waits_for_it(version: OvnVersio
             None
         }
     });
+
     // Linux ignores a request whose sender is one of its own addresses, so the test sends the reply.
     let reply = [arp_reply(BRIDGE_MAC, address, BRIDGE_MAC, NODE_IPV4)];
     rig.lab

@@ -17,7 +17,7 @@ fn transact(lab: &Lab, operation: Value) -> Value {
     results.unwrap()[0]["rows"].take()
 }
 
-/// All that a limit changes.
+/// Reads all northbound rows that a scan limit changes.
 fn policies(lab: &Lab) -> [Vec<Value>; 4] {
     let tables = [
         ("Logical_Router", "copp"),
@@ -39,6 +39,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
     let lab = &rig.lab;
     control_plane::set(lab, control_plane::RATE).unwrap();
     let before = policies(lab);
+
     let agent =
         rig.steering_agent_with(&[&STEER[..], &["--scan-limit", "--check-interval=1"]].concat());
     thread::scope(|scope| {
@@ -54,10 +55,16 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         lab.sync_datapath().unwrap();
         for host in 1..=10 {
             // The scan goes on, and sets a pace that the shared meters allow.
-            let asked =
+            let request_count =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
-            let so_far = asked(&rig.status());
-            rig.wait_for_status("a request", |status| (asked(status) > so_far).then_some(()));
+            let earlier_count = request_count(&rig.status());
+            rig.wait_for_status("a request", |status| {
+                if request_count(status) > earlier_count {
+                    Some(())
+                } else {
+                    None
+                }
+            });
             let host = Ipv4Addr::new(172, 18, 7, host).into();
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
@@ -79,7 +86,11 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         let recreated = wait_until(TIMEOUT, "the limit again", || {
             let [_, now, ..] = policies(lab);
             let is_new = now.len() == 2 && now != limited[1];
-            is_new.then(|| policies(lab)).ok_or(format!("{now:?}"))
+            if is_new {
+                Ok(policies(lab))
+            } else {
+                Err(format!("{now:?}"))
+            }
         });
         limited = recreated.unwrap();
         assert_ne!(limited[0], before[0]);
@@ -93,8 +104,8 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
         (&["cleanup"], before),
     ] {
         let output = rig.run(command);
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(said.contains("scan limits deleted: 1"), "{output:?}");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.contains("scan limits deleted: 1"), "{output:?}");
         assert_eq!(policies(lab), left);
     }
 }
@@ -106,6 +117,7 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
     let before = policies(lab);
     let mut command = rig.command(&[&["agent"], &STEER[..]].concat());
     command.env("NEIGHSTEER_SCAN_LIMIT", "true");
+
     let agent = lab.start_agent(command).unwrap();
     thread::scope(|scope| {
         let (_stop, stopped) = channel();
@@ -120,14 +132,14 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         });
         lab.sync_datapath().unwrap();
         for _ in 0..2 {
-            // As when they have aged: the source's rows go too.
+            // Simulate ageing, which also deletes the source's rows.
             lab.clear_mac_bindings().unwrap();
             eventually("the limited router's row of its gateway", || {
                 let rows = lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
-                let has_it = rows
+                let has_row = rows
                     .iter()
                     .any(|row| row.logical_port == Network(1).external_port());
-                if has_it {
+                if has_row {
                     Ok(())
                 } else {
                     Err(format!("{rows:?}"))

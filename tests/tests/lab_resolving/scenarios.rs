@@ -1,4 +1,4 @@
-//! What happens on a lab.
+//! Basic resolving scenarios, and re-exports of all others for `on_both_versions!`.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -31,9 +31,10 @@ pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
     }
+
     rig.ping(Network(4), first);
     rig.wait_for_bindings(first, &[0, 4]);
-    // The source knows it by now.
+    // The source has a row for the first host by now.
     rig.ping(Network(2), first);
     rig.wait_for_bindings(first, &[0, 2, 4]);
     rig.ping(Network(4), second);
@@ -44,6 +45,7 @@ pub fn a_router_has_one_row_for_each_conversation(version: OvnVersion) {
     });
     assert_eq!(mirror["recipients"], "askers", "{mirror}");
     assert_eq!(mirror["counters"]["questions"], 3, "{mirror}");
+
     rig.wait_for_bindings(second, &[0, 4]);
     let state = rig.lab.state_directory().display().to_string();
     let bindings = rig.run(&["bindings", "--state-dir", &state]);
@@ -56,7 +58,7 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     let _agent = rig.steering_agent_with(&ASKED);
     let gateway = GATEWAY_IPV4.into();
     rig.ping(Network(2), gateway);
-    // A next hop is for all.
+    // A next hop is mirrored to all routers.
     rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
     rig.lab
         .send_from_outside(&[arp_announcement(OTHER, GATEWAY_IPV4)], Duration::ZERO)
@@ -68,12 +70,13 @@ pub fn a_gateway_reaches_all_routers_and_with_another_mac_again(version: OvnVers
     });
 }
 
-/// As in the moment in which a manager has replaced all flows.
+/// Deletes the learn flows, as a manager's `replace-flows` does.
 pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion) {
     let rig = Rig::build(Lab::builder().version(version), 3, &[2]);
     let agent = rig.steering_agent_with(&ASKED);
     rig.lab.sync().unwrap();
     let signal = |signal| agent.signal(signal).unwrap();
+
     for host in HOSTS {
         rig.lab.add_external_host(host).unwrap();
         signal(Signal::SIGSTOP);
@@ -85,7 +88,7 @@ pub fn a_router_resolves_again_once_the_learn_flows_are_back(version: OvnVersion
                 .unwrap();
         }
         let first = rig.lab.ping(Network(2), host, Duration::from_secs(1));
-        assert_eq!(first.unwrap(), None, "nothing hands the reply on");
+        assert_eq!(first.unwrap(), None, "no flow relays the reply");
         signal(Signal::SIGCONT);
         // Each packet causes another request.
         eventually("an answer", || {

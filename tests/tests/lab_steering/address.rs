@@ -1,4 +1,4 @@
-//! A bridge that gets another address while its gateway routers keep theirs, as by a bond's failover.
+//! The bridge's MAC changes while its gateway routers keep theirs, as after a bond failover.
 
 use neighsteer_tests::lab::BRIDGE_MAC;
 
@@ -7,28 +7,29 @@ use crate::{
     seen::{bare_rig, wait_complete, watching_agent},
 };
 
-const OTHER: &str = "02:42:ac:12:00:77";
+const OTHER_MAC: &str = "02:42:ac:12:00:77";
 
 #[test]
-fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is_wrong() {
+fn steering_continues_and_status_doctor_and_audit_report_the_mac_mismatch() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
-    let address = |mac: &str| {
+    let set_bridge_mac = |mac: &str| {
         let setting = format!("other_config:hwaddr=\"{mac}\"");
         rig.lab.vsctl(["set", "bridge", "br-ex", &setting]).unwrap();
     };
-    let says = |command: &[&str], code: i32| {
+    let reports_mismatch = |command: &[&str], code: i32| {
         let output = rig.run(command);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         assert_eq!(output.status.code(), Some(code), "{text}");
-        text.contains(OTHER) && text.contains("restart ovnkube-node")
+        text.contains(OTHER_MAC) && text.contains("restart ovnkube-node")
     };
     let doctor = [&["doctor"], &STEER[..]].concat();
-    assert!(!says(&doctor, 0));
-    address(OTHER);
+    assert!(!reports_mismatch(&doctor, 0));
+
+    set_bridge_mac(OTHER_MAC);
     rig.wait_for_status("the other address", |status| {
         let trouble = status["groups"][0]["mac_trouble"].as_str()?;
-        if trouble.contains(OTHER) && status["settled"] == true {
+        if trouble.contains(OTHER_MAC) && status["settled"] == true {
             Some(())
         } else {
             None
@@ -42,10 +43,10 @@ fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is
         rig.status_command().output().unwrap().status.code(),
         Some(1)
     );
-    assert!(says(&doctor, 1));
-    assert!(says(&["audit"], 1));
+    assert!(reports_mismatch(&doctor, 1));
+    assert!(reports_mismatch(&["audit"], 1));
 
-    address(&BRIDGE_MAC.to_string());
+    set_bridge_mac(&BRIDGE_MAC.to_string());
     rig.wait_for_status("the routers' address", |status| {
         if status["groups"][0]["mac_trouble"].is_null() {
             Some(())
@@ -53,12 +54,13 @@ fn frames_for_the_routers_are_steered_on_and_status_doctor_and_audit_say_what_is
             None
         }
     });
+
     // `doctor` repeats the agent's incident, which ends a moment after its cause.
-    eventually("a doctor without the other address", || {
-        if !says(&doctor, 0) {
+    eventually("doctor to stop reporting the mismatch", || {
+        if !reports_mismatch(&doctor, 0) {
             Ok(())
         } else {
-            Err(OTHER)
+            Err(OTHER_MAC)
         }
     });
 }

@@ -16,16 +16,17 @@ const HTTP: &str = "127.0.0.1:9477";
 const WAITING: &str = "waiting for the flows of ovnkube-node";
 
 fn replace_flows(rig: &Rig, flows: &str) {
-    let once = rig.lab.manager(flows.to_owned(), Duration::from_hours(1));
-    once.unwrap().stop().unwrap();
+    let manager = rig.lab.manager(flows.to_owned(), Duration::from_hours(1));
+    manager.unwrap().stop().unwrap();
 }
 
-/// Leaves what a bridge has after a start of ovs-vswitchd.
+/// Leaves only the default flow, as after a start of ovs-vswitchd.
 fn reset_flows(rig: &Rig) {
     replace_flows(rig, "priority=0,actions=NORMAL\n");
 }
 
-/// What ovnkube-node does first: port security for the default network, unless the bridge has more than one flow.
+/// Simulates ovnkube-node's first step: it adds port security for the default network, unless the
+/// bridge has more than one flow.
 fn ovnkube_starts(rig: &Rig) {
     let flows = rig.lab.flows("br-ex").unwrap();
     assert!(flows.len() <= 1, "ovnkube-node would skip: {flows:?}");
@@ -38,15 +39,10 @@ fn ovnkube_starts(rig: &Rig) {
     replace_flows(rig, &flows);
 }
 
-/// Waits until the agent has made a pass over the bridge, and says that it waits.
+/// Waits until the agent has checked the bridge and reports that it waits for ovnkube-node.
 fn wait_for_waiting(rig: &Rig) {
-    rig.wait_for_status("a wait for ovnkube-node", |status| {
-        let bridge = bridge(status, "br-ex")?;
-        if bridge["waits_for_manager"] == true && bridge["flows"] == 0 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_for_bridge("a wait for ovnkube-node", |bridge| {
+        bridge["waits_for_manager"] == true && bridge["flows"] == 0
     });
 }
 
@@ -56,6 +52,7 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
+
     reset_flows(&rig);
     let preview = rig.run(&[&["agent", "--dry-run"], &STEER[..]].concat());
     let preview = String::from_utf8_lossy(&preview.stdout);
@@ -66,8 +63,8 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
     wait_for_waiting(&rig);
     wait_bare(&rig);
-    let ready = || http_get(rig.lab.node_netns(), HTTP, "/readyz").unwrap_or_default();
-    let answer = ready();
+    let readiness = || http_get(rig.lab.node_netns(), HTTP, "/readyz").unwrap_or_default();
+    let answer = readiness();
     assert!(
         answer.contains(" 503 ") && answer.contains(WAITING),
         "{answer}"
@@ -81,7 +78,7 @@ fn after_a_reboot_the_agent_leaves_the_bridge_to_a_starting_ovnkube_and_says_so(
     rig.lab.set_flows(FlowSet::Base).unwrap();
     wait_complete(&rig, 1, &[1, 2]);
     eventually("readiness", || {
-        let answer = ready();
+        let answer = readiness();
         if answer.contains(" 200 ") {
             Ok(())
         } else {
@@ -108,7 +105,7 @@ fn after_a_restart_of_vswitchd_nothing_of_ours_comes_back_before_ovnkubes_flows(
 }
 
 #[test]
-fn flows_flags_and_entry_of_ours_leave_a_bridge_that_loses_all_other_flows() {
+fn our_flows_flags_and_fdb_entry_are_removed_if_the_bridge_loses_all_other_flows() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
     reset_flows(&rig);

@@ -12,39 +12,38 @@ use crate::{
     seen::bare_rig,
 };
 
-/// A bridge without a flow, and an agent that brings the whole of them.
-fn agent_of_all(rig: &Rig, gates: &[&str]) -> AgentProcess {
+/// Deletes all flows, and starts an agent that installs the complete set.
+fn start_with_complete_flows(rig: &Rig, gates: &[&str]) -> AgentProcess {
     rig.lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
     let flags = ["--flows", "complete", "--check-interval", "600"];
     let agent = rig.agent(&[gates, &flags].concat());
-    wait_for_all(rig);
+    wait_for_complete_flows(rig);
     agent
 }
 
-fn wait_for_all(rig: &Rig) {
-    rig.wait_for_status("the complete set in place", |status| {
-        let bridge = bridge(status, "br-ex")?;
-        if bridge["converged"] == true && bridge["watched"] == true && bridge["flows"] != 0 {
-            Some(())
-        } else {
-            None
-        }
+fn wait_for_complete_flows(rig: &Rig) {
+    rig.wait_for_bridge("the complete set in place", |bridge| {
+        bridge["converged"] == true && bridge["watched"] == true && bridge["flows"] != 0
     });
 }
 
-/// How many gateway routers a frame from the uplink goes to.
+/// Counts the gateway routers that receive a frame from the uplink.
 fn receivers(rig: &Rig, frame: &[u8]) -> usize {
     let trace = rig.lab.trace(&rig.lab.uplink(), frame).unwrap();
-    assert!(trace.outputs_to("br-ex"), "the host gets it: {}", trace.raw);
+    assert!(
+        trace.outputs_to("br-ex"),
+        "the host must get the frame: {}",
+        trace.raw
+    );
     trace.entered
 }
 
 #[test]
 fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_gate_fans_out() {
     let rig = bare_rig(3);
-    let mut agent = agent_of_all(&rig, &STEER);
+    let mut agent = start_with_complete_flows(&rig, &STEER);
     let all = rig.lab.flows("br-ex").unwrap();
-    // Ours learn the leases, and a flow if a router announces itself, which may happen at any time.
+    // Ignore learnt flows: the leases, and a flow that appears whenever a router announces itself.
     let is_learnt = |flow: &String| {
         let mut tables = [" table=52,", " table=54,", " table=56,"].into_iter();
         flow.starts_with("cookie=0x6e656967") && tables.any(|table| flow.contains(table))
@@ -56,14 +55,14 @@ fn on_a_bridge_without_a_manager_the_complete_set_steers_alone_and_without_the_g
     assert_eq!(receivers(&rig, &request), 1);
     agent.terminate(Duration::from_secs(10)).unwrap();
 
-    let _agent = agent_of_all(&rig, &STEER[..1]);
+    let _agent = start_with_complete_flows(&rig, &STEER[..1]);
     assert_eq!(receivers(&rig, &gateway_reply()), 4);
 }
 
 #[test]
-fn a_manager_that_comes_to_a_bridge_with_the_complete_set_finds_it_left_to_him() {
+fn the_complete_set_is_withdrawn_when_a_manager_takes_over_the_bridge() {
     let rig = bare_rig(2);
-    let agent = agent_of_all(&rig, &STEER);
+    let agent = start_with_complete_flows(&rig, &STEER);
     let flows = rig.lab.manager_flows(0).unwrap();
     let manager = rig.lab.manager(flows, Duration::from_millis(500)).unwrap();
     rig.wait_for_status("a managed bridge", |status| {
@@ -83,14 +82,15 @@ fn a_manager_that_comes_to_a_bridge_with_the_complete_set_finds_it_left_to_him()
         }
     });
     let has_entry = rig.lab.has_static_fdb_entry().unwrap();
-    assert!(has_entry, "the manager writes it too");
+    assert!(has_entry, "the manager writes the FDB entry too");
+
     let log = agent.log();
     assert!(log.contains("managed by OVN-Kubernetes"), "{log}");
     manager.stop().unwrap();
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 
-    // The manager goes, and its flows with it.
+    // The manager has stopped. Delete its flows too.
     rig.lab.ofctl_on("br-ex", &["del-flows"], &[]).unwrap();
-    wait_for_all(&rig);
+    wait_for_complete_flows(&rig);
     assert_eq!(receivers(&rig, &gateway_reply()), 1);
 }

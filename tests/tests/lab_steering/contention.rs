@@ -13,13 +13,13 @@ use crate::{
     seen::{bare_rig, number, wait_complete, watching_agent},
 };
 
-/// Between two deletions.
+/// The time between two deletions.
 const DELETE_INTERVAL: Duration = Duration::from_millis(5);
 /// Contention is more than 20 repairs a second. A stall of any process starts the count again,
 /// so the test leaves time for many attempts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Deletes our flows until the sender is dropped. It speaks OpenFlow itself: a busy machine cannot start
+/// Deletes our flows until the sender is dropped. Uses the OpenFlow client: a busy machine cannot start
 /// ovs-ofctl that often.
 fn keep_deleting(switch: &Switch, stopped: &mpsc::Receiver<()>) {
     let cookie = Cookie(u64::from_str_radix(COOKIE.trim_start_matches("0x"), 16).unwrap());
@@ -47,8 +47,8 @@ fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before
     let switch = Switch::new(rig.lab.directory()).with_timeout(TIMEOUT);
     std::thread::scope(|scope| {
         scope.spawn(move || keep_deleting(&switch, &stopped));
-        // A panic drops it, too.
-        let _ends_with_the_scope = stop;
+        // Dropping the sender stops the thread, also after a panic.
+        let _stop_on_drop = stop;
         wait_until(CONTENTION_TIMEOUT, "contention", || {
             let status = rig.status();
             if bridge(&status, "br-ex").is_some_and(|bridge| bridge["contended"] == true) {
@@ -69,13 +69,10 @@ fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before
     });
     assert!(agent.log().contains("more than 20 times a second"));
     assert!(agent.log().contains("WARN"));
+
     wait_complete(&rig, 1, &[1]);
-    rig.wait_for_status("the end of the contention", |status| {
-        if bridge(status, "br-ex")?["contended"] == false {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_for_bridge("the end of the contention", |bridge| {
+        bridge["contended"] == false
     });
     rig.wait_for_lease(true);
     // The cap delays no later repair.

@@ -22,7 +22,7 @@ fn tagged(mut frame: Vec<u8>, vlan: u8) -> Vec<u8> {
     frame
 }
 
-/// The traces of each kind of frame from the uplink, untagged and in VLAN 200.
+/// Traces each kind of frame from the uplink, untagged and in VLAN 200.
 fn traces(lab: &Lab) -> Vec<Trace> {
     let frames = [
         who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4),
@@ -39,7 +39,7 @@ fn traces(lab: &Lab) -> Vec<Trace> {
         .collect()
 }
 
-/// Whether the host gets the frame, and whether the source's pipeline runs to its end.
+/// Returns whether the host gets the frame, and whether the source's pipeline runs to its end.
 fn receivers(lab: &Lab, trace: &Trace) -> [bool; 2] {
     let peer = format!("patch-br-int-to-{}", Network::DEFAULT.localnet_port());
     let number = format!("in_port={},", lab.ofport(&peer).unwrap());
@@ -59,7 +59,7 @@ fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_th
     for vlan in [None, Some(200)] {
         let mut rig = Rig::on(Lab::builder().release(Release::V1_1).start().unwrap());
         rig.lab.crowd_localnet(300, vlan).unwrap();
-        // ovn-controller adds the port again, so that `NORMAL` comes to the source last.
+        // ovn-controller adds the port again, so that `NORMAL` outputs to the source last.
         let source = Network::DEFAULT.patch_port();
         rig.lab.vsctl(["del-port", &source]).unwrap();
         eventually("the source's new port", || rig.lab.ofport(&source));
@@ -85,7 +85,8 @@ fn a_localnet_beyond_the_resubmit_limit_takes_no_more_frames_from_the_host_or_th
             let mut agent = watching_agent(&rig);
             let compare = |when: &str| {
                 for (index, (without, with)) in without.iter().zip(traces(&rig.lab)).enumerate() {
-                    let [without, with] = [without, &with].map(|trace| receivers(&rig.lab, trace));
+                    let without = receivers(&rig.lab, without);
+                    let with = receivers(&rig.lab, &with);
                     assert!(
                         with[0] >= without[0] && with[1] >= without[1],
                         "{release}, {vlan:?}, {when}, frame {index}: {without:?}, {with:?}"

@@ -1,4 +1,4 @@
-//! `neighsteer agent --dry-run` beside what the agent then does.
+//! Compares `neighsteer agent --dry-run` with what the agent then does.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::{
 /// The fallback flows and their overrides, the flows for the PCP, and the lease with its spacer.
 const FALLBACK_FLOWS: usize = 14;
 
-/// What a dry run says of br-ex.
+/// Returns the dry run's report for br-ex.
 fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
     let report = rig.json(&[&["agent", "--dry-run"], gates].concat());
     let mut bridges = report["bridges"].as_array().unwrap().iter();
@@ -20,20 +20,22 @@ fn dry_run(rig: &Rig, gates: &[&str]) -> Value {
         .clone()
 }
 
-/// How many flows, flags and entries it would write.
+/// Counts the planned flow additions, flow deletions, flag changes and FDB changes. A missing list
+/// counts as 99, which fails every comparison.
 fn writes(bridge: &Value) -> [usize; 4] {
     let keys = ["add_flows", "delete_flows", "no_flood", "static_fdb"];
     keys.map(|key| bridge[key].as_array().map_or(99, Vec::len))
 }
 
 #[test]
-fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
+fn a_dry_run_lists_exactly_the_pending_additions_and_deletions() {
     let rig = bare_rig(2);
     rig.remove_manager();
     assert_eq!(
         writes(&dry_run(&rig, &STEER)),
         [FLOWS + FALLBACK_FLOWS, 0, 2, 1]
     );
+
     let mut agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2]);
     assert_eq!(writes(&dry_run(&rig, &STEER)), [0; 4]);
@@ -41,12 +43,12 @@ fn it_shows_what_would_be_taken_back_and_nothing_that_is_there() {
     assert_eq!(writes(&off), [0, FLOWS + FALLBACK_FLOWS, 2, 1], "{off}");
     wait_complete(&rig, 1, &[1, 2]);
 
-    // Without a lease, the flows wait for the next agent.
+    // Ordinary flows have no lease, so they remain for the next agent to delete.
     agent.terminate(TIMEOUT).unwrap();
     watching_agent_with(&rig, &[ORDINARY]).kill().unwrap();
     let _agent = rig.agent(&[]);
     wait_bare(&rig);
-    let done = rig.wait_for_status("all of it", |status| {
+    let done = rig.wait_for_status("the agent to settle", |status| {
         let bridge = bridge(status, "br-ex")?.clone();
         if status["settled"] == true {
             Some(bridge)

@@ -1,4 +1,4 @@
-//! What happens on the switch and in OVN, found without the periodic check.
+//! The agent reacts to changes in the switch and in OVN without waiting for its periodic check.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[test]
-fn what_a_killed_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent() {
+fn steering_is_restored_after_a_crash_of_vswitchd_without_a_restart_of_the_agent() {
     let mut rig = bare_rig(3);
     let _agent = watching_agent(&rig);
     wait_complete(&rig, 1, &[1, 2, 3]);
@@ -31,7 +31,7 @@ fn no_flood_that_is_cleared_by_hand_is_set_again() {
     let _agent = watching_agent(&rig);
     rig.lab.set_no_flood(Network(2), false).unwrap();
     wait_complete(&rig, 1, &[1, 2]);
-    // And on the source, where it must not be.
+    // The agent also clears the flag on the source, which must not have it.
     rig.lab.set_no_flood(Network::DEFAULT, true).unwrap();
     wait_complete(&rig, 1, &[1, 2]);
 }
@@ -51,6 +51,7 @@ fn ports_that_come_back_with_another_number_are_followed() {
             number
         );
     }
+
     wait_complete(&rig, 1, &[1, 2]);
     eventually("flows to the source's new number", || {
         let ours = rig.our_flows();
@@ -70,7 +71,7 @@ fn a_network_that_joins_gets_no_flood_and_one_that_leaves_leaves_nothing() {
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab.remove_udn(1).unwrap();
     wait_complete(&rig, 1, &[2, 3]);
-    eventually("a record without that port", || {
+    eventually("a state file without the removed port", || {
         let state = std::fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();
         if !state.contains(&Network(1).patch_port()) {
             Ok(())
@@ -109,7 +110,7 @@ fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
 fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     let rig = bare_rig(3);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
-    rig.wait_for_status("all in place", |status| {
+    rig.wait_for_status("the agent to settle", |status| {
         if status["settled"] == true && bridge(status, "br-ex")?["checks"].as_u64()? > 2 {
             Some(())
         } else {
@@ -137,15 +138,16 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
         "the log has the messages: {new}"
     );
     let changes = ["OFPT_FLOW_MOD", "OFPT_PORT_MOD", "OFPT_BUNDLE"];
+
     // ovn-controller speaks OpenFlow 1.5.
-    let ours = |line: &&str| {
+    let is_from_agent = |line: &&str| {
         ["(OF1.3)", "(OF1.0)"]
             .iter()
             .any(|version| line.contains(version))
     };
     let sent: Vec<&str> = new
         .lines()
-        .filter(ours)
+        .filter(is_from_agent)
         .filter(|line| changes.iter().any(|change| line.contains(change)))
         .collect();
     assert_eq!(sent, Vec::<&str>::new());
@@ -162,19 +164,21 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         .send_from_outside(&[reply(&BRIDGE_MAC.to_string())], Duration::ZERO)
         .unwrap();
     let steered = || packets(&rig, "arp-reply", "steer-arp");
-    let before = eventually("a frame that counts", || match steered() {
+    let before = eventually("the frame to be counted", || match steered() {
         0 => Err(0),
         counted => Ok(counted),
     });
 
     let address = format!("other_config:hwaddr=\"{mac}\"");
     rig.lab.vsctl(["set", "bridge", "br-ex", &address]).unwrap();
-    // The bridge's own is not enough (`address.rs`): as ovnkube-node does at its next start.
+    // Changing the bridge's MAC is not enough (see `address.rs`). Change the routers' MACs too, as
+    // ovnkube-node does at its next start.
     for network in rig.lab.networks() {
         let port = network.external_port();
         let mac = format!("mac=\"{mac}\"");
         rig.nbctl(&["set", "Logical_Router_Port", &port, &mac]);
     }
+
     eventually("flows and entry for the new address", || {
         let ours = rig.our_flows();
         let to_new = ours.iter().filter(|flow| flow.contains(mac)).count();
@@ -193,7 +197,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
         }
         Err(format!("{ours:?} {entries}"))
     });
-    eventually("a program in the former one's place", || {
+    eventually("the eBPF program to be replaced", || {
         let log = agent.log();
         let attached = log.matches("datapath attached").count();
         if attached == 2 && !log.contains("not attached") {
@@ -205,7 +209,7 @@ fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapp
     rig.lab
         .send_from_outside(&[reply(mac)], Duration::ZERO)
         .unwrap();
-    eventually("a frame to the new address that counts on", || {
+    eventually("a frame to the new address to be counted", || {
         let counted = steered();
         if counted > before {
             Ok(())

@@ -1,4 +1,4 @@
-//! What breaks under the agent.
+//! Missing bridges and sockets, and conflicts that keep the agent from starting.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn a_bridge_that_is_deleted_under_the_agent_ends_nothing_else() {
+fn the_agent_survives_the_deletion_of_its_bridge() {
     let rig = bare_rig(1);
     let mut agent = watching_agent(&rig);
     rig.lab.vsctl(["del-br", "br-ex"]).unwrap();
@@ -28,19 +28,21 @@ fn a_bridge_that_is_deleted_under_the_agent_ends_nothing_else() {
 fn a_management_socket_that_is_missing_is_named_and_waited_for() {
     let rig = bare_rig(1);
     let socket = rig.lab.management_socket("br-ex");
-    let away = socket.with_extension("away");
-    fs::rename(&socket, &away).unwrap();
+    let moved_socket = socket.with_extension("away");
+    fs::rename(&socket, &moved_socket).unwrap();
     let _agent = rig.agent(&STEER);
     let error = rig.wait_for_status("an error", |status| {
         let bridge = bridge(status, "br-ex")?;
-        (bridge["converged"] == false && bridge["watched"] == false)
-            .then(|| bridge["last_error"].as_str().map(str::to_owned))?
+        if bridge["converged"] != false || bridge["watched"] != false {
+            return None;
+        }
+        bridge["last_error"].as_str().map(str::to_owned)
     });
     assert!(
         error.contains("br-ex.mgmt") && error.contains("does the bridge exist"),
         "{error}"
     );
-    fs::rename(&away, &socket).unwrap();
+    fs::rename(&moved_socket, &socket).unwrap();
     wait_complete(&rig, 1, &[1]);
 }
 
@@ -51,8 +53,8 @@ fn a_second_agent_with_another_state_directory_is_refused_with_the_pid_of_the_fi
     let other = tempfile::tempdir().unwrap();
     let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
     let mut flags = rig.lab.agent_flags();
-    let value = flags.iter().position(|flag| flag == "--state-dir").unwrap() + 1;
-    flags[value] = other.path().display().to_string();
+    let value_index = flags.iter().position(|flag| flag == "--state-dir").unwrap() + 1;
+    flags[value_index] = other.path().display().to_string();
     let output = command.args(flags).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -71,10 +73,10 @@ fn the_complete_set_is_refused_on_a_bridge_that_ovn_kubernetes_manages() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     let flows = rig.lab.flows("br-ex").unwrap();
     let theirs = flows.iter().filter(|flow| flow.contains("0xdeff105"));
-    let says = format!(
+    let expected = format!(
         "br-ex is managed by OVN-Kubernetes ({} flows with cookie 0xdeff105",
         theirs.count()
     );
-    assert!(stderr.contains(&says), "{says} in {stderr}");
+    assert!(stderr.contains(&expected), "{expected} in {stderr}");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }

@@ -58,6 +58,7 @@ fn after_a_stall_of_ovs_vswitchd_the_flows_come_back_and_do_not_count_as_removed
     rig.lab
         .signal_daemon(Daemon::Vswitchd, Signal::SIGSTOP)
         .unwrap();
+
     // The length of the stall is the input.
     thread::sleep(Duration::from_secs(4));
     rig.lab

@@ -1,4 +1,5 @@
-//! However the agent leaves, the node works as without it.
+//! After the agent is paused, stopped, killed or cleaned up, the node works as it does without the
+//! agent.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -21,7 +22,7 @@ fn start(builder: Builder) -> Rig {
 }
 
 /// Asserts that each UDN reaches a new neighbour by its first packet, and follows one announcement, in both families.
-pub fn works(rig: &Rig, after: &str) {
+pub fn assert_udns_work(rig: &Rig, after: &str) {
     const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
     let lab = &rig.lab;
     lab.sync_datapath().unwrap();
@@ -29,6 +30,7 @@ pub fn works(rig: &Rig, after: &str) {
         let first = lab.first_connections(&UDNS, family, 2).unwrap();
         assert_eq!(first.retried, [], "after {after}");
     }
+
     lab.clear_mac_bindings().unwrap();
     for text in ["172.18.7.7", "fd00:18::7:7"] {
         // The source comes last, because a running agent would copy its row.
@@ -63,7 +65,13 @@ fn has_cookie(rig: &Rig, cookie: &str) -> bool {
 
 fn observe(rig: &Rig) {
     let mut observer = rig.agent(&[]);
-    rig.wait_for_status("a pass", |status| (status["settled"] == true).then_some(()));
+    rig.wait_for_status("the observer to settle", |status| {
+        if status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
+    });
     observer.terminate(TIMEOUT).unwrap();
 }
 
@@ -74,8 +82,9 @@ fn leave_in_every_way(builder: Builder) {
         (flows, flags)
     };
     let first = state();
+
     for way in ["pause", "steer=false", "cleanup", "stop", "kill"] {
-        // After the pause, this also shows that `cleanup` has ended it.
+        // After the pause, this also shows that `cleanup` has cleared the paused state.
         let mut agent = rig.steering_agent();
         stdout(&mut rig.command(&["audit"]));
         match way {
@@ -92,21 +101,21 @@ fn leave_in_every_way(builder: Builder) {
             let expired = wait_until(2 * TIMEOUT, "our flows to expire", || {
                 let steers =
                     has_cookie(&rig, COOKIE) || has_cookie(&rig, &OVERRIDE_COOKIE.to_string());
-                if !steers {
-                    Ok(())
-                } else {
-                    Err("some are left")
-                }
+                if steers { Err("some are left") } else { Ok(()) }
             });
             expired.unwrap();
         }
         if way == "kill" {
-            let said = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
-            assert_eq!(said.contains("fallback flows"), state() != first, "{said}");
+            let printed = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
+            assert_eq!(
+                printed.contains("fallback flows"),
+                state() != first,
+                "{printed}"
+            );
         } else {
             assert_eq!(state(), first, "after {way}");
         }
-        works(&rig, way);
+        assert_udns_work(&rig, way);
         if way == "pause" {
             agent.terminate(TIMEOUT).unwrap();
         }
@@ -153,13 +162,13 @@ fn the_flags_change_their_owner_when_ovnkube_is_upgraded_or_rolled_back() {
         });
         stdout(&mut rig.query(&["pause"]));
         assert_eq!(rig.lab.no_flood_ports().unwrap().len(), flags, "{release}");
-        works(&rig, "pause");
+        assert_udns_work(&rig, "pause");
         stdout(&mut rig.query(&["resume"]));
         wait_complete(&rig, 1, &[1, 2]);
     }
 }
 
-/// 0.2.0 leaves such flags.
+/// Release 0.2.0 leaves no-flood flags that the state file does not record.
 #[test]
 fn unrecorded_flags_on_a_release_are_cleared_by_cleanup_and_by_steering_but_not_by_an_observer() {
     let rig = start(Lab::builder().release(Release::V1_3));
@@ -184,7 +193,7 @@ fn without_lasting_flows_a_release_gets_no_flags() {
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     wait_complete(&rig, 1, &[]);
     assert!(!has_cookie(&rig, &FALLBACK_COOKIE.to_string()));
-    works(&rig, "the start");
+    assert_udns_work(&rig, "the start");
 }
 
 #[test]

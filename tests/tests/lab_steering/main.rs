@@ -1,4 +1,4 @@
-//! Steering that is kept true, whatever else touches the bridge.
+//! Tests that the agent keeps steering correct while other programs change the bridge.
 
 mod address;
 mod bootstrap;

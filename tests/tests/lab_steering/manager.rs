@@ -1,4 +1,4 @@
-//! Beside a manager that replaces all flows, as ovnkube-node does.
+//! The agent runs next to a manager that replaces all flows, as ovnkube-node does.
 
 use crate::rig::bridge;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::seen::{
 };
 
 const ROUNDS: u32 = 12;
-/// Longer than a test: such a manager replaces the flows once.
+/// An interval longer than any test, so that the manager replaces the flows only once.
 const NEVER: Duration = Duration::from_secs(3600);
 
 fn flows_of_others(lab: &Lab) -> Vec<String> {
@@ -23,17 +23,18 @@ fn flows_of_others(lab: &Lab) -> Vec<String> {
     flows
 }
 
-/// Replaces all flows, at least so many, every second, and deletes our ordinary ones each time.
-fn beside_a_manager(at_least: usize) {
+/// Runs a manager that installs at least `min_flows` flows every second, which deletes our ordinary
+/// flows. Asserts that the agent restores them each time.
+fn assert_flows_are_restored(min_flows: usize) {
     let rig = bare_rig(5);
-    let flows = rig.lab.manager_flows(at_least).unwrap();
+    let flows = rig.lab.manager_flows(min_flows).unwrap();
     rig.lab
         .manager(flows.clone(), NEVER)
         .unwrap()
         .stop()
         .unwrap();
     let theirs = flows_of_others(&rig.lab);
-    assert!(theirs.len() >= at_least, "{}", theirs.len());
+    assert!(theirs.len() >= min_flows, "{}", theirs.len());
 
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let added = number(&rig, "flows_added");
@@ -50,20 +51,16 @@ fn beside_a_manager(at_least: usize) {
             }
         });
     }
+
     let rounds = manager.stop().unwrap();
-    let all = u64::from(rounds) * added;
-    rig.wait_for_status("all that was lost put back", |status| {
-        let bridge = bridge(status, "br-ex")?;
-        if bridge["flows_lost"] == all && bridge["flows_added"] == all + added {
-            Some(())
-        } else {
-            None
-        }
+    let total_lost = u64::from(rounds) * added;
+    rig.wait_for_bridge("all lost flows to be restored", |bridge| {
+        bridge["flows_lost"] == total_lost && bridge["flows_added"] == total_lost + added
     });
     wait_complete(&rig, 1, &[1, 2, 3, 4, 5]);
     let report = gaps.finish().unwrap();
     assert_eq!(report.missing, 0);
-    assert_eq!(report.gaps as u64, all);
+    assert_eq!(report.gaps as u64, total_lost);
     assert_eq!(
         flows_of_others(&rig.lab),
         theirs,
@@ -73,12 +70,12 @@ fn beside_a_manager(at_least: usize) {
 
 #[test]
 fn beside_a_manager_that_replaces_all_flows_every_second_ours_come_back_and_its_own_stay() {
-    beside_a_manager(130);
+    assert_flows_are_restored(130);
 }
 
 #[test]
 fn beside_a_manager_with_five_thousand_flows_ours_come_back_and_its_own_stay() {
-    beside_a_manager(5_000);
+    assert_flows_are_restored(5_000);
 }
 
 #[test]
@@ -88,6 +85,7 @@ fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
     let flows = number(&rig, "flows");
     let first = number(&rig, "checks");
+
     for round in 1..=ROUNDS {
         let before = number(&rig, "checks");
         rig.lab.set_flows(FlowSet::Base).unwrap();
@@ -107,7 +105,7 @@ fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
     wait_complete(&rig, 1, &[1, 2]);
 }
 
-/// Of traffic that services, conntrack, egress addresses and encapsulation take.
+/// Sample packets, with their ingress port, for services, conntrack, egress IPs and encapsulation.
 const TRAFFIC: [(&str, &str); 8] = [
     (
         "uplink",
@@ -143,7 +141,7 @@ const TRAFFIC: [(&str, &str); 8] = [
     ),
 ];
 
-/// The flows that take the traffic, and its outcome.
+/// Traces each packet of [`TRAFFIC`].
 fn traces(lab: &Lab) -> Vec<String> {
     let ports = lab.openflow_ports().unwrap();
     let patch = lab.networks().next().unwrap().patch_port();
@@ -157,22 +155,24 @@ fn traces(lab: &Lab) -> Vec<String> {
         let trace = lab
             .appctl(Daemon::Vswitchd, &["ofproto/trace", "br-ex", &flow])
             .unwrap();
-        path(&trace)
+        summarize_trace(&trace)
     });
     traces.to_vec()
 }
 
-/// The flows of a trace, and its outcome without the numbers of recirculations, which count up.
-fn path(trace: &str) -> String {
-    let lines = trace
-        .lines()
-        .filter_map(|line| match line.strip_prefix("Datapath actions: ") {
-            Some(actions) => actions
-                .split_once("recirc")
-                .map_or(Some(actions), |(before, _)| Some(before)),
-            None => line.contains(", priority ").then_some(line),
-        });
-    lines.collect::<Vec<_>>().join("\n")
+/// Returns a trace's matched flows and datapath actions, without recirculation IDs, which differ
+/// each time.
+fn summarize_trace(trace: &str) -> String {
+    let mut lines = Vec::new();
+    for line in trace.lines() {
+        if let Some(actions) = line.strip_prefix("Datapath actions: ") {
+            let end = actions.find("recirc").unwrap_or(actions.len());
+            lines.push(&actions[..end]);
+        } else if line.contains(", priority ") {
+            lines.push(line);
+        }
+    }
+    lines.join("\n")
 }
 
 #[test]

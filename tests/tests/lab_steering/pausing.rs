@@ -15,7 +15,7 @@ fn run_to_completion(rig: &Rig, name: &str) -> Value {
 }
 
 #[test]
-fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_nothing() {
+fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
     let rig = bare_rig(2);
     rig.remove_manager();
     let mut agent = watching_agent(&rig);
@@ -30,7 +30,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
     assert_eq!(rig.status()["paused"], true);
     assert!(agent.log().contains("paused"));
 
-    // Counted, and not mirrored.
+    // While paused, the agent counts frames but mirrors nothing.
     let counted = packets(&rig, "arp-reply", "steer-arp");
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
@@ -54,9 +54,9 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
         }
     });
     wait_bare(&rig);
-    let seven = "172.18.7.7".parse().unwrap();
+    let next_hop = "172.18.7.7".parse().unwrap();
     assert_eq!(
-        rig.lab.mac_bindings(seven).unwrap().len(),
+        rig.lab.mac_bindings(next_hop).unwrap().len(),
         1,
         "nothing is mirrored"
     );
@@ -67,7 +67,7 @@ fn paused_nothing_of_ours_is_there_frames_are_counted_and_a_restart_changes_noth
         (&false.into(), &true.into())
     );
     wait_complete(&rig, 1, &[1, 2]);
-    rig.wait_for_bindings(seven, &[0, 1, 2]);
+    rig.wait_for_bindings(next_hop, &[0, 1, 2]);
     assert_eq!(run_to_completion(&rig, "resume")["changed"], false);
 }
 
@@ -79,13 +79,15 @@ fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
     rig.lab.clear_no_flood().unwrap();
     let mut agent = watching_agent(&rig);
     let flags = rig.lab.no_flood_ports().unwrap();
-    assert_eq!(flags.len(), 3, "set by us: nobody else is there to do it");
+    assert_eq!(flags.len(), 3, "the agent must have set the flags");
     run_to_completion(&rig, "pause");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
+
     run_to_completion(&rig, "resume");
     agent.terminate(TIMEOUT).unwrap();
-    // Earlier versions recorded them, and so does an agent that is killed in between.
+    // Record the flags in the state file, as earlier releases do, or an agent that is killed
+    // midway.
     let file = rig.lab.state_directory().join("state.json");
     let mut state: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     assert_eq!(state["bridges"], serde_json::json!({}));
@@ -97,15 +99,16 @@ fn flags_that_the_manager_sets_too_stay_after_a_pause_and_after_cleanup() {
     assert_eq!(rig.lab.no_flood_ports().unwrap(), flags);
 }
 
-/// On an uplink's bridge the manager sets none.
+/// On an uplink's bridge the manager sets no flags.
 #[test]
-fn flags_on_the_bridge_of_an_uplink_go_with_a_pause() {
+fn a_pause_clears_the_flags_on_the_bridge_of_an_uplink() {
     let rig = bare_rig(3);
     rig.lab.move_to_uplink(&[2, 3]).unwrap();
     let theirs = "cookie=0xdeff105,table=0,priority=9,in_port=99,actions=drop";
     rig.lab
         .ofctl_on(UPLINK_BRIDGE, &["add-flow"], &[theirs])
         .unwrap();
+
     let _agent = rig.agent(&STEER);
     let no_flood = || {
         let ports = rig.lab.ofctl_on(UPLINK_BRIDGE, &["dump-ports-desc"], &[]);
@@ -125,7 +128,7 @@ fn flags_on_the_bridge_of_an_uplink_go_with_a_pause() {
 }
 
 #[test]
-fn without_an_agent_pause_says_so() {
+fn pause_fails_without_an_agent() {
     let rig = Rig::unmanaged(1, &[]);
     let output = rig.query(&["pause", "--output", "json"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");

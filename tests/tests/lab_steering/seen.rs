@@ -1,4 +1,4 @@
-//! What is on the bridges, waited for.
+//! Helpers that start agents and wait for the state of br-ex.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned};
 /// The start of all our cookies, also those of learnt flows and fallback flows.
 pub const OURS: &str = "cookie=0x6e656967";
 
-/// An agent that finds out by events alone: its periodic check comes after the test.
+/// Starts an agent that relies on events alone: its first periodic check is after the test.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
     watching_agent_with(rig, &[])
 }
@@ -19,7 +19,7 @@ pub const ORDINARY: &str = "--no-lasting-flows";
 
 pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
-    rig.wait_for_status("a watched bridge that has all", |status| {
+    rig.wait_for_status("a watched and settled bridge", |status| {
         let bridge = bridge(status, "br-ex")?;
         if status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0 {
             Some(())
@@ -30,12 +30,13 @@ pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     agent
 }
 
-/// A number of br-ex in the status.
+/// Returns a numeric field of br-ex's status.
 pub fn number(rig: &Rig, key: &str) -> u64 {
     rig.wait_for_status(key, |status| bridge(status, "br-ex")?[key].as_u64())
 }
 
-/// Everything of ours on br-ex: flows for so many ingress ports, no-flood on exactly these networks' ports, static entry.
+/// Checks that br-ex has our flows for `ingress` ingress ports, no-flood on exactly the ports of
+/// `followers`, and the static FDB entry.
 pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), String> {
     let all = rig
         .lab
@@ -51,15 +52,16 @@ pub fn complete(rig: &Rig, ingress: usize, followers: &[u16]) -> Result<(), Stri
         .no_flood_ports()
         .map_err(|error| error.to_string())?;
     let no_flood: BTreeSet<String> = no_flood.into_iter().collect();
-    let entry = rig
+    let has_fdb_entry = rig
         .lab
         .has_static_fdb_entry()
         .map_err(|error| error.to_string())?;
+
     // A further ingress port has four flows that steer, two shadows and two exemptions.
-    if ours.len() == FLOWS + 8 * (ingress - 1) && no_flood == wanted && entry {
+    if ours.len() == FLOWS + 8 * (ingress - 1) && no_flood == wanted && has_fdb_entry {
         return Ok(());
     }
-    Err(format!("{ours:?} {no_flood:?} {entry}"))
+    Err(format!("{ours:?} {no_flood:?} {has_fdb_entry}"))
 }
 
 pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
@@ -68,7 +70,7 @@ pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
     });
 }
 
-/// Nothing of ours on br-ex.
+/// Waits until br-ex has none of our flows, no no-flood flag and no static FDB entry.
 pub fn wait_bare(rig: &Rig) {
     eventually("a bridge without anything of ours", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
@@ -77,18 +79,18 @@ pub fn wait_bare(rig: &Rig) {
             .lab
             .no_flood_ports()
             .map_err(|error| error.to_string())?;
-        let entry = rig
+        let has_fdb_entry = rig
             .lab
             .has_static_fdb_entry()
             .map_err(|error| error.to_string())?;
-        if ours == 0 && no_flood.is_empty() && !entry {
+        if ours == 0 && no_flood.is_empty() && !has_fdb_entry {
             return Ok(());
         }
-        Err(format!("{ours} {no_flood:?} {entry}"))
+        Err(format!("{ours} {no_flood:?} {has_fdb_entry}"))
     });
 }
 
-/// A lab whose followers' flags are clear, so that all that is set is ours.
+/// Starts a lab without no-flood flags, so that any later flag comes from the agent.
 pub fn bare_rig(udns: u16) -> Rig {
     let rig = Rig::unmanaged(udns, &[]);
     for network in rig.lab.udns() {

@@ -24,18 +24,18 @@ use crate::{
 const IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 0x50);
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(IPV4), IpAddr::V6(IPV6)];
-/// Longer than a test: such a manager replaces the flows once.
+/// An interval longer than any test, so that the manager replaces the flows only once.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// The flows of a service with both addresses.
+/// Returns the flows of a service with both addresses.
 fn service(lab: &Lab, network: Network, vlan: Option<u16>) -> String {
     let flows = ADDRESSES.map(|address| lab.service_flow(network, address, vlan).unwrap());
     flows.concat()
 }
 
-/// One `replace-flows` of ovnkube-node, with these flows beside its usual ones.
-fn replace_flows(lab: &Lab, more: &str) {
-    let flows = lab.manager_flows(0).unwrap() + more;
+/// Runs ovnkube-node's `replace-flows` once, with `extra_flows` added.
+fn replace_flows(lab: &Lab, extra_flows: &str) {
+    let flows = lab.manager_flows(0).unwrap() + extra_flows;
     lab.manager(flows, NEVER).unwrap().stop().unwrap();
 }
 
@@ -45,16 +45,17 @@ fn ofctl(lab: &Lab, command: &str, flows: &str) {
     }
 }
 
-/// Ours for service addresses.
+/// Returns our flows for service addresses.
 fn our_flows(rig: &Rig) -> Vec<String> {
     let mut flows = rig.our_flows();
     flows.retain(|flow| flow.contains("priority=111") || flow.contains("priority=112"));
     flows
 }
 
-/// Waits until the bridge and the status have our flows for so many addresses.
-fn wait_for(rig: &Rig, addresses: usize, flows: usize) {
-    // For the largest lab on a busy machine.
+/// Waits until the status counts `addresses` service addresses, and the bridge has `flows` flows
+/// for them.
+fn wait_for_service_flows(rig: &Rig, addresses: usize, flows: usize) {
+    // The largest lab needs this long on a busy machine.
     wait_until(10 * TIMEOUT, "our flows for service addresses", || {
         let status = rig.status();
         let counted = bridge(&status, "br-ex").map(|bridge| bridge["service_addresses"].clone());
@@ -68,7 +69,7 @@ fn wait_for(rig: &Rig, addresses: usize, flows: usize) {
     .unwrap();
 }
 
-/// To all and to the node, in both families.
+/// Returns an ARP request and an NS to all hosts, then the same two as unicast to the node.
 fn requests() -> [Vec<u8>; 4] {
     [
         who_has(GATEWAY_MAC, GATEWAY_IPV4, IPV4),
@@ -85,7 +86,7 @@ fn trace(lab: &Lab, frame: &[u8]) -> Trace {
 }
 
 /// Gives the host the service's addresses, so that it answers as a load balancer's speaker does.
-fn host_answers(lab: &Lab, requests: &[Vec<u8>]) {
+fn assert_host_answers(lab: &Lab, requests: &[Vec<u8>]) {
     for address in [format!("{IPV4}/32"), format!("{IPV6}/128 nodad")] {
         let mut ip = lab.node_netns().command("ip");
         let ip = ip
@@ -93,6 +94,7 @@ fn host_answers(lab: &Lab, requests: &[Vec<u8>]) {
             .args(address.split(' '));
         assert!(ip.status().unwrap().success());
     }
+
     let capture = lab.capture_outside().unwrap();
     // The offsets are those of a frame without a tag.
     let is_reply = |frame: &[u8]| {
@@ -123,13 +125,13 @@ fn many_networks_take_as_many_flows_and_resubmits_as_5_and_the_host_answers() {
         assert!(before.entered >= 5, "{}", before.entered);
         assert_eq!(before.over_limit, udns == many);
         let _agent = rig.agent(&[&STEER[..], &["--mirror=asked"]].concat());
-        wait_for(&rig, 2, 3);
+        wait_for_service_flows(&rig, 2, 3);
         let resubmits = requests().map(|request| {
             let trace = trace(&rig.lab, &request);
             assert_eq!((trace.priority(), trace.entered), (Some(111), 1));
             trace.lookups
         });
-        host_answers(&rig.lab, &requests()[..2]);
+        assert_host_answers(&rig.lab, &requests()[..2]);
         let flows = rig.our_flows();
         assert!(flows.len() > 3, "{flows:?}");
         (resubmits, flows.len())
@@ -152,18 +154,19 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
     assert_eq!(our_flows(&rig), [""; 0]);
 
     let mut agent = watching_agent(&rig);
-    wait_for(&rig, 2, 3);
+    wait_for_service_flows(&rig, 2, 3);
     assert_eq!(trace(lab, &requests()[0]).lookups, 1);
-    // The same services, none, and the same again.
+    // Keep the services, remove them, then add them again.
     for (flows, addresses, ours) in [(&*flows, 2, 3), ("", 0, 0), (&*flows, 2, 3)] {
         replace_flows(lab, flows);
-        wait_for(&rig, addresses, ours);
+        wait_for_service_flows(&rig, addresses, ours);
     }
+
     // Changes that touch no flow of ours.
     ofctl(lab, "del-flows", "cookie=0x25223f00bbd09464/-1,arp");
-    wait_for(&rig, 1, 1);
+    wait_for_service_flows(&rig, 1, 1);
     ofctl(lab, "add-flow", &service(lab, Network(2), None));
-    wait_for(&rig, 2, 3);
+    wait_for_service_flows(&rig, 2, 3);
     eventually("the source to get requests for a UDN's service", || {
         let entered = requests().map(|request| trace(lab, &request).entered);
         if entered == [1; 4] {
@@ -177,7 +180,7 @@ fn our_flows_follow_services_through_replace_flows_and_go_with_pause_and_cleanup
 
     for (command, addresses, flows) in [("pause", 0, 0), ("resume", 2, 3)] {
         stdout(&mut rig.query(&[command]));
-        wait_for(&rig, addresses, flows);
+        wait_for_service_flows(&rig, addresses, flows);
     }
     agent.terminate(TIMEOUT).unwrap();
     assert!(rig.run(&["cleanup"]).status.success());
@@ -192,14 +195,15 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
     let lab = &rig.lab;
     ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
     let _agent = watching_agent(&rig);
-    wait_for(&rig, 2, 3);
+    wait_for_service_flows(&rig, 2, 3);
+
     for request in requests() {
         let report = rig.json(&["trace", "--hex", &hex(&request)]);
         assert_eq!(report["disagreements"], json!([]), "{report}");
-        let [kind, decision] =
-            ["kind", "decision"].map(|field| report["classifier"][field].as_str().unwrap());
+        let kind = report["classifier"]["kind"].as_str().unwrap();
+        let decision = report["classifier"]["decision"].as_str().unwrap();
         let before = packets(&rig, kind, decision);
-        eventually("stats to count what trace says", || {
+        eventually("stats to count the traced decision", || {
             lab.send_from_outside(std::slice::from_ref(&request), Duration::ZERO)
                 .unwrap();
             if packets(&rig, kind, decision) > before {
@@ -219,7 +223,7 @@ fn stats_trace_and_audit_agree_and_audit_names_a_flow_that_is_left_alone() {
         "add-flow",
         &flow.replace("actions=", "actions=set_queue:1,"),
     );
-    wait_for(&rig, 1, 1);
+    wait_for_service_flows(&rig, 1, 1);
     let findings = rig.json(&["audit"])[0]["findings"].clone();
     assert_eq!(findings.as_array().unwrap().len(), 1, "{findings}");
     assert_eq!(findings[0]["finding"], "fan-out");
@@ -258,15 +262,17 @@ fn on_a_gateway_vlan_the_host_gets_the_request_without_its_tag() {
         "add-flow",
         &service(lab, Network::DEFAULT, Some(VLAN.into())),
     );
+
     let _agent = watching_agent(&rig);
-    wait_for(&rig, 2, 3);
+    wait_for_service_flows(&rig, 2, 3);
     let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
     let requests = requests().map(tag);
     for request in &requests {
         let trace = trace(lab, request);
         assert_eq!((trace.priority(), trace.lookups), (Some(111), 1));
     }
-    host_answers(lab, &requests[..2]);
+    assert_host_answers(lab, &requests[..2]);
+
     let announcement = trace(lab, &tag(arp_announcement(GATEWAY_MAC, IPV4)));
     assert_eq!(
         (announcement.priority(), announcement.entered),
@@ -274,7 +280,7 @@ fn on_a_gateway_vlan_the_host_gets_the_request_without_its_tag() {
     );
     assert!(
         announcement.lookups > 10,
-        "the source takes it: {}",
+        "the source must process the announcement: {}",
         announcement.raw
     );
     let differences = rig.run(&["flows", "--diff"]);
@@ -292,6 +298,7 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
         (IPV4, &[Network::DEFAULT, Network(2)][..]),
         (other, &[Network(2)]),
     ];
+
     for (address, networks) in cases {
         let flow = lab
             .service_flow(Network::DEFAULT, address.into(), None)
@@ -302,8 +309,9 @@ fn a_service_address_that_moves_to_another_node_is_followed_whether_or_not_the_s
                 .unwrap();
         }
     }
+
     let _agent = watching_agent(&rig);
-    wait_for(&rig, 2, 4);
+    wait_for_service_flows(&rig, 2, 4);
     for (address, _) in cases {
         eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(address.into()).unwrap();
@@ -330,14 +338,16 @@ fn a_host_whose_first_frame_from_a_new_mac_is_a_request_for_a_service_is_followe
         (IpAddr::V6(ipv6), neighbor_solicitation(NEW, ipv6, IPV6)),
     ];
     ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
+
     for (host, _) in &cases {
         for network in lab.networks() {
             lab.insert_mac_binding(network, &host.to_string(), OLD, now_ms())
                 .unwrap();
         }
     }
+
     let _agent = watching_agent(&rig);
-    wait_for(&rig, 2, 3);
+    wait_for_service_flows(&rig, 2, 3);
     for (host, request) in cases {
         eventually("every row to have the new MAC", || {
             let rows = lab.mac_bindings(host).unwrap();
@@ -359,12 +369,12 @@ fn behind_a_patch_port_to_a_bond_no_router_gets_the_request_and_the_host_answers
         .unwrap();
     ofctl(lab, "add-flow", &service(lab, Network::DEFAULT, None));
     let _agent = watching_agent(&rig);
-    wait_for(&rig, 2, 3);
+    wait_for_service_flows(&rig, 2, 3);
     for request in requests() {
         let trace = lab.trace(UPLINK_PATCH, &request).unwrap();
         assert_eq!((trace.priority(), trace.entered), (Some(111), 0));
     }
-    host_answers(lab, &requests()[..2]);
+    assert_host_answers(lab, &requests()[..2]);
 }
 
 #[test]
@@ -378,7 +388,7 @@ fn addresses_beyond_the_max_are_counted_and_logged() {
         .map(|number| flow.replace("::50", &format!("::1:{number:x}")));
     replace_flows(&rig.lab, &flows.collect::<String>());
     let mut agent = watching_agent(&rig);
-    wait_for(&rig, MAX_SERVICE_ADDRESSES, MAX_SERVICE_ADDRESSES);
+    wait_for_service_flows(&rig, MAX_SERVICE_ADDRESSES, MAX_SERVICE_ADDRESSES);
     assert_eq!(number(&rig, "service_addresses_over_max"), 2);
     agent
         .wait_for_log("too many service addresses", TIMEOUT)

@@ -1,12 +1,12 @@
 //! Another program steers the bridge.
 
 use crate::{
-    rig::{COOKIE, bridge},
+    rig::COOKIE,
     seen::{bare_rig, number, wait_complete, watching_agent},
 };
 
 #[test]
-fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() {
+fn the_agent_withdraws_its_flows_while_another_program_steers_and_restores_them_afterwards() {
     let rig = bare_rig(2);
     let agent = watching_agent(&rig);
     let ours = rig.our_flows();
@@ -18,31 +18,26 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &[&theirs])
         .unwrap();
-    rig.wait_for_status("standing down", |status| {
-        if bridge(status, "br-ex")?["standing_down"] == true {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(
         rig.lab.no_flood_ports().unwrap().len(),
         2,
-        "flags that they want too stay"
+        "the other program needs the flags too"
     );
     assert!(
         rig.lab.has_static_fdb_entry().unwrap(),
-        "ovnkube-node adds it at its start only"
+        "ovnkube-node adds the FDB entry at its start only"
     );
-    let there = rig.lab.flows("br-ex").unwrap();
+    let flows = rig.lab.flows("br-ex").unwrap();
     assert!(
-        there
+        flows
             .iter()
             .any(|flow| flow.contains("priority=52") && flow.contains("0xdeff105")),
-        "theirs is left: {there:?}"
+        "the foreign flow must stay: {flows:?}"
     );
     assert!(agent.log().contains("standing down"));
+
     rig.wait_for_status("no mirror", |status| {
         if status["mirror"] == serde_json::json!({}) {
             Some(())
@@ -50,9 +45,9 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
             None
         }
     });
-    let seven = "172.18.7.7".parse().unwrap();
+    let next_hop = "172.18.7.7".parse().unwrap();
     rig.source_learns_next_hop("172.18.7.7");
-    assert_eq!(rig.lab.mac_bindings(seven).unwrap().len(), 1);
+    assert_eq!(rig.lab.mac_bindings(next_hop).unwrap().len(), 1);
 
     let (theirs, _) = theirs.split_once(" actions=").unwrap();
     let theirs = theirs.replace("cookie=0xdeff105,", "cookie=0xdeff105/-1,");
@@ -60,6 +55,10 @@ fn nothing_of_ours_stays_while_others_steer_and_all_comes_back_when_they_stop() 
         .ofctl_on("br-ex", &["--strict", "del-flows"], &[&theirs])
         .unwrap();
     wait_complete(&rig, 1, &[1, 2]);
-    rig.wait_for_bindings(seven, &[0, 1, 2]);
-    assert_eq!(number(&rig, "flows_lost"), 0, "it was us who took ours off");
+    rig.wait_for_bindings(next_hop, &[0, 1, 2]);
+    assert_eq!(
+        number(&rig, "flows_lost"),
+        0,
+        "withdrawn flows must not count as lost"
+    );
 }

@@ -1,4 +1,4 @@
-//! The first seconds without the agent.
+//! Tests the first seconds after the agent stops, crashes or hangs.
 
 use std::{
     collections::BTreeSet,
@@ -29,10 +29,13 @@ use crate::{
 const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
 
-/// Each kind of announcement, for an address of its own.
+/// Returns one announcement of each kind, each for a different address.
 fn announcements() -> [(IpAddr, Vec<u8>); 6] {
-    let [request, reply, unicast] = [1, 2, 3].map(|host| Ipv4Addr::new(172, 18, 7, host));
-    let [to_all, to_node] = [1, 2].map(|host| Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, host));
+    let request = Ipv4Addr::new(172, 18, 7, 1);
+    let reply = Ipv4Addr::new(172, 18, 7, 2);
+    let unicast = Ipv4Addr::new(172, 18, 7, 3);
+    let to_all = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 1);
+    let to_node = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 2);
     let broadcast_reply = Arp::reply(NEW, reply, BROADCAST, reply).frame(BROADCAST);
     [
         (request.into(), arp_announcement(NEW, request)),
@@ -62,7 +65,7 @@ fn reset_rows(lab: &Lab) {
     lab.sync().unwrap();
 }
 
-/// The ports of the routers that have the new MAC for an address.
+/// Returns the ports of the routers that have the new MAC for an address.
 fn moved(lab: &Lab, ip: IpAddr) -> BTreeSet<String> {
     let rows = lab.mac_bindings(ip).unwrap().into_iter();
     rows.filter(|row| row.mac == NEW.to_string())
@@ -96,6 +99,7 @@ fn fail_over_after_each_signal(builder: Builder) {
     reset_rows(lab);
     fail_over(lab, "without an agent");
     let without_agent = moved(lab, SERVICE.into());
+
     for (signal, seconds) in [
         (Signal::SIGTERM, 1),
         (Signal::SIGKILL, 5),
@@ -174,12 +178,12 @@ fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() 
         .unwrap();
     let mut agent = rig.agent(&STEER);
     eventually("a starting agent", || {
-        let said = rig.status_command().output().unwrap().stderr;
-        let said = String::from_utf8(said).unwrap();
-        if said.contains("waits for a database") {
+        let printed = rig.status_command().output().unwrap().stderr;
+        let printed = String::from_utf8(printed).unwrap();
+        if printed.contains("waits for a database") {
             Ok(())
         } else {
-            Err(said)
+            Err(printed)
         }
     });
     agent.signal(Signal::SIGTERM).unwrap();
@@ -189,15 +193,16 @@ fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() 
     assert!(agent.wait(TIMEOUT).unwrap().success());
 
     assert_eq!(lab.no_flood_ports().unwrap(), [""; 0], "{}", agent.log());
-    let mut staying = lab.flows(BRIDGE).unwrap();
-    staying.retain(|flow| flow.starts_with("cookie=0x6e656967") && !flow.contains("_timeout="));
-    assert_eq!(staying, [""; 0]);
+    let mut permanent_flows = lab.flows(BRIDGE).unwrap();
+    permanent_flows
+        .retain(|flow| flow.starts_with("cookie=0x6e656967") && !flow.contains("_timeout="));
+    assert_eq!(permanent_flows, [""; 0]);
 }
 
 /// Restarts the agent after a stop and after a crash, and asserts that a pod loses no ping meanwhile.
 pub fn restart_in_a_stream(rig: &Rig, agent: &mut AgentProcess, network: Network) {
     let rounds = AtomicU32::new(0);
-    let some_more_rounds = || {
+    let wait_for_more_pings = || {
         let wanted = rounds.load(Ordering::Relaxed) + 20;
         eventually("the stream to go on", || {
             if rounds.load(Ordering::Relaxed) >= wanted {
@@ -210,13 +215,13 @@ pub fn restart_in_a_stream(rig: &Rig, agent: &mut AgentProcess, network: Network
     thread::scope(|scope| {
         let restarts = scope.spawn(|| {
             for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-                some_more_rounds();
+                wait_for_more_pings();
                 agent.signal(signal).unwrap();
                 agent.wait(TIMEOUT).unwrap();
-                some_more_rounds();
+                wait_for_more_pings();
                 *agent = rig.steering_agent();
             }
-            some_more_rounds();
+            wait_for_more_pings();
         });
         while !restarts.is_finished() {
             rig.ping(network, GATEWAY_IPV4.into());

@@ -1,4 +1,4 @@
-//! An agent that cannot mirror stops steering, says so, and steers again when it can.
+//! An agent that cannot mirror stops steering, reports why, and steers again when it can.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use neighsteer_tests::lab::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    leaving::works,
+    leaving::assert_udns_work,
     rig::{Holder, Rig},
     seen::{number, wait_complete},
 };
 
-/// By when steering has stopped.
+/// The max time for the agent to stop steering.
 const DEADLINE: Duration = Duration::from_secs(15);
 
 fn start(release: Release) -> Rig {
@@ -27,7 +27,8 @@ fn start(release: Release) -> Rig {
     )
 }
 
-/// A steering agent that reaches OVN's databases by sockets of its own.
+/// Starts a steering agent with its own sockets to OVN's databases, so that a test can disconnect
+/// only the agent.
 fn agent(rig: &Rig) -> AgentProcess {
     let mut command = rig
         .lab
@@ -79,13 +80,13 @@ fn udns_follow_a_failover_while_only_the_agent_has_lost_the_southbound_database_
             .set_second_socket(Daemon::Southbound, false)
             .unwrap();
         assert_stops_steering(&rig, "no connection to the southbound database");
-        works(&rig, "the lost connection");
+        assert_udns_work(&rig, "the lost connection");
         rig.lab.set_second_socket(Daemon::Southbound, true).unwrap();
         wait_until_steering(&rig, &[1, 2]);
 
         let holder = Holder::start(&rig, "steal");
         assert_stops_steering(&rig, "holds its lock");
-        works(&rig, "the lost lock");
+        assert_udns_work(&rig, "the lost lock");
         let added = number(&rig, "flows_added");
         assert!(rig.query(&["pause"]).status().unwrap().success());
         let resumed = rig.query(&["resume"]).output().unwrap();
@@ -147,6 +148,7 @@ fn a_database_that_would_refuse_the_rows_stops_steering_before_a_failover_needs_
         &format!("punix:{socket}"),
     ]);
     assert!(sbctl.status().unwrap().success());
+
     let connections = [
         "ovsdb-server/add-remote",
         "db:OVN_Southbound,SB_Global,connections",

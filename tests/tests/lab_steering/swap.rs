@@ -17,7 +17,7 @@ use crate::{
 };
 
 const VLAN: u16 = 117;
-/// What may become of a unicast reply.
+/// The possible decisions for a unicast ARP reply.
 const DECISIONS: [&str; 4] = ["steer-arp", "normal", "undecided", "flood"];
 
 /// Puts all gateway routers into a VLAN in one transaction, as a change of the node's gateway
@@ -41,10 +41,11 @@ fn set_gateway_vlan(rig: &Rig, vlan: Option<u16>) {
 
 fn reply(tag: Option<Tag>) -> Vec<u8> {
     let arp = Arp::reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
-    let frame = arp.frame(BRIDGE_MAC);
-    tag.into_iter()
-        .fold(frame, |frame, tag| frame.tagged(tag))
-        .to_bytes()
+    let mut frame = arp.frame(BRIDGE_MAC);
+    if let Some(tag) = tag {
+        frame = frame.tagged(tag);
+    }
+    frame.to_bytes()
 }
 
 /// Waits until every unicast steering flow matches the VLAN, or none does.
@@ -52,34 +53,34 @@ fn wait_for_vlan(rig: &Rig, flows: usize, vlan: Option<u16>) {
     eventually(format_args!("flows for {vlan:?}"), || {
         let ours = rig.our_flows();
         let wanted = vlan.map(|vlan| format!("dl_vlan={vlan}"));
-        let steering = ours.iter().filter(|flow| flow.contains("priority=52"));
-        let right = |flow: &&String| match &wanted {
+        let steering: Vec<_> = ours
+            .iter()
+            .filter(|flow| flow.contains("priority=52"))
+            .collect();
+        let matches_vlan = |flow: &&String| match &wanted {
             Some(vlan) => flow.contains(vlan),
             None => !flow.contains("dl_vlan"),
         };
-        if ours.len() == flows
-            && steering.clone().count() == 4
-            && steering.clone().all(|flow| right(&flow))
-        {
+        if ours.len() == flows && steering.len() == 4 && steering.iter().all(matches_vlan) {
             return Ok(());
         }
         Err(format!("{ours:?}"))
     });
 }
 
-/// How often a program was attached on the uplink.
+/// Counts how often a program was attached on the uplink.
 fn swaps(agent: &AgentProcess) -> usize {
     agent.log().matches("datapath attached").count()
 }
 
-/// Sends one reply and waits until it is counted; which decision took it.
+/// Sends one reply, and returns the decision that it is counted under.
 fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
     let counters = || DECISIONS.map(|decision| packets(rig, "arp-reply", decision));
     let before = counters();
     rig.lab
         .send_from_outside(&[reply(tag)], Duration::ZERO)
         .unwrap();
-    let counted = wait_until(TIMEOUT, "a frame that counts", || {
+    let counted = wait_until(TIMEOUT, "the frame to be counted", || {
         let now = counters();
         (0..DECISIONS.len())
             .find(|index| now[*index] > before[*index])
@@ -89,7 +90,7 @@ fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
 }
 
 #[test]
-fn a_gateway_vlan_that_comes_changes_and_goes_swaps_flows_and_policy() {
+fn adding_changing_and_removing_a_gateway_vlan_swaps_flows_and_policy() {
     let rig = bare_rig(2);
     let agent = watching_agent(&rig);
     let flows = usize::try_from(number(&rig, "flows")).unwrap();
@@ -102,14 +103,14 @@ fn a_gateway_vlan_that_comes_changes_and_goes_swaps_flows_and_policy() {
             _ => Err(agent.log()),
         });
         assert_eq!(decision(&rig, vlan.map(Tag::customer)), "steer-arp");
-        // Without a gateway VLAN the flows match frames of any.
+        // Without a gateway VLAN the flows match frames of any VLAN.
         let other = [None, Some(Tag::customer(VLAN + 2))];
-        let elsewhere = if vlan.is_some() {
+        let expected = if vlan.is_some() {
             "normal"
         } else {
             "steer-arp"
         };
-        assert_eq!(other.map(|tag| decision(&rig, tag)), [elsewhere; 2]);
+        assert_eq!(other.map(|tag| decision(&rig, tag)), [expected; 2]);
     }
     let log = agent.log();
     assert!(!log.contains("not attached"), "{log}");
@@ -148,6 +149,7 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
     });
     println!("{FRAMES} frames, the policy swapped {swapped} times meanwhile");
     assert!(swapped >= 2, "{swapped}");
+
     eventually("every frame to be counted", || match counted() - before {
         FRAMES => Ok(()),
         other => Err(other),

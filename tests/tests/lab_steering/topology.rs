@@ -1,4 +1,4 @@
-//! The groups of a node as they are found in the databases of a real OVN, and plans on its bridge.
+//! Builds a node's topology from real OVN databases, and applies a plan to its bridge.
 
 use std::time::Duration;
 
@@ -30,9 +30,9 @@ async fn rows(lab: &Lab) -> Rows {
         let remotes = Remote::parse_list(&remote).unwrap();
         let snapshot = Snapshot::fetch(&remotes, database.name(), request, TIMEOUT);
         let snapshot = snapshot.await.unwrap();
-        let is_there =
+        let is_monitored =
             |table: &Table| table.database() == database && *table != Table::DatapathBinding;
-        for table in Table::ALL.into_iter().filter(is_there) {
+        for table in Table::ALL.into_iter().filter(is_monitored) {
             for (uuid, row) in snapshot.rows(table.name()) {
                 rows.apply(table, uuid, Some(row));
             }
@@ -74,6 +74,7 @@ async fn the_groups_of_a_real_node_are_found_as_networks_join() {
     assert_eq!(group.node_addresses.len(), 2, "{:?}", group.node_addresses);
     assert!(group.node_addresses.contains(&NODE_IPV4.into()));
     assert!(group.node_addresses.contains(&NODE_IPV6.into()));
+
     let ports = lab.openflow_ports().unwrap();
     for (network, router) in [(0, &group.source), (1, &group.followers[0])] {
         assert_eq!(*router.patch_port, *Network(network).patch_port());
@@ -134,6 +135,7 @@ async fn a_plan_on_a_real_bridge_steers_replies_to_the_source_alone() {
     let ports = switch.ports(BRIDGE).await.unwrap();
     let flags = port_changes(&plan, &ports);
     assert_eq!(flags.missing, []);
+
     switch.set_no_flood(BRIDGE, &flags.no_flood).await.unwrap();
     let no_flood = switch.ports(BRIDGE).await.unwrap();
     assert_eq!(port_changes(&plan, &no_flood).no_flood.len(), 0);

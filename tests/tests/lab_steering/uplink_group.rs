@@ -20,10 +20,11 @@ fn source(rig: &Rig) -> String {
             .find(|group| group["bridge"] == UPLINK_BRIDGE)?;
         let steering = bridge(status, UPLINK_BRIDGE)?;
         let followers = group["followers"].as_array()?.len();
-        (status["settled"] == true
-            && steering["flows"] != 0
-            && steering["no_flood_ports"] == followers)
-            .then(|| group["source"].as_str().map(str::to_owned))?
+        let is_steered = steering["flows"] != 0 && steering["no_flood_ports"] == followers;
+        if status["settled"] != true || !is_steered {
+            return None;
+        }
+        group["source"].as_str().map(str::to_owned)
     })
 }
 
@@ -47,7 +48,7 @@ fn steered_to(rig: &Rig, network: Network) -> Result<(), String> {
 }
 
 #[test]
-fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_them() {
+fn a_new_source_is_chosen_when_the_old_one_is_removed_but_not_at_a_restart() {
     let mut rig = bare_rig(4);
     rig.lab.move_to_uplink(&[2, 3, 4]).unwrap();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
@@ -60,12 +61,18 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     let report = gaps.finish().unwrap();
     assert_eq!(report.gaps, 0, "flows are replaced without a gap");
     rig.wait_for_status(
-        "five new flows that output to it, and two for its requests",
-        |status| (bridge(status, UPLINK_BRIDGE)?["flows_added"] == FLOWS + 7).then_some(()),
+        "five new flows that output to the new source, and two for its requests",
+        |status| {
+            if bridge(status, UPLINK_BRIDGE)?["flows_added"] == FLOWS + 7 {
+                Some(())
+            } else {
+                None
+            }
+        },
     );
     assert_eq!(source(&rig), Network(3).gateway_router());
 
-    // A router that joins before the source by name moves nothing, and neither does a restart.
+    // The source stays the same if a router with an earlier name joins, and after a restart.
     rig.lab.move_more_to_uplink(&[1]).unwrap();
     rig.wait_for_status("three routers on the uplink's bridge", |status| {
         if bridge(status, UPLINK_BRIDGE)?["no_flood_ports"] == 2 {
@@ -75,6 +82,7 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
         }
     });
     assert_eq!(source(&rig), Network(3).gateway_router());
+
     agent.terminate(Duration::from_secs(20)).unwrap();
     let _agent = rig.agent(&STEER);
     assert_eq!(source(&rig), Network(3).gateway_router());
@@ -84,7 +92,8 @@ fn when_the_source_goes_flows_flags_and_source_move_and_a_restart_does_not_move_
     assert_eq!(steering["flows_added"], FLOWS, "{steering}");
     assert_eq!(steering["flows_deleted"], 0, "{steering}");
 
-    // OVN takes the port away first: here is a gap, as long as the rows take to reach us.
+    // If OVN deletes the port first, steering has a gap until the agent receives the database
+    // update.
     let gaps = Gaps::watch(&rig.lab, UPLINK_BRIDGE).unwrap();
     rig.lab
         .vsctl([

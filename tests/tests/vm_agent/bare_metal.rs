@@ -19,9 +19,10 @@ use serde_json::{Value, json};
 
 use super::{agent, query};
 
-/// How long the traffic lasts, in seconds. The default is twice as long as a false incident took.
-const SECONDS: &str = "NEIGHSTEER_LAB_SECONDS";
-/// The pace of the traffic.
+/// The environment variable for the traffic's duration in seconds. The default is twice the time
+/// that a false incident needs to open.
+const DURATION_VARIABLE: &str = "NEIGHSTEER_LAB_SECONDS";
+/// The time between two rounds of traffic.
 const ROUND: Duration = Duration::from_secs(2);
 
 fn ip(namespace: &Namespace, arguments: &str) -> String {
@@ -34,7 +35,8 @@ fn ip(namespace: &Namespace, arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The external host resolves the node's addresses on all VLANs again, and a pod pings the gateway.
+/// Makes the external host resolve the node's addresses on all VLANs again, and pings the gateway
+/// from a pod.
 fn send_traffic(rig: &Rig) {
     let outside = rig.lab.external_netns();
     ip(outside, "neigh flush all");
@@ -57,7 +59,7 @@ fn send_traffic(rig: &Rig) {
     }
 }
 
-fn stays_quiet(steers: bool, duration: Duration) {
+fn assert_no_incident(steers: bool, duration: Duration) {
     let rig = Rig::build(Lab::builder().kernel_datapath(), 2, &[1]);
     let lab = &rig.lab;
     lab.make_bare_metal(FlowSet::Legacy).unwrap();
@@ -76,8 +78,8 @@ fn stays_quiet(steers: bool, duration: Duration) {
         }
     });
     let bond = || ip(lab.node_netns(), &format!("-d link show {}", lab.uplink()));
-    for (failed, other) in [(0, 1), (1, 0)].map(|(failed, other)| (MEMBERS[failed], MEMBERS[other]))
-    {
+
+    for (failed, other) in [(MEMBERS[0], MEMBERS[1]), (MEMBERS[1], MEMBERS[0])] {
         lab.plug_member(failed, false).unwrap();
         eventually("a failover", || {
             let bond = bond();
@@ -94,6 +96,7 @@ fn stays_quiet(steers: bool, duration: Duration) {
             thread::sleep(ROUND);
         }
     }
+
     for vlan in HOST_VLANS {
         let known = ip(lab.node_netns(), &format!("neigh show dev vlan{vlan}"));
         assert!(
@@ -101,6 +104,7 @@ fn stays_quiet(steers: bool, duration: Duration) {
             "{known}"
         );
     }
+
     let incidents = query(&rig, &["incidents", "--all"]);
     let none = json!({"node": incidents["node"], "open": [], "over": [], "left_out": 0});
     assert_eq!(incidents, none, "steers: {steers}");
@@ -133,10 +137,10 @@ fn second_card_is_named_once_it_answers_for_the_node(rig: &Rig) {
             .as_array()
             .unwrap()
             .clone();
-        if !open.is_empty() {
-            Ok(open)
-        } else {
+        if open.is_empty() {
             Err("none")
+        } else {
+            Ok(open)
         }
     });
     let names_card = |incident: &Value| incident["what"].as_str().unwrap().contains(SECOND_CARD);
@@ -149,11 +153,13 @@ fn traffic_on_all_vlans_and_failovers_of_the_bond_are_no_incident_observing_or_s
     if vm::is_elsewhere() {
         return;
     }
-    let seconds = env::var(SECONDS).ok().filter(|text| !text.is_empty());
+    let seconds = env::var(DURATION_VARIABLE)
+        .ok()
+        .filter(|text| !text.is_empty());
     let duration = Duration::from_secs(seconds.map_or(20, |text| text.parse().unwrap()));
     thread::scope(|scope| {
         for steers in [false, true] {
-            scope.spawn(move || stays_quiet(steers, duration));
+            scope.spawn(move || assert_no_incident(steers, duration));
         }
     });
 }

@@ -1,4 +1,4 @@
-//! Real bonds, which only the machines' kernels have.
+//! Failovers of Linux bonds, which only the kernels of the virtual machines support.
 
 use std::{net::Ipv4Addr, process::Command, time::Duration};
 
@@ -16,7 +16,7 @@ const REQUESTS: u64 = 3;
 /// The MAC addresses of the bond's ports.
 const FIRST: &str = "02:aa:00:00:00:01";
 const SECOND: &str = "02:aa:00:00:00:02";
-/// Bonds by address, and the MAC addresses that each may have while the first port is down, and the second.
+/// Each bond's address, its mode, and its possible MACs while the first or the second port is down.
 const MODES: [(Ipv4Addr, &str, [&[&str]; 2]); 3] = [
     (
         Ipv4Addr::new(172, 18, 3, 1),
@@ -45,7 +45,7 @@ fn ip(namespace: &str, lines: &str) {
     }
 }
 
-/// Waits until a pod reaches the bond, and every router has the MAC that the source learnt: one of these.
+/// Waits until a pod reaches the bond, and all routers have the same MAC out of `macs`.
 fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
     let mut routers: Vec<String> = lab
         .networks()
@@ -56,8 +56,8 @@ fn wait_for_bond(lab: &Lab, bond: Ipv4Addr, macs: &[&str]) {
         let time = lab.ping(Network(1), bond.into(), PING).unwrap();
         let rows = lab.mac_bindings(bond.into()).unwrap();
         let known: Vec<_> = rows.iter().map(|row| row.logical_port.clone()).collect();
-        let has_all = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
-        if known == routers && macs.iter().any(has_all) && time.is_some() {
+        let is_in_all_rows = |mac: &&str| rows.iter().all(|row| row.mac == *mac);
+        if known == routers && macs.iter().any(is_in_all_rows) && time.is_some() {
             Ok(())
         } else {
             Err(format!("{time:?} {rows:?}"))
@@ -72,10 +72,11 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
     let lab = &rig.lab;
     let _agent = agent(&rig, &["--mirror=all"]);
     let outside = lab.external_netns().name();
-    // Not by `-n`, whose mounts end with it.
-    let made = Command::new("ip").args(["netns", "add", "bond"]).status();
-    assert!(made.unwrap().success());
-    // The switch of the bond's two ports, and the gateway.
+
+    // Do not use `ip -n` here: its mounts disappear when it exits.
+    let created = Command::new("ip").args(["netns", "add", "bond"]).status();
+    assert!(created.unwrap().success());
+    // Create a switch that connects the bond's two ports and acts as the gateway.
     ip(
         outside,
         &format!(
@@ -90,6 +91,7 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
              link set two master switch up"
         ),
     );
+
     for (bond, mode, macs) in MODES {
         ip(
             "bond",
@@ -113,11 +115,11 @@ fn every_router_follows_a_bond_that_fails_over_and_that_is_no_incident() {
             ip("bond", "neigh flush all");
             wait_for_bond(lab, bond, &[FIRST, SECOND]);
         }
-        eventually("its last request to be read", || {
+        eventually("the bond's last request to be read", || {
             let listed = query(&rig, &["neighbors", &bond.to_string()]);
             let claims = listed[0]["claims"].as_array().into_iter().flatten();
-            let asked: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
-            if asked >= REQUESTS {
+            let requests: u64 = claims.filter_map(|claim| claim["asked"].as_u64()).sum();
+            if requests >= REQUESTS {
                 Ok(())
             } else {
                 Err(listed)

@@ -1,5 +1,5 @@
-//! The real agent on a node whose bridges are the kernel's, in the virtual machines of
-//! `cargo xtask vm run`.
+//! Tests the agent on Open vSwitch's kernel datapath, in the virtual machines of `cargo xtask vm
+//! run`.
 
 mod bare_metal;
 mod bond;
@@ -33,9 +33,9 @@ fn start() -> Option<Rig> {
     Some(Rig::build(builder, 3, &[1]))
 }
 
-/// An agent with further flags, once it steers.
-fn agent(rig: &Rig, further: &[&str]) -> AgentProcess {
-    let agent = rig.agent(&[&STEER, further].concat());
+/// Starts an agent with extra flags, and waits until it steers.
+fn agent(rig: &Rig, extra_flags: &[&str]) -> AgentProcess {
+    let agent = rig.agent(&[&STEER, extra_flags].concat());
     eventually("steering flows and a program", || {
         let status = rig.status();
         let bridge = &status["steering"][0];
@@ -50,12 +50,13 @@ fn agent(rig: &Rig, further: &[&str]) -> AgentProcess {
     agent
 }
 
-/// The agent hangs up on a client that stands still, as all of a virtual machine may: so the query is retried.
+/// Returns the agent's status. Retries, because a virtual machine may stall and the agent
+/// disconnects stalled clients.
 fn status(lab: &Lab) -> Value {
     eventually("the agent's status", || lab.status())
 }
 
-/// What a command that queries the agent prints, once it has an answer.
+/// Runs a subcommand that queries the agent until it prints JSON, and returns the JSON.
 fn query(rig: &Rig, command: &[&str]) -> Value {
     let mut command = rig.query(&[command, &["--output", "json"]].concat());
     eventually("the agent's answer", || {
@@ -64,7 +65,7 @@ fn query(rig: &Rig, command: &[&str]) -> Value {
     })
 }
 
-/// A host's unicast Router Advertisement, which nothing else on the link sends.
+/// Builds a host's unicast Router Advertisement, which nothing else on the link sends.
 fn advertisement() -> Vec<u8> {
     Ndp::router_advertisement(GATEWAY_MAC)
         .packet(GATEWAY_IPV6, NODE_IPV6)
@@ -72,14 +73,14 @@ fn advertisement() -> Vec<u8> {
         .to_bytes()
 }
 
-/// Frames that the program counted as steered Router Advertisements.
+/// Returns the eBPF program's count of steered Router Advertisements.
 fn counted(rig: &Rig) -> u64 {
     let stats = rig.stats().unwrap();
     let uplink = rig.lab.uplink();
     packets_on(&stats, &uplink, "router-advertisement", "steer-ra")
 }
 
-/// Waits until our one flow of Router Advertisements has taken as many frames, and no more.
+/// Waits until our flow for Router Advertisements has matched exactly `frames` frames.
 fn wait_until_steered(lab: &Lab, frames: u64) {
     eventually("every frame to take the flow", || {
         match lab.steered(&[COOKIE, "icmp_type=134"]).unwrap() {
@@ -89,7 +90,7 @@ fn wait_until_steered(lab: &Lab, frames: u64) {
     });
 }
 
-/// A stream of advertisements would give the host routes.
+/// Turns `accept_ra` off, so that the test's advertisements give the host no routes.
 fn accept_no_routes(lab: &Lab) {
     let accept = format!("/proc/sys/net/ipv6/conf/{BRIDGE}/accept_ra");
     lab.node_netns()
@@ -111,7 +112,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     wait_until_steered(lab, sent);
     assert_eq!(counted(&rig), sent);
 
-    // The next one finds all as it should be, and takes it over.
+    // The next agent takes over the existing flows and program.
     let (more, mut second) = in_a_stream(lab, &advertisement(), || agent(&rig, &flags));
     sent += more;
     wait_until_steered(lab, sent);
@@ -119,7 +120,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     let status = status(lab);
     assert_eq!(status["steering"][0]["flows_added"], 0, "{status}");
 
-    // Without the program frames are not counted, and steered all the same.
+    // Without the program, frames are still steered but no longer counted.
     second.kill().unwrap();
     let detach = || rig.datapath(&["detach", &lab.uplink()]);
     let (more, output) = in_a_stream(lab, &advertisement(), detach);
@@ -139,7 +140,7 @@ fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
     rig.connect_under_churn(&[Network(2), Network(3)], 100);
 }
 
-/// An ovs-vswitchd that starts takes off the ingress qdisc of a former one, and the filter in it.
+/// At its start, ovs-vswitchd deletes the existing ingress qdisc, including our filter.
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
@@ -150,6 +151,7 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
         .vsctl(["set", "Open_vSwitch", ".", offload])
         .unwrap();
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
+
     // The agent's flows wait for the manager's.
     rig.lab.set_flows(FlowSet::Base).unwrap();
     let mut agent = agent(&rig, &["--check-interval", "1"]);
@@ -159,6 +161,7 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
             .wait_for_log("the eBPF program is not attached any more", TIMEOUT)
             .unwrap();
     }
+
     let before = counted(&rig);
     eventually("a frame to be counted", || {
         rig.lab
@@ -171,8 +174,8 @@ fn a_filter_that_vswitchd_takes_away_is_attached_again_at_the_next_check() {
     });
 }
 
-/// Only the first network namespace of a kernel shows the limit of the neighbour tables. The agent is there on a
-/// real node.
+/// Only the initial network namespace shows the limit of the neighbour tables, so the agent runs
+/// there, as on a real node.
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
@@ -182,6 +185,7 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     let mut fill = "link add full type veth peer name other\n\
                     ntable change name arp_cache dev full base_reachable 3600000\n"
         .to_owned();
+
     for host in 1..=48 {
         fill +=
             &format!("neigh add 192.0.2.{host} lladdr 02:00:00:00:00:01 dev full nud reachable\n");
@@ -190,12 +194,14 @@ fn a_neighbour_table_of_the_kernel_that_fills_up_is_an_incident() {
     fs::write(&batch, fill).unwrap();
     let filled = Command::new("ip").arg("-b").arg(&batch).status().unwrap();
     assert!(filled.success());
+
     fs::write("/proc/sys/net/ipv4/neigh/default/gc_thresh3", "50").unwrap();
     let agent = Command::new(binary().unwrap())
         .args(["agent", "--datapath=none"])
         .args(STEER)
         .args(lab.agent_flags())
         .spawn();
+
     let mut agent = agent.unwrap();
     let state = ["--state-dir", &lab.state_directory().display().to_string()].map(str::to_owned);
     let wait_for = |command: &[&str], flags: &[String], expected: &str| {

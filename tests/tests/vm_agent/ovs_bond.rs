@@ -17,6 +17,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     let lab = &rig.lab;
     let place = BondOn::PhysicalBridge(Some(100));
     lab.bond_uplink(place, FlowSet::Base).unwrap();
+
     let _agent = agent(&rig, &["--mirror=all"]);
     eventually("a program on each member", || {
         let datapath = status(lab)["datapath"].clone();
@@ -27,12 +28,13 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
             Err(datapath)
         }
     });
+
     for (member, host) in MEMBERS.into_iter().zip(1..) {
         lab.set_carrier(member, false).unwrap();
         eventually("the agent to see that a member has failed", || {
             let path = status(lab)["groups"][0]["uplink_path"].to_string();
-            let is_alone = path.matches("(no carrier)").count() == 1;
-            if is_alone && path.contains(&format!("{member} (no carrier)")) {
+            let only_one_failed = path.matches("(no carrier)").count() == 1;
+            if only_one_failed && path.contains(&format!("{member} (no carrier)")) {
                 Ok(())
             } else {
                 Err(path)
@@ -50,7 +52,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
                 Err(format!("{time:?} {rows:?}"))
             }
         });
-        eventually("its reply to be counted", || {
+        eventually("the neighbour's reply to be counted", || {
             let listed = query(&rig, &["neighbors", &neighbour.to_string()]);
             let claim = &listed[0]["claims"][0];
             if claim["port"] == UPLINK_PATCH && claim["answered"].as_u64() > Some(0) {
@@ -61,6 +63,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
         });
         lab.set_carrier(member, true).unwrap();
     }
+
     eventually("the replies to have taken our flow", || {
         match lab.steered(&[COOKIE, "priority=52,arp"]).unwrap() {
             (2.., 1) => Ok(()),

@@ -22,8 +22,8 @@ fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
         lab.remove_external_host(gateway).unwrap();
     }
     lab.clear_mac_bindings().unwrap();
-    let stays = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
-    let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[stays]].concat();
+    let unmoved_host = (IpAddr::from([172, 18, 7, 7]), GATEWAY_MAC);
+    let before = [&gateways.map(|ip| (ip, GATEWAY_MAC))[..], &[unmoved_host]].concat();
     let wire = Failovers::start(lab, None, &before).unwrap();
     let _agent = agent(&rig, &[neighsteer_tests::rig::LONG_GRACE]);
     // This leaves flows for the old MAC in the datapath.
@@ -31,7 +31,7 @@ fn packets_go_to_a_gateways_new_mac_before_any_router_has_it() {
         .unwrap();
 
     wire.stop_controller().unwrap();
-    let expected = [&REMOTE.map(|ip| (ip, NEW))[..], &[stays]].concat();
+    let expected = [&REMOTE.map(|ip| (ip, NEW))[..], &[unmoved_host]].concat();
     wire.expect(&gateways.map(|ip| (ip, NEW)), Network(1), &expected)
         .unwrap();
 }

@@ -22,6 +22,7 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
     rig.ping(Network(1), GATEWAY_IPV4.into());
     rig.ping(Network(1), GATEWAY_IPV6.into());
     let hosts: [IpAddr; 2] = ["172.18.7.7", "fd00:18::7:7"].map(|ip| ip.parse().unwrap());
+
     for host in hosts {
         lab.add_external_host(host).unwrap();
         let ip = host.to_string();
@@ -29,6 +30,7 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
         lab.insert_mac_binding(Network::DEFAULT, &ip, &mac, now_ms())
             .unwrap();
     }
+
     rig.wait_for_lookup(BRIDGE, "active");
     lab.sync_datapath().unwrap();
     for host in hosts {
@@ -37,6 +39,7 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
         assert!(times.iter().all(is_prompt), "{host}: {times:?}");
         assert_eq!(lab.mac_bindings(host).unwrap().len(), 1, "{host}");
     }
+
     // These packets match cached datapath flows, so the kernel makes the packet-ins.
     eventually("the follower's rows", || {
         lab.connect_pairs(&hosts.map(|host| (Network(1), host)), PING)

@@ -1,4 +1,4 @@
-//! A few histories on twin labs with the kernel's datapath. `cargo xtask vm twins` plays twenty.
+//! Plays a few event histories on twin labs with the kernel's datapath. `cargo xtask vm twins` plays twenty.
 
 use std::time::Duration;
 
@@ -8,8 +8,10 @@ use neighsteer_tests::vm;
 
 const HISTORIES: [&str; 3] = [
     "agent start; move a4 h1; ping a4 1-3 x4; move a4 h2; send a4 h2 announcement; ping a4 0-3",
-    "agent start; ping gateway6 0-3 x2; noise 200; move gateway6 h3; send gateway6 h3 announcement; ping gateway6 0-3",
-    "agent start; move a4 h1; agent kill; wait 3; ping a4 1; agent start; move a6 h2; agent stop; ping a6 2",
+    "agent start; ping gateway6 0-3 x2; noise 200; move gateway6 h3; \
+     send gateway6 h3 announcement; ping gateway6 0-3",
+    "agent start; move a4 h1; agent kill; wait 3; ping a4 1; agent start; move a6 h2; \
+     agent stop; ping a6 2",
 ];
 
 #[test]

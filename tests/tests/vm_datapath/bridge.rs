@@ -34,17 +34,17 @@ pub const SINK: &str = "sink";
 pub const UPLINK: &str = "uplink";
 /// The other end of the uplink.
 pub const OUTSIDE: &str = "outside";
-/// The gateway router that gets what is steered.
+/// The gateway router that receives steered frames.
 pub const SOURCE: &str = "default";
 
-/// A frame to this address comes after those under test.
-const LAST: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
-const LAST_PRIORITY: u16 = 60;
+/// The destination of the marker frame, which is sent after the frames under test.
+const MARKER_MAC: Mac = Mac([0x02, 0, 0, 0, 0, 0xfe]);
+const MARKER_PRIORITY: u16 = 60;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a bridge is to be.
+/// The configuration of a test bridge.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct BridgeConfig {
     pub followers: u16,
     pub mac: Mac,
     pub gateway_vlan: Option<u16>,
@@ -52,32 +52,33 @@ pub struct Shape {
 
 pub struct KernelBridge {
     pub switch: KernelSwitch,
-    pub shape: Shape,
-    native: Switch,
+    pub config: BridgeConfig,
+    client: Switch,
     control: UnixCtlSession,
     ports: BTreeMap<String, OfPort>,
     outside: PacketSocket,
-    /// Frames to [`LAST`] so far.
-    last: u16,
+    /// The number of frames sent to [`MARKER_MAC`] so far.
+    markers_sent: u16,
     /// Holds the mount point of this test's bpffs.
     directory: tempfile::TempDir,
 }
 
 impl KernelBridge {
-    /// `None` outside of a virtual machine. `settings` are those of the Open_vSwitch table.
-    pub async fn start(shape: Shape, settings: &[&str]) -> Option<Self> {
+    /// Starts the bridge, with `settings` for the Open_vSwitch table. Returns `None` outside a
+    /// virtual machine.
+    pub async fn start(config: BridgeConfig, settings: &[&str]) -> Option<Self> {
         if vm::is_elsewhere() {
             return None;
         }
         make_namespaces();
-        // Revalidators run on changes only, and take no flow away for being slow or idle.
+        // Make revalidators run only on changes, and evict no slow or idle flow.
         let quiet = [
             "other_config:max-revalidator=600000",
             "other_config:max-idle=600000",
         ];
         let switch = KernelSwitch::start(&[&quiet, settings].concat()).unwrap();
         switch
-            .add_bridge(BRIDGE, &shape.mac.to_string(), &[UPLINK])
+            .add_bridge(BRIDGE, &config.mac.to_string(), &[UPLINK])
             .unwrap();
         switch
             .add_bridge(INTEGRATION, "02:00:00:00:00:01", &[])
@@ -88,14 +89,14 @@ impl KernelBridge {
         daemons.vsctl(&[&add[..], &sink].concat()).unwrap();
         let routers = [SOURCE.to_owned()].into_iter();
         let pairs: Vec<_> = routers
-            .chain((1..=shape.followers).map(|number| format!("udn{number}")))
+            .chain((1..=config.followers).map(|number| format!("udn{number}")))
             .map(|router| (format!("patch-{router}"), format!("peer-{router}")))
             .collect();
         switch.add_patches([BRIDGE, INTEGRATION], &pairs).unwrap();
         for interface in [BRIDGE, SINK] {
             ip(&["link", "set", interface, "up"]);
         }
-        let native = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
+        let client = Switch::new(daemons.run_directory()).with_timeout(vm::scaled(TIMEOUT));
         let mut ports = BTreeMap::new();
         let columns = ["--bare", "--columns=name,ofport", "list", "interface"];
         let listed = daemons.vsctl(&columns).unwrap();
@@ -115,17 +116,17 @@ impl KernelBridge {
                 .tempdir()
                 .unwrap(),
             switch,
-            shape,
-            native,
+            config,
+            client,
             ports,
-            last: 0,
+            markers_sent: 0,
         };
-        bridge.lead_routers_to_the_sink();
-        bridge.steer(shape).await;
+        bridge.add_sink_flows();
+        bridge.steer(config).await;
         Some(bridge)
     }
 
-    fn lead_routers_to_the_sink(&self) {
+    fn add_sink_flows(&self) {
         let sink = self.ports[SINK];
         let flows: String = self
             .ports
@@ -136,7 +137,7 @@ impl KernelBridge {
         let file = self.directory.path().join("flows");
         fs::write(&file, flows).unwrap();
         let daemons = self.switch.daemons();
-        // A bridge that was just made may take its socket away once more.
+        // A new bridge may recreate its socket once, so retry.
         wait_until(TIMEOUT, "the bridge to take flows", || {
             daemons.ofctl(&["del-flows"], INTEGRATION, &[])
         })
@@ -147,25 +148,25 @@ impl KernelBridge {
     }
 
     /// Puts the design's flows, flags and forwarding entry on the bridge, and nothing else.
-    pub async fn steer(&mut self, shape: Shape) {
-        self.shape = shape;
+    pub async fn steer(&mut self, config: BridgeConfig) {
+        self.config = config;
         self.switch
             .daemons()
             .ofctl(&["del-flows"], BRIDGE, &[])
             .unwrap();
-        // It reads the source, so each such frame gets a flow of its own in the kernel.
+        // The action reads the source MAC, so each marker frame gets its own kernel flow.
         self.add_flow(&format!(
-            "priority={LAST_PRIORITY},in_port={},dl_dst={LAST},\
+            "priority={MARKER_PRIORITY},in_port={},dl_dst={MARKER_MAC},\
              actions=move:eth_src->xreg0[0..47]",
             self.ports[UPLINK]
         ));
         let gates = Gates::new(true, true).unwrap();
         let plan = plan::plan(&self.group(), gates, Install::Complete);
         let changes = plan::diff(&plan.flows, &[]);
-        self.native.change_flows(BRIDGE, &changes).await.unwrap();
-        let ports = self.native.ports(BRIDGE).await.unwrap();
+        self.client.change_flows(BRIDGE, &changes).await.unwrap();
+        let ports = self.client.ports(BRIDGE).await.unwrap();
         let flags = plan::port_changes(&plan, &ports);
-        self.native
+        self.client
             .set_no_flood(BRIDGE, &flags.no_flood)
             .await
             .unwrap();
@@ -178,7 +179,7 @@ impl KernelBridge {
         }
     }
 
-    /// Adds a flow of others, in the syntax of ovs-ofctl.
+    /// Adds a foreign flow, in the syntax of ovs-ofctl.
     pub fn add_flow(&self, flow: &str) {
         let daemons = self.switch.daemons();
         daemons.ofctl(&["add-flow"], BRIDGE, &[flow]).unwrap();
@@ -189,7 +190,7 @@ impl KernelBridge {
             name: format!("GR_{name}").into(),
             network: (name != SOURCE).then(|| name.into()),
             external_port: format!("rtoe-GR_{name}").into(),
-            external_mac: Some(self.shape.mac),
+            external_mac: Some(self.config.mac),
             datapath: None,
             patch_port: format!("patch-{name}").into(),
             ofport: self.ports[&format!("patch-{name}")],
@@ -197,7 +198,7 @@ impl KernelBridge {
         };
         BridgeGroup {
             bridge: BRIDGE.into(),
-            bridge_mac: self.shape.mac,
+            bridge_mac: self.config.mac,
             other_mac: None,
             datapath_type: "system".into(),
             host: HostEndpoint::Local,
@@ -210,10 +211,10 @@ impl KernelBridge {
             uplink_path: None,
             is_egress_gateway: false,
             source: router(SOURCE),
-            followers: (1..=self.shape.followers)
+            followers: (1..=self.config.followers)
                 .map(|number| router(&format!("udn{number}")))
                 .collect(),
-            gateway_vlan: self.shape.gateway_vlan,
+            gateway_vlan: self.config.gateway_vlan,
             ipv4: true,
             ipv6: true,
             node_addresses: vec![NODE_IP.into(), NODE_IP6.into()],
@@ -221,13 +222,13 @@ impl KernelBridge {
         }
     }
 
-    /// Lets frames come in by the uplink, one after the other, and waits until the switch has dealt
-    /// with all of them. The kernel has no flow left then: each frame, or the first of some that are
-    /// alike, is read by ovs-vswitchd.
+    /// Sends frames to the uplink in order, and waits until the switch has processed them. Then
+    /// purges the kernel's flows, so that ovs-vswitchd parses the next frame of each kind.
     pub async fn receive(&mut self, frames: &[Vec<u8>]) {
         self.receive_and_keep_flows(frames).await;
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
-        // Their counters go into the bridge's flows. A purge skips a flow that another thread holds.
+        // A purge adds the kernel's counters to the OpenFlow flows. It skips a flow that another
+        // thread holds, so retry.
         loop {
             self.control.call("revalidator/purge", &[]).await.unwrap();
             let left = self.kernel_flows().await;
@@ -239,29 +240,28 @@ impl KernelBridge {
         }
     }
 
-    /// As [`KernelBridge::receive`], but leaves the kernel its flows. The bridge's flows count the frames
-    /// that these take only after the next [`KernelBridge::receive`].
+    /// Works like [`KernelBridge::receive`], but keeps the kernel's flows. Frames that match them
+    /// show in the OpenFlow counters only after the next [`KernelBridge::receive`].
     ///
-    /// One processor sends, and so one of the switch's threads takes what the kernel does not know:
-    /// the order of frames is kept.
+    /// All frames are sent from one CPU, so one thread handles their upcalls and keeps their order.
     pub async fn receive_and_keep_flows(&mut self, frames: &[Vec<u8>]) {
-        self.last += 1;
-        let [high, low] = self.last.to_be_bytes();
+        self.markers_sent += 1;
+        let [high, low] = self.markers_sent.to_be_bytes();
         let source = Mac([0x02, 0, 0, 1, high, low]);
-        let mut last = [&LAST.0[..], &source.0, &[0x88, 0xb5]].concat();
-        last.resize(60, 0);
-        for frame in frames.iter().chain([&last]) {
+        let mut marker = [&MARKER_MAC.0[..], &source.0, &[0x88, 0xb5]].concat();
+        marker.resize(60, 0);
+        for frame in frames.iter().chain([&marker]) {
             self.outside.send(frame).unwrap();
         }
         let deadline = Instant::now() + vm::scaled(TIMEOUT);
-        // Its flow gets into the kernel after the frames before it were counted and sent on.
+        // The marker's kernel flow appears after all earlier frames were counted and forwarded.
         while !self.kernel_flows().await.contains(&format!("src={source}")) {
-            assert!(Instant::now() < deadline, "no flow for the last frame");
+            assert!(Instant::now() < deadline, "no flow for the marker frame");
             sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Lets `frame` come in until the kernel has a flow that contains `kind`.
+    /// Sends `frame` until the kernel has a flow that contains `kind`.
     ///
     /// ovs-vswitchd may forward a frame and install no flow for it: it does so while a revalidator
     /// holds its record of the former one.
@@ -274,18 +274,18 @@ impl KernelBridge {
         }
     }
 
-    /// Frames that took a flow for marked ones, by the mark.
+    /// Returns the packet counts of the flows that match on `pkt_mark`, by mark.
     pub async fn marked(&self) -> BTreeMap<u32, u64> {
-        let flows = self.native.dump_flows(BRIDGE, None).await.unwrap();
-        let flows = flows.iter();
-        let marked = flows
-            .filter_map(|installed| Some((installed.flow.matches.pkt_mark?, installed.packets)));
-        marked.collect()
+        let flows = self.client.dump_flows(BRIDGE, None).await.unwrap();
+        flows
+            .iter()
+            .filter_map(|installed| Some((installed.flow.matches.pkt_mark?, installed.packets)))
+            .collect()
     }
 
-    /// Frames that were steered, by what their flow steers.
+    /// Counts the steered frames by decision.
     pub async fn steered(&self) -> BTreeMap<Decision, u64> {
-        let flows = self.native.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
+        let flows = self.client.dump_flows(BRIDGE, Some(COOKIE)).await.unwrap();
         let mut steered = BTreeMap::new();
         for installed in flows {
             if plan::is_steering(&installed.flow) && installed.packets > 0 {
@@ -302,38 +302,41 @@ impl KernelBridge {
         steered
     }
 
-    /// Frames that routers have got so far, by router.
+    /// Counts the frames that each router has received.
     pub async fn received(&self) -> BTreeMap<String, u64> {
-        let flows = self.native.dump_flows(INTEGRATION, None).await.unwrap();
-        let name = |number: &str| {
-            let ports = self.ports.iter();
-            let mut ports =
-                ports.filter_map(|(name, port)| Some((name.strip_prefix("peer-")?, port)));
-            let found = ports.find(|(_, port)| port.to_string() == number);
-            found.map(|(name, _)| name.to_owned())
+        let flows = self.client.dump_flows(INTEGRATION, None).await.unwrap();
+        let router_name = |number: &str| {
+            for (name, port) in &self.ports {
+                if let Some(router) = name.strip_prefix("peer-")
+                    && port.to_string() == number
+                {
+                    return Some(router.to_owned());
+                }
+            }
+            None
         };
         flows
             .into_iter()
             .filter(|installed| installed.packets > 0)
             .filter_map(|installed| {
                 let port = installed.flow.matches.in_port?.to_string();
-                Some((name(&port)?, installed.packets))
+                Some((router_name(&port)?, installed.packets))
             })
             .collect()
     }
 
-    /// Frames that the kernel got from the switch on an interface of the switch's own.
+    /// Counts the frames that the switch has delivered to one of its internal interfaces.
     pub fn delivered(interface: &str) -> u64 {
         let file = format!("/sys/class/net/{interface}/statistics/rx_packets");
         fs::read_to_string(file).unwrap().trim().parse().unwrap()
     }
 
-    /// Lets a frame come in by the uplink.
+    /// Sends a frame to the uplink without waiting.
     pub fn send(&self, frame: &[u8]) {
         self.outside.send(frame).unwrap();
     }
 
-    /// The kernel's own flows.
+    /// Dumps the kernel's datapath flows.
     pub async fn kernel_flows(&mut self) -> String {
         self.control
             .call("dpctl/dump-flows", &["--names"])
@@ -350,15 +353,15 @@ impl KernelBridge {
         datapath::attach(&self.options(hook)).unwrap()
     }
 
-    /// How it is attached, for tests that want something else of it.
+    /// Returns the default attach options, for tests that modify them.
     pub fn options(&self, hook: Hook) -> AttachOptions {
         AttachOptions {
             interface: UPLINK.to_owned(),
             direction: Direction::Ingress,
             hook,
             policy: Some(Policy {
-                bridge_mac: self.shape.mac.0,
-                gateway_vlan: self.shape.gateway_vlan,
+                bridge_mac: self.config.mac.0,
+                gateway_vlan: self.config.gateway_vlan,
                 node_addresses: NodeAddresses::NONE,
             }),
             tag: None,
@@ -368,13 +371,13 @@ impl KernelBridge {
         }
     }
 
-    /// Whether the program is attached, as it is read back.
+    /// Reads the program's attachment state.
     pub fn attached(&self) -> Option<datapath::State> {
         let attachments = datapath::attachments(&self.bpffs()).unwrap();
         attachments.first().map(|attachment| attachment.state)
     }
 
-    /// What the program has counted.
+    /// Returns the program's packet and byte counts.
     pub fn counters(&self) -> BTreeMap<(Kind, Decision), (u64, u64)> {
         let counters = datapath::counters(UPLINK, &self.bpffs()).unwrap();
         let mut sums: BTreeMap<_, (u64, u64)> = BTreeMap::new();
@@ -393,7 +396,7 @@ impl KernelBridge {
     }
 }
 
-/// How the kernel's flows name the frames that `decision` steers.
+/// Returns the text that identifies a kernel flow for the frames that `decision` steers.
 pub fn kind(decision: Decision) -> &'static str {
     match decision {
         Decision::SteerArp => "eth_type(0x0806)",
@@ -403,23 +406,24 @@ pub fn kind(decision: Decision) -> &'static str {
     }
 }
 
-/// What has become more, and by how much.
+/// Returns the increase of each counter that has grown.
 pub fn growth<K: Clone + Ord>(
     before: &BTreeMap<K, u64>,
     now: &BTreeMap<K, u64>,
 ) -> BTreeMap<K, u64> {
     now.iter()
         .map(|(key, count)| (key.clone(), count - before.get(key).unwrap_or(&0)))
-        .filter(|(_, more)| *more > 0)
+        .filter(|(_, increase)| *increase > 0)
         .collect()
 }
 
-/// A veth pair that nothing but the test uses.
+/// Enters new network and mount namespaces, creates the uplink's veth pair, and pins the thread to
+/// one CPU.
 fn make_namespaces() {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
     let none = None::<&str>;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none).unwrap();
-    // One that shows this namespace's interfaces.
+    // Mount a new sysfs, which shows this namespace's interfaces.
     mount(Some("sysfs"), "/sys", Some("sysfs"), MsFlags::empty(), none).unwrap();
     fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();
     ip(&[
@@ -434,7 +438,7 @@ fn make_namespaces() {
     sched_setaffinity(Pid::from_raw(0), &first).unwrap();
 }
 
-/// Whether the kernel has TCX.
+/// Returns whether the kernel has TCX.
 pub fn has_tcx() -> bool {
     let kernel = vm::kernel().unwrap_or_default();
     kernel != "6.1"

@@ -1,4 +1,4 @@
-//! The corpus of odd frames on the wire: the kernel's own parser beside the classifier's verdict.
+//! Sends the corpus of odd frames, and compares the kernel's parser with the classifier.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ fn is_steered(decision: Decision) -> bool {
     )
 }
 
-/// Whether a frame gets past the kernel's untagging, which wants the type behind the tag and two
-/// bytes more, to tc and to Open vSwitch.
+/// Returns whether a frame reaches tc and Open vSwitch. To remove a VLAN tag, the kernel needs the
+/// inner EtherType and two more bytes.
 fn arrives(frame: &[u8]) -> bool {
     match frame.get(12..14) {
         Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= 20,
@@ -30,25 +30,25 @@ fn arrives(frame: &[u8]) -> bool {
     }
 }
 
-/// The bridge's policies in turn, each with its part of the corpus.
-fn by_policy() -> Vec<(Shape, Vec<Entry>)> {
+/// Groups the corpus by the bridge configuration that each entry needs.
+fn by_policy() -> Vec<(BridgeConfig, Vec<Entry>)> {
     let mut parts: BTreeMap<_, Vec<Entry>> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
-        // A packet socket takes no shorter one.
+        // A packet socket rejects frames shorter than an Ethernet header.
         if entry.case.on_the_wire().len() >= 14 {
             let policy = entry.case.policy;
             let key = (Mac(policy.bridge_mac), policy.gateway_vlan);
             parts.entry(key).or_default().push(entry);
         }
     }
-    let shape = |(mac, gateway_vlan)| Shape {
+    let config = |(mac, gateway_vlan)| BridgeConfig {
         followers: 1,
         mac,
         gateway_vlan,
     };
     parts
         .into_iter()
-        .map(|(key, entries)| (shape(key), entries))
+        .map(|(key, entries)| (config(key), entries))
         .collect()
 }
 
@@ -64,25 +64,28 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
     let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
         return;
     };
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut steered = 0;
-    for (shape, entries) in parts {
-        bridge.steer(shape).await;
+    for (config, entries) in parts {
+        bridge.steer(config).await;
         bridge.attach(Hook::Tc);
         let mut before = (bridge.steered().await, counted(&bridge));
         for entry in entries {
             let frame = entry.case.on_the_wire();
             let verdict = entry.verdict;
-            let read = entry
+            let userspace_decision = entry
                 .userspace
                 .as_ref()
                 .map_or(verdict.decision, |userspace| userspace.0);
-            let mut took = vec![];
-            let mut counts = vec![];
+            let mut expected_flows = vec![];
+            let mut expected_counters = vec![];
             if arrives(&frame) {
-                took.extend(Some(read).filter(|decision| is_steered(*decision)));
-                let key = (verdict.kind, verdict.decision);
-                counts.extend(Some(key).filter(|key| key.0 != Kind::NotNeighbour));
+                if is_steered(userspace_decision) {
+                    expected_flows.push(userspace_decision);
+                }
+                if verdict.kind != Kind::NotNeighbour {
+                    expected_counters.push((verdict.kind, verdict.decision));
+                }
             }
             bridge.receive(&[frame]).await;
             let now = (bridge.steered().await, counted(&bridge));
@@ -92,12 +95,15 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
             );
             before = now;
             steered += seen.0.len();
-            if seen != (took.clone(), counts.clone()) {
-                wrong.push(format!("{}: {seen:?}, not {took:?} {counts:?}", entry.name));
+            if seen != (expected_flows.clone(), expected_counters.clone()) {
+                mismatches.push(format!(
+                    "{}: {seen:?}, not {expected_flows:?} {expected_counters:?}",
+                    entry.name
+                ));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     assert!(steered > 40, "{steered}");
 }
 
@@ -106,21 +112,22 @@ async fn a_frame_that_the_kernel_has_no_flow_for_is_steered_as_vswitchd_reads_it
 async fn a_frame_whose_kind_the_kernel_has_a_flow_for_is_steered_as_the_kernel_reads_it() {
     let mut parts = by_policy();
     for (_, entries) in &mut parts {
-        // Where the two agree the other test has said it.
+        // The test above covers the frames on which both parsers agree.
         entries.retain(|entry| entry.userspace.is_some() && is_steered(entry.verdict.decision));
     }
+
     parts.retain(|(_, entries)| !entries.is_empty());
     let Some(mut bridge) = KernelBridge::start(parts[0].0, &[]).await else {
         return;
     };
-    for (shape, entries) in parts {
-        bridge.steer(shape).await;
+    for (config, entries) in parts {
+        bridge.steer(config).await;
         for entry in entries {
             let decision = entry.verdict.decision;
             let well_formed = match decision {
-                Decision::SteerArp => arp_reply(HOST_MAC, HOST_IP, shape.mac, NODE_IP),
+                Decision::SteerArp => arp_reply(HOST_MAC, HOST_IP, config.mac, NODE_IP),
                 Decision::SteerNa => {
-                    neighbor_advertisement(HOST_MAC, HOST_IP6, shape.mac, NODE_IP6)
+                    neighbor_advertisement(HOST_MAC, HOST_IP6, config.mac, NODE_IP6)
                 }
                 other => panic!("{}: no frame to be steered by {other}", entry.name),
             };

@@ -1,5 +1,5 @@
-//! Open vSwitch's own ingress qdisc, which it puts on every interface of a bridge with
-//! `hw-offload=true`, and the program at the same place.
+//! With `hw-offload=true`, Open vSwitch adds an ingress qdisc to every interface of a bridge. The
+//! eBPF program has to share that hook.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use neighsteer_tests::{
 
 use crate::bridge::*;
 
-const SHAPE: Shape = Shape {
+const CONFIG: BridgeConfig = BridgeConfig {
     followers: 2,
     mac: BRIDGE_MAC,
     gateway_vlan: None,
@@ -37,23 +37,24 @@ fn qdisc() -> String {
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
 async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
-    let Some(mut bridge) = KernelBridge::start(SHAPE, &OFFLOAD).await else {
+    let Some(mut bridge) = KernelBridge::start(CONFIG, &OFFLOAD).await else {
         return;
     };
     assert!(qdisc().contains("qdisc ingress"), "{}", qdisc());
     let attached = bridge.attach(Hook::Tc);
     let mode = if has_tcx() { Mode::Tcx } else { Mode::Clsact };
     assert_eq!(attached.mode, mode);
+
     bridge.receive(&vec![reply(); 5]).await;
     assert_eq!(counted(&bridge), 5);
     assert_eq!(bridge.steered().await, [(Decision::SteerArp, 5)].into());
 
-    // It takes the qdisc off and puts it on again, and with it go the filters of others.
+    // At a restart, ovs-vswitchd recreates the qdisc, which deletes other programs' filters.
     bridge.switch.daemons_mut().kill_vswitchd();
     bridge.switch.daemons_mut().start_vswitchd().unwrap();
-    // This waits until it has done so.
-    let seen = ["set", "Open_vSwitch", ".", "external_ids:seen=again"];
-    bridge.switch.daemons().vsctl(&seen).unwrap();
+    // ovs-vsctl waits until ovs-vswitchd has applied its configuration.
+    let dummy_change = ["set", "Open_vSwitch", ".", "external_ids:seen=again"];
+    bridge.switch.daemons().vsctl(&dummy_change).unwrap();
     assert!(qdisc().contains("qdisc ingress"), "{}", qdisc());
     let state = if has_tcx() {
         State::Attached
@@ -63,8 +64,8 @@ async fn program_and_ingress_qdisc_share_the_uplink_until_vswitchd_restarts() {
     assert_eq!(bridge.attached(), Some(state));
 
     // The reattached program keeps its counters.
-    let again = bridge.attach(Hook::Tc);
-    assert!(again.counters_kept, "{again:?}");
+    let reattached = bridge.attach(Hook::Tc);
+    assert!(reattached.counters_kept, "{reattached:?}");
     bridge.send(&reply());
     wait_until(TIMEOUT, "the sixth frame", || match counted(&bridge) {
         6 => Ok(()),

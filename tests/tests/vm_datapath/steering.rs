@@ -11,15 +11,15 @@ use neighsteer_tests::frames::{
 use crate::bridge::*;
 
 const FOLLOWERS: u16 = 70;
-const TIMES: usize = 10;
+const FRAMES: usize = 10;
 
-pub const SHAPE: Shape = Shape {
+pub const CONFIG: BridgeConfig = BridgeConfig {
     followers: FOLLOWERS,
     mac: BRIDGE_MAC,
     gateway_vlan: None,
 };
 
-/// What a host sends to the shared address, and what steers it.
+/// Returns the frames that a host sends to the shared MAC, each with its steering decision.
 pub fn unicast() -> [(Decision, Vec<u8>); 5] {
     let ndp = |message: Ndp| {
         message
@@ -52,24 +52,23 @@ pub fn unicast() -> [(Decision, Vec<u8>); 5] {
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
 async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_follower() {
-    let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
         return;
     };
     bridge.attach(Hook::Tc);
     bridge.receive(&[]).await;
-    let times = TIMES as u64;
+    let times = FRAMES as u64;
     let announcement = arp_announcement(HOST_MAC, HOST_IP);
     let frames = unicast()
         .into_iter()
         .chain([(Decision::Flood, announcement)]);
+
     for (decision, frame) in frames {
-        let before = (
-            bridge.steered().await,
-            bridge.received().await,
-            counted(&bridge),
-        );
+        let steered_before = bridge.steered().await;
+        let received_before = bridge.received().await;
+        let counted_before = counted(&bridge);
         let delivered = [BRIDGE, SINK].map(KernelBridge::delivered);
-        bridge.receive_and_keep_flows(&vec![frame; TIMES]).await;
+        bridge.receive_and_keep_flows(&vec![frame; FRAMES]).await;
         if decision != Decision::Flood {
             assert_eq!(
                 outputs(&mut bridge, decision).await,
@@ -78,13 +77,13 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
             );
         }
         bridge.receive(&[]).await;
-        let steered = growth(&before.0, &bridge.steered().await);
+        let steered = growth(&steered_before, &bridge.steered().await);
         match decision {
             Decision::Flood => assert_eq!(steered, BTreeMap::new()),
             _ => assert_eq!(steered, [(decision, times)].into()),
         }
         assert_eq!(
-            growth(&before.1, &bridge.received().await),
+            growth(&received_before, &bridge.received().await),
             [(SOURCE.to_owned(), times)].into(),
             "routers, {decision}"
         );
@@ -94,15 +93,15 @@ async fn steered_and_flooded_frames_reach_the_source_and_the_host_and_no_followe
             delivered.map(|before| before + times),
             "one copy each for the host and a router, {decision}"
         );
-        // The program beside it saw the same.
+        // The eBPF program has counted the same frames.
         assert_eq!(
-            growth(&before.2, &counted(&bridge)),
+            growth(&counted_before, &counted(&bridge)),
             [(decision, times)].into()
         );
     }
 }
 
-/// The ports that the kernel's own flow of such frames leads to.
+/// Returns the output ports of the kernel's flow for `decision`.
 async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
     let kind = kind(decision);
     let flows = bridge.kernel_flows().await;
@@ -111,7 +110,7 @@ async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
         .filter(|line| line.contains(kind) && line.contains(UPLINK))
         .collect();
     let [flow] = of_kind[..] else {
-        panic!("not one flow of {kind}: {flows}");
+        panic!("expected exactly one flow of {kind}: {flows}");
     };
     let (_, actions) = flow.split_once("actions:").unwrap();
     // The packet-in comes first, and its arguments are in parentheses.
@@ -121,7 +120,7 @@ async fn outputs(bridge: &mut KernelBridge, decision: Decision) -> Vec<String> {
     outputs
 }
 
-/// What the program has counted, by decision.
+/// Returns the eBPF program's packet counts by decision.
 fn counted(bridge: &KernelBridge) -> BTreeMap<Decision, u64> {
     let mut counted = BTreeMap::new();
     for ((_, decision), (packets, _)) in bridge.counters() {

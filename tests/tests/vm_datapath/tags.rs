@@ -1,4 +1,4 @@
-//! Tags that are metadata on arrival, as a network card leaves them, and not in the frame.
+//! VLAN tags that arrive as packet metadata, as with a network card's VLAN offload.
 
 use neighsteer::datapath::packet::PacketSocket;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::bridge::*;
 /// `(TPID, VID)` as `ip link` takes them.
 const TAGS: [(&str, &str); 3] = [("802.1Q", "5"), ("802.1Q", "7"), ("802.1ad", "5")];
 
-/// The other end's VLAN interfaces, whose driver hands tags over beside the frame.
+/// Creates VLAN interfaces on the uplink's peer. Their driver passes tags as metadata.
 fn tagging_interfaces() -> Vec<PacketSocket> {
     let interfaces = TAGS.iter().enumerate().map(|(index, (protocol, id))| {
         let name = format!("tagged{index}");
@@ -32,19 +32,20 @@ fn reply() -> Vec<u8> {
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn a_tag_beside_the_frame_is_steered_and_counted_as_one_in_it() {
-    let shape = |gateway_vlan| Shape {
+async fn a_tag_in_metadata_is_steered_and_counted_like_a_tag_in_the_frame() {
+    let config = |gateway_vlan| BridgeConfig {
         followers: 2,
         mac: BRIDGE_MAC,
         gateway_vlan,
     };
-    let Some(mut bridge) = KernelBridge::start(shape(None), &[]).await else {
+    let Some(mut bridge) = KernelBridge::start(config(None), &[]).await else {
         return;
     };
     let sockets = tagging_interfaces();
+
     // How many of the three tagged frames and an untagged one are steered.
     for (gateway_vlan, expected) in [(None, 4), (Some(5), 2)] {
-        bridge.steer(shape(gateway_vlan)).await;
+        bridge.steer(config(gateway_vlan)).await;
         bridge.attach(Hook::Tc);
         let before = bridge.counters();
         for socket in &sockets {
@@ -66,6 +67,6 @@ async fn a_tag_beside_the_frame_is_steered_and_counted_as_one_in_it() {
             counted.insert(Decision::Normal, 4 - expected);
         }
         assert_eq!(packets, counted, "{gateway_vlan:?}");
-        assert_eq!(bytes, 3 * 46 + 42, "the tags count");
+        assert_eq!(bytes, 3 * 46 + 42, "the byte count must include the tags");
     }
 }

@@ -1,4 +1,4 @@
-//! What is invalid is not handed to the source where dropping it was asked for.
+//! With `--validate drop`, invalid frames do not reach the source.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,14 @@ use neighsteer_tests::frames::{BRIDGE_MAC, HOST_IP6, HOST_MAC, Ipv6, NODE_IP6, N
 
 use crate::bridge::*;
 
-const SHAPE: Shape = Shape {
+const CONFIG: BridgeConfig = BridgeConfig {
     followers: 2,
     mac: BRIDGE_MAC,
     gateway_vlan: None,
 };
 
-/// A Neighbor Solicitation for the node, as a router would have forwarded it or as a neighbour sends it.
+/// Builds a Neighbor Solicitation for the node. Only a hop limit of 255 is valid: less means that a
+/// router has forwarded it.
 fn solicitation(hop_limit: u8) -> Vec<u8> {
     Ipv6 {
         hop_limit,
@@ -26,8 +27,8 @@ fn solicitation(hop_limit: u8) -> Vec<u8> {
 
 #[tokio::test]
 #[ignore = "needs `cargo xtask vm run`"]
-async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dropped() {
-    let Some(mut bridge) = KernelBridge::start(SHAPE, &[]).await else {
+async fn an_invalid_solicitation_is_steered_unless_validation_drops_it() {
+    let Some(mut bridge) = KernelBridge::start(CONFIG, &[]).await else {
         return;
     };
     for hook in [Hook::Tc, Hook::Xdp] {
@@ -47,21 +48,19 @@ async fn the_switch_steers_an_invalid_solicitation_and_gets_none_where_it_is_dro
             let steered = bridge.steered().await;
             let received = bridge.received().await;
             bridge.receive(&[solicitation(hop_limit)]).await;
-            let (expected, at_routers) = if arrives {
-                (
-                    BTreeMap::from([(Decision::SteerNs, 1)]),
-                    BTreeMap::from([(SOURCE.to_owned(), 1)]),
-                )
-            } else {
-                Default::default()
-            };
+            let mut expected_steered = BTreeMap::new();
+            let mut expected_received = BTreeMap::new();
+            if arrives {
+                expected_steered.insert(Decision::SteerNs, 1);
+                expected_received.insert(SOURCE.to_owned(), 1);
+            }
             assert_eq!(
                 growth(&steered, &bridge.steered().await),
-                expected,
+                expected_steered,
                 "{what}"
             );
             let routers = growth(&received, &bridge.received().await);
-            assert_eq!(routers, at_routers, "{what}");
+            assert_eq!(routers, expected_received, "{what}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The mirror and static bindings on real ovsdb-servers that end, hang, lie and are written to by others.
-//! Every test ends with a look at the database by a client of its own: nothing lost, nothing wrong,
-//! nothing doubled, nothing touched that is not ours.
+//! Tests the mirror and static bindings on real ovsdb-servers that crash, hang or have other
+//! writers. Each test ends by reading the database with a separate client: no row may be missing,
+//! wrong or duplicated, and foreign rows must be unchanged.
 
 mod mirror;
 mod on_server;

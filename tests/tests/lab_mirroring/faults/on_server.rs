@@ -1,4 +1,4 @@
-//! A part of the agent that writes rows, its server, another client, and what is in the database.
+//! A harness that runs one of the agent's row writers against a real database.
 
 use std::{
     fmt::Debug,
@@ -14,18 +14,18 @@ use neighsteer::ovsdb::{
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer, schema::Schema};
 use tokio::{sync::oneshot, task::JoinHandle, time::timeout_at};
 
-/// How long it may take until all is as it should be.
-const CONVERGENCE: Duration = Duration::from_secs(60);
-/// Between two looks at the database.
-const LOOK: Duration = Duration::from_millis(50);
+/// The max time for the database to reach the expected state.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time between two reads of the database.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A part of the agent, with the loop that its driver is to it.
+/// A part of the agent whose event loop the test drives.
 pub trait Part: Send + 'static {
-    /// One turn of the loop; the error of a connection that was lost in it. Cancel-safe.
+    /// Runs one iteration of the loop. Returns the error if the connection was lost. Cancel-safe.
     fn step(&mut self) -> impl Future<Output = Option<Arc<SessionError>>> + Send;
 }
 
-/// What is under test: a part of the agent, and what it should do.
+/// The part of the agent under test, with the rules that its rows must meet.
 pub trait Subject {
     type Part: Part;
     type Row;
@@ -34,18 +34,18 @@ pub trait Subject {
     const DATABASE: &'static str;
     const TABLE: &'static str;
 
-    /// The request for all rows of the table that the part writes.
+    /// Returns the request for all rows of the table that the part writes.
     fn table() -> TableRequest;
     fn read(uuid: Uuid, row: &Row) -> Self::Row;
-    /// A client that only writes.
+    /// Connects a client that only writes.
     async fn writer(remote: Remote) -> Client;
 
     fn part(&mut self) -> &mut Self::Part;
-    /// Whether it waits for nothing.
+    /// Returns whether the part has no pending work.
     fn is_idle(&self) -> bool;
-    /// What is still to be written, from nothing but the rows.
-    fn left_to_do(&self, rows: &[Self::Row]) -> Vec<Self::Operation>;
-    /// What must hold of rows whatever happened.
+    /// Computes the outstanding writes from `rows`, without the part's own state.
+    fn missing_writes(&self, rows: &[Self::Row]) -> Vec<Self::Operation>;
+    /// Asserts the invariants of the converged rows.
     fn check(&self, rows: &[Self::Row]);
     fn describe(&self) -> String;
 }
@@ -55,9 +55,9 @@ pub struct OnServer<T, S = DatabaseServer> {
     pub server: S,
     /// The remotes that the test reads the database from.
     pub readers: Vec<Remote>,
-    /// Another client.
+    /// The test's own client, which acts as another program.
     pub writer: Client,
-    /// The connections that were lost so far.
+    /// How often the part has lost its connection.
     pub lost: usize,
     subject: T,
 }
@@ -77,14 +77,14 @@ impl<T, S> DerefMut for OnServer<T, S> {
 }
 
 impl<T: Subject> OnServer<T> {
-    /// Starts a killed server again, and the other client with it.
+    /// Restarts a killed server and reconnects the test's client.
     pub async fn resurrect(&mut self) {
         self.server.resurrect().unwrap();
         self.writer = T::writer(self.server.remote()).await;
     }
 }
 
-/// Three servers, and their remotes: the leader's first, which the test itself writes to and reads from.
+/// Starts three servers. The first remote is the leader, which the test's own clients use.
 pub fn cluster<T: Subject>(schema: Schema) -> (Cluster, Vec<Remote>) {
     let cluster = Cluster::start(schema, T::DATABASE, 3).unwrap();
     let mut remotes = cluster.remotes();
@@ -113,12 +113,12 @@ impl<T: Subject, S> OnServer<T, S> {
         }
     }
 
-    /// Another client writes.
+    /// Commits a transaction with the test's client.
     pub async fn write(&self, operations: &[Operation]) -> Vec<OperationResult> {
         self.writer.transact(operations).await.unwrap()
     }
 
-    /// Every row there is, read by a client of its own.
+    /// Reads all rows over a new connection.
     pub async fn rows(&self) -> Vec<T::Row> {
         let request = MonitorRequest::new().table(T::table());
         let timeout = Duration::from_secs(20);
@@ -135,38 +135,38 @@ impl<T: Subject, S> OnServer<T, S> {
         }
     }
 
-    /// The agent's loop, for a while.
+    /// Runs the agent's loop for `time`.
     pub async fn run_for(&mut self, time: Duration) {
-        let end = Instant::now() + time;
-        while timeout_at(end.into(), self.turn()).await.is_ok() {}
+        let deadline = Instant::now() + time;
+        while timeout_at(deadline.into(), self.turn()).await.is_ok() {}
     }
 
-    /// The agent's loop, until something holds.
-    pub async fn run_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let end = Instant::now() + CONVERGENCE;
-        while !holds(self) {
-            assert!(Instant::now() < end, "no {what}: {}", self.describe());
-            // Some of it comes without a turn.
-            let _ = timeout_at((Instant::now() + LOOK).into(), self.turn()).await;
+    /// Runs the agent's loop until `condition` is true.
+    pub async fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
+        while !condition(self) {
+            assert!(Instant::now() < deadline, "no {what}: {}", self.describe());
+            // The condition may become true without an event, so poll it too.
+            let _ = timeout_at((Instant::now() + POLL_INTERVAL).into(), self.turn()).await;
         }
     }
 
-    /// The agent's loop, until the rows in the database leave nothing to be done; those rows.
+    /// Runs the agent's loop until no write is missing, then checks and returns the rows.
     pub async fn converge(&mut self) -> Vec<T::Row> {
-        let end = Instant::now() + CONVERGENCE;
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         loop {
-            self.run_for(LOOK).await;
+            self.run_for(POLL_INTERVAL).await;
             let mut left = Vec::new();
             if self.is_idle() {
                 let rows = self.rows().await;
-                left = self.left_to_do(&rows);
+                left = self.missing_writes(&rows);
                 if left.is_empty() {
                     self.check(&rows);
                     return rows;
                 }
             }
             assert!(
-                Instant::now() < end,
+                Instant::now() < deadline,
                 "{} rows to write, the first {:?}: {}",
                 left.len(),
                 left.first(),
@@ -176,8 +176,8 @@ impl<T: Subject, S> OnServer<T, S> {
     }
 }
 
-/// Runs another agent's part in the background, until it is wanted back.
-pub fn background<P: Part>(mut part: P) -> (oneshot::Sender<()>, JoinHandle<P>) {
+/// Runs another agent's part in a task. The sender stops the task, which returns the part.
+pub fn run_in_background<P: Part>(mut part: P) -> (oneshot::Sender<()>, JoinHandle<P>) {
     let (stop, mut stopped) = oneshot::channel();
     let task = tokio::spawn(async move {
         loop {

@@ -1,4 +1,4 @@
-//! What stays of node IPs when the gate is off, the agent is paused, or has ended.
+//! Which static bindings remain when the gate is off, or the agent is paused or has exited.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn start() -> Nodes {
 }
 
 fn wait_until_none_is_left(nodes: &Nodes) {
-    eventually("our static bindings to go", || {
+    eventually("our static bindings to be deleted", || {
         let left = nodes.written();
         if left.is_empty() {
             Ok(())
@@ -25,7 +25,7 @@ fn wait_until_none_is_left(nodes: &Nodes) {
             Err(format!("{left:?}; {}", nodes.rig.status()["nodes"]))
         }
     });
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
@@ -39,10 +39,10 @@ fn rows_outlive_the_agent_and_cleanup_takes_ours_away() {
 
     stdout(&mut nodes.rig.command(&["cleanup", "--keep-rows"]));
     assert_eq!(nodes.written(), rows);
-    let said = stdout(&mut nodes.rig.command(&["cleanup"]));
-    assert!(said.contains("12 static bindings"), "{said}");
+    let output = stdout(&mut nodes.rig.command(&["cleanup"]));
+    assert!(output.contains("12 static bindings"), "{output}");
     assert!(nodes.written().is_empty());
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
@@ -57,12 +57,13 @@ fn an_agent_that_starts_with_the_gate_off_takes_our_rows_away() {
 }
 
 #[test]
-fn an_agent_with_the_gate_off_leaves_rows_that_it_is_to_keep() {
+fn an_agent_with_the_gate_off_and_keep_rows_deletes_no_row() {
     let nodes = start();
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(DEADLINE).unwrap();
     let directory = nodes.manifests.directory().to_str().unwrap();
+
     for flags in [&["--keep-rows", "--nodes", directory][..], &["--keep-rows"]] {
         let mut keeper = nodes.rig.agent(flags);
         nodes.rig.wait_for_status("rows that are known", |status| {
@@ -80,11 +81,12 @@ fn an_agent_with_the_gate_off_leaves_rows_that_it_is_to_keep() {
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}, paused");
         keeper.terminate(DEADLINE).unwrap();
     }
+
     let mut dry_run = nodes.rig.command(&["agent"]);
     dry_run.args(["--dry-run", "--keep-rows", "--nodes", directory]);
-    let said = stdout(&mut dry_run);
-    assert!(!said.contains("delete"), "{said}");
-    // Without the flag they go: the agent still knows that the rows are its own.
+    let output = stdout(&mut dry_run);
+    assert!(!output.contains("delete"), "{output}");
+    // Without `--keep-rows`, the agent recognises its rows and deletes them.
     let _agent = nodes.rig.agent(&[]);
     wait_until_none_is_left(&nodes);
 }
@@ -101,11 +103,11 @@ fn a_paused_agent_has_no_rows_and_a_resumed_one_has_them_again() {
 }
 
 #[test]
-fn a_dry_run_says_which_rows_would_be_written_and_writes_none() {
+fn a_dry_run_lists_the_planned_rows_and_writes_none() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, 3, &[]), 2);
-    let dry_run = |further: &[&str]| {
-        let flags = nodes.flags(&[&["--dry-run", "--output", "json"], further].concat());
+    let dry_run = |extra_flags: &[&str]| {
+        let flags = nodes.flags(&[&["--dry-run", "--output", "json"], extra_flags].concat());
         let mut command = nodes.rig.command(&["agent"]);
         command.args(flags);
         let text = stdout(&mut command);
@@ -116,6 +118,7 @@ fn a_dry_run_says_which_rows_would_be_written_and_writes_none() {
     let planned = dry_run(&[]);
     assert_eq!(rows(&planned), nodes.wanted().len(), "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "static");
+
     let planned = dry_run(&PAST_THE_BOUND);
     assert_eq!(rows(&planned), 0, "{planned}");
     assert_eq!(planned["nodes"]["strategy"], "asked");
@@ -124,6 +127,6 @@ fn a_dry_run_says_which_rows_would_be_written_and_writes_none() {
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     assert_eq!(rows(&dry_run(&[])), 0);
-    // All of them would go.
+    // Past the bound, all rows would be deleted.
     assert_eq!(rows(&dry_run(&PAST_THE_BOUND)), nodes.wanted().len());
 }

@@ -1,4 +1,4 @@
-//! What `neighsteer doctor` says of a node, given the agent's flags.
+//! The checks of `neighsteer doctor` for different flags of the agent.
 
 use std::path::Path;
 
@@ -9,45 +9,47 @@ use serde_json::Value;
 use super::support::Nodes;
 use crate::rig::{Rig, STEER};
 
-/// The exit code of `doctor`, and each check's name, verdict and finding.
+/// Runs `doctor`. Returns its exit code, and each check's name, verdict and finding.
 fn doctor(rig: &Rig, flags: &[&str]) -> (Option<i32>, Vec<[String; 3]>) {
     let (checks, code) = rig.json_and_code(&[&["doctor"], flags].concat());
     let text = |check: &Value, field: &str| check[field].as_str().unwrap().to_owned();
-    let checks = checks.as_array().unwrap().iter().map(|check| {
-        let [check, verdict, found] = ["check", "verdict", "found"].map(|field| text(check, field));
-        [check, verdict, found]
-    });
+    let checks = checks
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|check| ["check", "verdict", "found"].map(|field| text(check, field)));
     (code, checks.collect())
 }
 
-/// The checks that have a verdict.
-fn with(verdict: &str, checks: &[[String; 3]]) -> Vec<[String; 2]> {
-    let found = checks.iter().filter(|check| check[1] == verdict);
-    found
+/// Returns the name and finding of each check with this verdict.
+fn with_verdict(verdict: &str, checks: &[[String; 3]]) -> Vec<[String; 2]> {
+    checks
+        .iter()
+        .filter(|check| check[1] == verdict)
         .map(|[check, _, found]| [check.clone(), found.clone()])
         .collect()
 }
 
 #[test]
-fn doctor_is_content_with_a_node_that_has_all_that_the_agent_needs() {
+fn doctor_passes_on_a_node_that_meets_all_requirements() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 2, &[]), 2);
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     let (code, checks) = doctor(&nodes.rig, &nodes.flags(&[]));
     assert_eq!(code, Some(0), "{checks:?}");
-    assert_eq!(with("error", &checks), [[""; 2]; 0]);
-    assert_eq!(with("warning", &checks), [[""; 2]; 0]);
+    assert_eq!(with_verdict("error", &checks), [[""; 2]; 0]);
+    assert_eq!(with_verdict("warning", &checks), [[""; 2]; 0]);
     let known = nodes.peers.len() + 1;
     let wanted = [
         "nodes".to_owned(),
         format!("read {known} nodes and 0 UplinkStates"),
     ];
-    assert!(with("ok", &checks).contains(&wanted), "{checks:?}");
+    assert!(with_verdict("ok", &checks).contains(&wanted), "{checks:?}");
 }
 
 #[test]
 fn doctor_names_the_agents_flags_that_have_no_effect() {
-    // The flows of a frozen agent end, and the routers then need the fan-out.
+    // The flows of a frozen agent expire, and the routers then need the fan-out.
     let nodes = Nodes::on(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
     nodes.rig.wait_for_status("steering", |status| {
@@ -58,32 +60,31 @@ fn doctor_names_the_agents_flags_that_have_no_effect() {
         }
     });
     let missing = nodes.rig.lab.directory().join("no-manifests");
-    let is_named = |flags: &[&str], check: &str, reason: &str| {
+    let assert_only_error = |flags: &[&str], check: &str, reason: &str| {
         let (code, checks) = doctor(&nodes.rig, &[&STEER[..], flags].concat());
         assert_eq!(code, Some(1), "{flags:?}: {checks:?}");
-        let errors = with("error", &checks);
-        let named = errors.iter();
-        let mut named = named.filter(|error| error[0] == check && error[1].contains(reason));
-        assert!(named.next().is_some(), "{flags:?}: {errors:?}");
-        assert_eq!(errors.len(), 1, "and nothing else: {errors:?}");
+        let errors = with_verdict("error", &checks);
+        let is_expected = |error: &[String; 2]| error[0] == check && error[1].contains(reason);
+        assert!(errors.iter().any(is_expected), "{flags:?}: {errors:?}");
+        assert_eq!(errors.len(), 1, "expected only one error: {errors:?}");
     };
-    is_named(
+    assert_only_error(
         &["--datapath", "tc", "--validate", "drop"],
         "dropping on br-ex",
         "takes frames before tc",
     );
-    is_named(
+    assert_only_error(
         &["--tag", "7", "--datapath", "xdp"],
         "flags",
         "--tag needs --datapath tc",
     );
-    is_named(
+    assert_only_error(
         &["--nodes", path(&missing)],
         "nodes",
         "no node is known from manifests in",
     );
     agent.signal(Signal::SIGSTOP).unwrap();
-    is_named(&[], "agent", "no answer in 5 s");
+    assert_only_error(&[], "agent", "no answer in 5 s");
     agent.signal(Signal::SIGCONT).unwrap();
 }
 

@@ -11,7 +11,7 @@ use neighsteer_tests::lab::{BRIDGE, FlowSet, Lab, Network, node_manifest};
 use super::support::Nodes;
 use crate::rig::{Rig, TIMEOUT};
 
-/// Waits until the agent steers, knows so many nodes, and has no static binding left to write.
+/// Waits until the agent steers, has read `known` nodes, and has no static binding left to write.
 fn wait_until_idle(nodes: &Nodes, known: usize) {
     nodes.rig.wait_for_status("an idle agent", |status| {
         let source = &status["nodes"]["source"];
@@ -66,7 +66,7 @@ fn a_fabric_that_answers_for_nodes_with_its_own_mac_costs_no_ping_and_opens_no_i
 
     let mut agent = nodes.agent(&[]);
     wait_until_idle(&nodes, 2);
-    // These take longer than `old-mac` needs to open.
+    // The pings take longer than `old-mac` needs to open.
     ping_all(lab, Network(1), addresses, 50);
     let status = nodes.rig.status();
     assert!(
@@ -96,7 +96,7 @@ fn an_observer_finds_no_old_mac_in_a_node_object_behind_such_a_fabric() {
             None
         }
     });
-    // These take longer than `old-mac` needs to open.
+    // The pings take longer than `old-mac` needs to open.
     ping_all(lab, Network::DEFAULT, addresses, 50);
     let status = nodes.rig.status();
     assert!(
@@ -134,6 +134,7 @@ fn mirror_all_copies_a_node_only_if_it_gets_no_static_bindings() {
     let mac = peer.mac();
     nodes.peers.push(peer);
     let behind_fabric = add_far_node(&nodes);
+
     let _agent = nodes.agent(&["--mirror", "all"]);
     wait_until_idle(&nodes, 3);
     let rig = &nodes.rig;

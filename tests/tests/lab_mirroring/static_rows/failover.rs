@@ -32,7 +32,7 @@ fn fail_over(nodes: &mut Nodes, mac: Mac) {
     lab.send_from_outside(&frames, Duration::ZERO).unwrap();
 }
 
-/// A gratuitous ARP request, or an unsolicited NA.
+/// Builds a gratuitous ARP request or an unsolicited NA.
 fn announcement(ip: IpAddr, mac: Mac) -> Vec<u8> {
     let (message, to) = match ip {
         IpAddr::V4(_) => (Message::ArpRequest, ip),
@@ -60,7 +60,7 @@ fn wait_for_pings(nodes: &Nodes) {
     }
 }
 
-/// The open incidents that say that static bindings have followed.
+/// Counts the open incidents that report a failover of static bindings.
 fn failovers(status: &Value) -> usize {
     let incidents = status["incidents"].as_array().into_iter().flatten();
     let has_followed = |incident: &&Value| {
@@ -69,6 +69,19 @@ fn failovers(status: &Value) -> usize {
             .contains("its static bindings have")
     };
     incidents.filter(has_followed).count()
+}
+
+/// Waits for one incident for each of the peer's two addresses.
+fn wait_for_failover_incidents(nodes: &Nodes) {
+    nodes
+        .rig
+        .wait_for_status("two failover incidents", |status| {
+            if failovers(status) == 2 {
+                Some(())
+            } else {
+                None
+            }
+        });
 }
 
 #[test]
@@ -91,23 +104,24 @@ fn static_rows_follow_a_node_whose_bond_takes_another_mac_and_an_incident_says_s
     let stream = stream.stdout(Stdio::piped()).spawn().unwrap();
     fail_over(&mut nodes, NEW_MAC);
     wait_for_pings(&nodes);
-    // How many are lost depends on the machine: `--nocapture` shows it.
+
+    // The number of lost pings depends on the machine. `--nocapture` shows it.
     let summary = stream.wait_with_output().unwrap().stdout;
     println!("{}", String::from_utf8_lossy(&summary));
     nodes.wait_for_static_rows();
-    let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
-    nodes.rig.wait_for_status("incidents", has_incidents);
 
-    // The next agent finds the same.
+    wait_for_failover_incidents(&nodes);
+
+    // A restarted agent reports the same incidents.
     agent.terminate(TIMEOUT).unwrap();
     let _agent = nodes.agent(&[]);
-    nodes.rig.wait_for_status("incidents", has_incidents);
+    wait_for_failover_incidents(&nodes);
     nodes.wait_for_static_rows();
 
     fail_over(&mut nodes, old);
     nodes.wait_for_static_rows();
     wait_for_pings(&nodes);
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
@@ -127,6 +141,7 @@ fn static_rows_follow_a_node_that_answers_only_after_the_first_probe() {
         .lab
         .send_from_outside(&frames, Duration::ZERO)
         .unwrap();
+
     // One probe sends the claimant three requests.
     let header = [&NEW_MAC.0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
     eventually("a second probe", || {
@@ -154,8 +169,8 @@ fn an_agent_with_an_empty_neighbour_map_keeps_the_rows_that_have_followed_a_fail
     let rows = nodes.rig.lab.static_bindings().unwrap();
 
     let _agent = nodes.agent(&[]);
-    let has_incidents = |status: &Value| (failovers(status) == 2).then_some(());
-    nodes.rig.wait_for_status("incidents", has_incidents);
+
+    wait_for_failover_incidents(&nodes);
     wait_for_pings(&nodes);
     assert_eq!(nodes.rig.lab.static_bindings().unwrap(), rows);
 }
@@ -180,6 +195,8 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
     };
     let forged = [announcement(ip, NEW_MAC), reply.to_frame().unwrap()];
     let capture = lab.capture_outside().unwrap();
+
+    // An ARP request (EtherType 0x0806, opcode 1) from this node to the peer.
     let is_probe = |frame: &[u8]| {
         let header = [&peer.mac().0[..], &BRIDGE_MAC.0, &[8, 6]].concat();
         frame.starts_with(&header) && frame.get(20..22) == Some(&[0, 1])
@@ -194,6 +211,7 @@ fn a_forger_gets_no_address_of_a_live_node_and_causes_few_requests() {
             Err(format!("{probes}"))
         }
     });
+
     // On a busy machine a reply may take more than one round.
     let probes = capture.count(is_probe) as u64;
     let seconds = started.elapsed().as_secs();

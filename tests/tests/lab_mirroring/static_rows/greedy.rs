@@ -33,6 +33,7 @@ fn a_node_that_lists_the_gateway_and_thousands_of_hosts_takes_none_of_them_away(
             assert_eq!(row.mac, GATEWAY_MAC.to_string(), "{row:?}");
         }
     }
+
     nodes.wait_for_static_rows();
 
     let flags = nodes.flags(&[]);

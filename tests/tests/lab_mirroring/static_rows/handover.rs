@@ -1,4 +1,4 @@
-//! A node goes over to OVN-Kubernetes' own steering, and comes back.
+//! A node switches to OVN-Kubernetes' own steering and back.
 
 use std::{
     net::IpAddr,
@@ -19,31 +19,33 @@ const GATEWAY: IpAddr = IpAddr::V4(GATEWAY_IPV4);
 const MAC: &str = "02:aa:00:00:00:09";
 
 fn wait_for_standing_down(rig: &Rig, wanted: bool) {
-    rig.wait_for_bridge("who steers", |bridge| {
+    rig.wait_for_bridge("the expected `standing_down`", |bridge| {
         bridge["standing_down"] == wanted && bridge["converged"] == true
     });
 }
 
-/// Waits until `audit` finds this, and nothing else: what is wrong with which network's row.
+/// Waits until `audit` reports exactly these pairs of a network and a kind of row problem.
 fn wait_for_audit(rig: &Rig, wanted: &[(u16, &str)]) {
-    let wanted = wanted.iter();
     let wanted: Vec<_> = wanted
+        .iter()
         .map(|(id, kind)| (Network(*id).gateway_router(), (*kind).to_owned()))
         .collect();
     eventually("findings", || {
         let output = rig.run(&["audit", "--output", "json"]);
         let audits: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let findings = audits[0]["findings"].as_array().cloned();
-        let found = findings.iter().flatten().flat_map(|finding| {
-            let kinds = finding.as_object().into_iter().flatten();
-            let kinds = kinds.filter(|(_, ips)| ips.as_array().is_some_and(|ips| !ips.is_empty()));
-            let router = finding["router"].as_str().unwrap_or_default().to_owned();
-            kinds.map(move |(kind, _)| (router.clone(), kind.clone()))
-        });
-        let found: Vec<_> = found.collect();
-        let is_all =
+        let mut found = Vec::new();
+        for finding in findings.iter().flatten() {
+            let router = finding["router"].as_str().unwrap_or_default();
+            for (kind, ips) in finding.as_object().into_iter().flatten() {
+                if ips.as_array().is_some_and(|ips| !ips.is_empty()) {
+                    found.push((router.to_owned(), kind.clone()));
+                }
+            }
+        }
+        let only_row_findings =
             findings.is_some_and(|all| all.iter().all(|finding| finding["finding"] == "rows"));
-        if is_all && found == wanted {
+        if only_row_findings && found == wanted {
             Ok(())
         } else {
             Err(format!("{output:?}"))
@@ -65,7 +67,11 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         let mut lost = 0;
         while !stop.load(Ordering::Relaxed) {
             let answer = rig.lab.ping(Network(1), GATEWAY, Duration::from_secs(1));
-            *answer.unwrap().map_or(&mut lost, |_| &mut answered) += 1;
+            if answer.unwrap().is_some() {
+                answered += 1;
+            } else {
+                lost += 1;
+            }
         }
         (answered, lost)
     };
@@ -77,7 +83,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         wait_for_audit(rig, &[]);
         assert_eq!(nodes.written(), nodes.wanted());
 
-        // An agent that is to observe from now on leaves what it needs; so does `cleanup`.
+        // Neither an observer nor `cleanup` removes anything that OVN-Kubernetes' steering needs.
         agent.terminate(TIMEOUT).unwrap();
         let nodes_source = nodes.manifests.directory().to_str().unwrap();
         agent = rig.agent(&["--nodes", nodes_source]);
@@ -95,27 +101,27 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         assert!(cleaned.status.success(), "{cleaned:?}");
         wait_for_audit(rig, &[]);
         assert_eq!(nodes.written(), nodes.wanted());
-        let learns = |id, mac| {
-            let at = now_ms() - 20_000;
+        let insert_row = |id, mac| {
+            let timestamp = now_ms() - 20_000;
             let row = rig
                 .lab
-                .insert_mac_binding(Network(id), "172.18.7.7", mac, at);
+                .insert_mac_binding(Network(id), "172.18.7.7", mac, timestamp);
             row.unwrap();
         };
-        learns(0, MAC);
+        insert_row(0, MAC);
         agent = nodes.agent(&[]);
         wait_for_standing_down(rig, true);
         wait_for_audit(rig, &[(1, "missing"), (2, "missing")]);
-        learns(1, MAC);
-        learns(2, "02:aa:00:00:00:99");
+        insert_row(1, MAC);
+        insert_row(2, "02:aa:00:00:00:99");
         wait_for_audit(rig, &[(2, "wrong")]);
         rig.lab
             .delete_mac_binding(Network(2), "172.18.7.7")
             .unwrap();
-        learns(2, MAC);
+        insert_row(2, MAC);
         wait_for_audit(rig, &[]);
 
-        // And with its gate off.
+        // ovnkube-node restarts with its gate off.
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
         wait_for_standing_down(rig, false);
         rig.source_learns("172.18.7.8");

@@ -1,4 +1,4 @@
-//! Node IPs on a real node: what the agent writes for them, and what pods then reach.
+//! Tests the static bindings that the agent writes for node IPs, and that pods reach those nodes.
 
 mod cleanup;
 mod doctor;

@@ -26,8 +26,8 @@ fn follow_advice(nodes: &Nodes, message: &str) {
     nodes.rig.nbctl(&command.split(' ').collect::<Vec<_>>());
 }
 
-/// The chart's default flags.
-fn observing(nodes: &Nodes) -> [&str; 6] {
+/// Returns the chart's default flags.
+fn observer_flags(nodes: &Nodes) -> [&str; 6] {
     let manifests = nodes.manifests.directory().to_str().unwrap();
     [
         "--nodes",
@@ -39,14 +39,14 @@ fn observing(nodes: &Nodes) -> [&str; 6] {
     ]
 }
 
-/// An observer, once it has nothing left to write.
+/// Starts an observer and waits until it has nothing left to write.
 fn observer(nodes: &Nodes) -> AgentProcess {
-    let agent = nodes.rig.agent(&observing(nodes));
+    let agent = nodes.rig.agent(&observer_flags(nodes));
     wait_until_idle(nodes);
     agent
 }
 
-/// Waits until the agent knows all rows, and has written what follows from them.
+/// Waits until the agent has read all rows and has no write pending.
 fn wait_until_idle(nodes: &Nodes) {
     eventually("an agent with nothing to write", || {
         let status = nodes.rig.status();
@@ -67,10 +67,12 @@ fn wait_until_idle(nodes: &Nodes) {
 fn wait_for_their_gate(nodes: &Nodes, is_on: bool) {
     nodes
         .rig
-        .wait_for_bridge("who steers", |bridge| bridge["standing_down"] == is_on);
+        .wait_for_bridge("the expected `standing_down`", |bridge| {
+            bridge["standing_down"] == is_on
+        });
 }
 
-/// Rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write them.
+/// Inserts rows of node IPs without a mark, as OVN-Kubernetes' gate and earlier releases write them.
 fn write_unmarked_rows(nodes: &Nodes) {
     for (port, ip, mac) in nodes.wanted() {
         let ip = ip.to_string();
@@ -83,7 +85,7 @@ fn write_unmarked_rows(nodes: &Nodes) {
     }
 }
 
-/// The routes and rows of a masquerade subnet that is not a default one.
+/// Adds the routes and rows of a masquerade subnet that is not a default one.
 fn add_masquerade_subnet(nodes: &Nodes) {
     for network in nodes.rig.lab.networks() {
         let router = network.gateway_router();
@@ -104,7 +106,7 @@ fn add_masquerade_subnet(nodes: &Nodes) {
     }
 }
 
-/// The state file of a release that marked no rows.
+/// Writes the state file of a release that marked no rows.
 fn record_ports(nodes: &Nodes) {
     let ports: Vec<_> = nodes.rig.lab.udns().map(Network::external_port).collect();
     let state =
@@ -121,7 +123,7 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
     let before = rows(&nodes);
     let dry_run = nodes
         .rig
-        .json(&[&["agent", "--dry-run"][..], &observing(&nodes)].concat());
+        .json(&[&["agent", "--dry-run"][..], &observer_flags(&nodes)].concat());
     assert_eq!(dry_run["nodes"]["static_rows"], json!([]));
 
     let lab = &nodes.rig.lab;
@@ -131,14 +133,19 @@ fn an_observer_leaves_the_rows_of_any_masquerade_subnet_and_sends_no_transaction
     assert_eq!(rows(&nodes), before);
     let log = lab.daemon_log(Daemon::Northbound).unwrap();
     assert!(log.contains("method=\"monitor_cond"), "{log}");
-    // All that the lab itself sends meanwhile are selects of these rows.
-    let is_labs = |line: &&str| line.contains("\"select\"") && line.contains("Static_MAC_Binding");
+
+    // The lab itself only sends selects of static bindings.
+    let is_from_lab =
+        |line: &&str| line.contains("\"select\"") && line.contains("Static_MAC_Binding");
     let is_request = |line: &&str| {
         ["transact", "lock"]
             .iter()
             .any(|method| line.contains(&format!("method=\"{method}\"")))
     };
-    let sent = log.lines().filter(is_request).filter(|line| !is_labs(line));
+    let sent = log
+        .lines()
+        .filter(is_request)
+        .filter(|line| !is_from_lab(line));
     assert_eq!(sent.collect::<Vec<_>>(), [""; 0]);
 
     // The routes name the subnet: its rows are not reported either.
@@ -159,7 +166,7 @@ fn an_observer_notices_the_gate_of_ovn_kubernetes_and_leaves_its_rows() {
     wait_until_idle(&nodes);
     assert_eq!(rows(&nodes), theirs);
 
-    // One that starts on such a node.
+    // An observer that starts while their gate is on also leaves the rows.
     agent.terminate(TIMEOUT).unwrap();
     let _agent = observer(&nodes);
     wait_for_their_gate(&nodes, true);
@@ -180,19 +187,21 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
     let mut agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     agent.terminate(TIMEOUT).unwrap();
+
     for row in rows(&nodes) {
         let mac = format!("mac=\"{}\"", row.mac.to_lowercase());
         nodes
             .rig
             .nbctl(&["set", "Static_MAC_Binding", &row.uuid, &mac]);
     }
+
     let theirs = rows(&nodes);
     // As after a restart of ovs-vswitchd.
     lab.ofctl_on("br-ex", &["del-flows"], &[""; 0]).unwrap();
     observer(&nodes).terminate(TIMEOUT).unwrap();
     assert_eq!(rows(&nodes), theirs);
 
-    // The bridge is left out.
+    // Name a missing uplink, so that the agent skips the bridge.
     let uplink = "external_ids:bridge-uplink=gone";
     lab.vsctl(["set", "Bridge", "br-ex", uplink]).unwrap();
     lab.set_flows(FlowSet::Steering).unwrap();
@@ -207,28 +216,32 @@ fn rows_that_ovn_kubernetes_has_overwritten_stay_while_no_flow_shows_its_gate() 
 #[test]
 fn after_a_reboot_an_observer_and_cleanup_delete_our_rows_and_no_others() {
     let nodes = start();
-    let other = (Network(1).external_port(), "172.18.9.9", OTHER_MAC);
+    let port = Network(1).external_port();
     nodes
         .rig
         .lab
-        .insert_static_binding(&other.0, other.1, other.2)
+        .insert_static_binding(&port, "172.18.9.9", OTHER_MAC)
         .unwrap();
     let theirs = nodes.written();
+
     for by_cleanup in [false, true] {
         let mut agent = nodes.agent(&[]);
         nodes.wait_for_rows(&(&nodes.wanted() | &theirs));
         agent.kill().unwrap();
         nodes.forget_state();
-        let _observer = (!by_cleanup).then(|| nodes.rig.agent(&[]));
-        if by_cleanup {
+        let _observer = if by_cleanup {
             assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
-        }
+            None
+        } else {
+            Some(nodes.rig.agent(&[]))
+        };
         nodes.wait_for_rows(&theirs);
     }
+
     let left = &nodes.rig.json(&["cleanup"])["static_bindings_not_ours"];
     follow_advice(&nodes, left[0]["command"].as_str().unwrap());
     assert_eq!(nodes.written(), BTreeSet::new());
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
@@ -266,23 +279,23 @@ fn rows_of_an_earlier_release_get_the_mark_and_its_record_ends() {
     record_ports(&nodes);
     let mut agent = nodes.agent(&[]);
     let state = nodes.rig.lab.state_directory().join("state.json");
-    eventually("the record to end", || {
+    eventually("a state file without ports", || {
         let text = fs::read_to_string(&state).unwrap();
-        if !text.contains("rtoe-") {
-            Ok(())
-        } else {
+        if text.contains("rtoe-") {
             Err(text)
+        } else {
+            Ok(())
         }
     });
     assert_eq!(nodes.written(), nodes.wanted());
     nodes.rig.lab.sync().unwrap();
     agent.terminate(TIMEOUT).unwrap();
     assert_eq!(nodes.rig.json(&["cleanup"])["static_bindings_deleted"], 12);
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
+fn rows_of_an_earlier_release_are_deleted_once_the_bridge_has_flows_again() {
     let nodes = Nodes::on(Rig::build(Lab::builder().manager(false), 3, &[]), 2);
     let lab = &nodes.rig.lab;
     write_unmarked_rows(&nodes);
@@ -293,19 +306,19 @@ fn rows_of_an_earlier_release_go_once_a_bridge_without_flows_has_them_again() {
 
     lab.set_flows(FlowSet::Legacy).unwrap();
     nodes.wait_for_rows(&BTreeSet::new());
-    eventually("the record to end", || {
+    eventually("a state file without ports", || {
         let text = fs::read_to_string(lab.state_directory().join("state.json")).unwrap();
-        if !text.contains("rtoe-") {
-            Ok(())
-        } else {
+        if text.contains("rtoe-") {
             Err(text)
+        } else {
+            Ok(())
         }
     });
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them() {
+fn unmarked_rows_are_deleted_only_if_an_earlier_release_recorded_their_ports() {
     let nodes = start();
     add_masquerade_subnet(&nodes);
     let theirs = rows(&nodes);
@@ -330,7 +343,7 @@ fn unmarked_rows_go_only_as_far_as_the_record_of_an_earlier_release_shows_them()
             .contains("ovn-nbctl destroy")
     );
 
-    // They may be those of OVN-Kubernetes' gate.
+    // With its gate on, OVN-Kubernetes may have written the rows.
     nodes.rig.lab.set_flows(FlowSet::Steering).unwrap();
     record_ports(&nodes);
     assert_eq!(deleted(), 0);

@@ -1,4 +1,4 @@
-//! Pods reach other nodes without a word on the wire.
+//! Pods reach other nodes without an ARP request or NS.
 
 use std::{
     fs,
@@ -16,7 +16,7 @@ const POD: Network = Network(UDNS);
 
 /// Sends one ping from the last UDN's pod to each address; none may be lost, and none of the node's
 /// routers may send requests for it.
-fn reach(nodes: &Nodes, addresses: &[IpAddr]) {
+fn assert_reachable(nodes: &Nodes, addresses: &[IpAddr]) {
     nodes.rig.lab.sync().unwrap();
     for address in addresses {
         let capture = nodes.rig.lab.capture_outside().unwrap();
@@ -35,7 +35,7 @@ fn start() -> Nodes {
     Nodes::on(rig, 3)
 }
 
-fn all(nodes: &Nodes) -> Vec<IpAddr> {
+fn peer_addresses(nodes: &Nodes) -> Vec<IpAddr> {
     nodes.addresses().into_iter().collect()
 }
 
@@ -46,19 +46,19 @@ fn pods_reach_other_nodes_by_static_rows_through_a_new_mac_and_a_node_that_leave
     let mut nodes = start();
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    reach(&nodes, &all(&nodes));
+    assert_reachable(&nodes, &peer_addresses(&nodes));
 
     nodes.peers[0].set_mac(NEW_MAC).unwrap();
     nodes.manifests.put(&nodes.peers[0]).unwrap();
     nodes.wait_for_static_rows();
-    reach(&nodes, &nodes.peers[0].addresses());
+    assert_reachable(&nodes, &nodes.peers[0].addresses());
 
     let gone = nodes.peers.pop().unwrap();
     nodes.manifests.remove(&gone.name()).unwrap();
     gone.remove().unwrap();
     nodes.wait_for_static_rows();
-    reach(&nodes, &all(&nodes));
-    nodes.masquerade_rows_are_untouched();
+    assert_reachable(&nodes, &peer_addresses(&nodes));
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
@@ -78,34 +78,37 @@ fn past_the_bound_nodes_are_mirrored_like_other_neighbours_and_status_says_so() 
     });
     assert!(why.contains("beyond the bound of 0"), "{why}");
     assert!(nodes.written().is_empty(), "{:?}", nodes.written());
+
     nodes.rig.lab.sync().unwrap();
     nodes.rig.wait_for_lease(true);
-    for address in all(&nodes) {
+    for address in peer_addresses(&nodes) {
         nodes.rig.ping(POD, address);
     }
-    for address in all(&nodes) {
+
+    for address in peer_addresses(&nodes) {
         nodes.rig.wait_until_known_to_all(address);
     }
     agent.terminate(PING).unwrap();
 
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn without_a_word_of_nodes_the_agent_steers_and_mirrors_and_deletes_no_row() {
+fn without_node_data_the_agent_steers_and_mirrors_and_deletes_no_row() {
     let nodes = Nodes::on(Rig::build(Lab::builder(), 3, &[3]), 2);
     let agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     drop(agent);
     let rows = nodes.written();
 
-    // No server listens there.
+    // No API server listens at this kubeconfig's address.
     let kubeconfig = nodes.rig.lab.directory().join("kubeconfig");
     std::fs::write(&kubeconfig, KUBECONFIG).unwrap();
     let kubeconfig = kubeconfig.to_str().unwrap();
     let flags = ["--nodes", "kubernetes", "--kubeconfig", kubeconfig];
+
     let _agent = nodes.rig.agent(&[&crate::rig::STEER[..], &flags].concat());
     let host = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
     nodes.rig.lab.add_external_host(host).unwrap();
@@ -153,41 +156,46 @@ fn a_node_with_a_malformed_annotation_keeps_its_rows_and_the_others_go_on() {
     nodes.peers[1].set_mac(NEW_MAC).unwrap();
     nodes.manifests.put(&nodes.peers[1]).unwrap();
     nodes.wait_for_static_rows();
-    let named = nodes.rig.wait_for_status("a warning", |status| {
+    let first_warning = nodes.rig.wait_for_status("a warning", |status| {
         let warnings = status["nodes"]["warnings"].as_array()?;
         warnings
             .iter()
             .find_map(|warning| Some(warning.as_str()?.to_owned()))
     });
-    assert!(named.contains(&nodes.peers[0].name()), "{named}");
-    nodes.masquerade_rows_are_untouched();
+    assert!(
+        first_warning.contains(&nodes.peers[0].name()),
+        "{first_warning}"
+    );
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
-fn what_the_source_knows_of_nodes_by_itself_is_missing_at_no_follower() {
+fn a_node_that_the_source_has_learnt_is_not_reported_as_missing_on_followers() {
     let builder = Lab::builder().version(OvnVersion::V23_03);
     let nodes = Nodes::on(Rig::build(builder, 2, &[]), 1);
-    let of_node = nodes.peers[0].ipv4().to_string();
+    let node_ip = nodes.peers[0].ipv4().to_string();
     let bindings = || {
         let directory = nodes.rig.lab.state_directory().display().to_string();
         nodes.rig.run(&["bindings", "--state-dir", &directory])
     };
+
     for (flags, is_static) in [(&[][..], true), (&PAST_THE_BOUND, false)] {
         let _agent = nodes.agent(flags);
         if is_static {
             nodes.wait_for_static_rows();
-            nodes.rig.source_learns(&of_node);
+            nodes.rig.source_learns(&node_ip);
         }
-        nodes.rig.source_learns(if is_static {
+        let neighbour = if is_static {
             "172.18.7.7"
         } else {
             "172.18.7.8"
-        });
+        };
+        nodes.rig.source_learns(neighbour);
         eventually("followers that lack nothing", || {
             let output = bindings();
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let mut lines = text.lines();
-            let line = lines.find(|line| line.starts_with(&of_node));
+            let line = lines.find(|line| line.starts_with(&node_ip));
             match (output.status.code(), line) {
                 (Some(0), Some(line)) if line.ends_with("node") == is_static => Ok(()),
                 (code, _) => Err(format!("{code:?}: {text}")),
@@ -202,7 +210,7 @@ fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
 
-    // It comes first by name, is on this chassis, and has the first peer's address.
+    // The imposter sorts first by name, is on this chassis, and has the first peer's address.
     let mut imposter = nodes.peers[0].manifest_with(NEW_MAC);
     imposter["metadata"]["name"] = "aaa".into();
     let chassis = nodes.rig.lab.chassis();
@@ -222,5 +230,5 @@ fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away
         }
     });
     nodes.wait_for_static_rows();
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }

@@ -1,4 +1,4 @@
-//! The northbound server goes and comes back while nodes change.
+//! The northbound server restarts while nodes change.
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{Daemon, Lab, Network};
@@ -12,7 +12,7 @@ fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_
     let _agent = nodes.agent(&[]);
     nodes.wait_for_static_rows();
     for round in 1..=3 {
-        // Before, while it is away, and as it comes back.
+        // Change nodes before the crash, during the downtime, and right after the restart.
         change_mac(&mut nodes, 0, round);
         nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
         change_mac(&mut nodes, 1, round);
@@ -21,15 +21,15 @@ fn nodes_that_change_around_a_restart_of_the_northbound_server_are_written_when_
         nodes.rig.lab.start_daemon(Daemon::Northbound).unwrap();
         change_mac(&mut nodes, 0, round + 10);
         nodes.wait_for_static_rows();
-        nodes.masquerade_rows_are_untouched();
-        // As it was.
+        nodes.assert_masquerade_rows_unchanged();
+        // Restore the removed node.
         nodes.manifests.put(&gone).unwrap();
         nodes.peers.push(gone);
         nodes.rig.lab.restart_daemon(Daemon::Northbound).unwrap();
         nodes.wait_for_static_rows();
     }
     nodes.rig.lab.sync().unwrap();
-    nodes.masquerade_rows_are_untouched();
+    nodes.assert_masquerade_rows_unchanged();
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirro
     let new = nodes.rig.lab.add_peer_node(2).unwrap();
     nodes.manifests.put(&new).unwrap();
     nodes.rig.wait_for_status("the new node", |status| {
-        let away = status["databases"]["OVN_Northbound"]["connected"] == false;
-        if away && status["nodes"]["source"]["nodes"]["known"] == 3 {
+        let is_down = status["databases"]["OVN_Northbound"]["connected"] == false;
+        if is_down && status["nodes"]["source"]["nodes"]["known"] == 3 {
             Some(())
         } else {
             None

@@ -11,10 +11,10 @@ use crate::rig::{Rig, STEER, eventually};
 /// Flags with which an OVN before 25.03 gets no static bindings.
 pub const PAST_THE_BOUND: [&str; 2] = ["--node-static-rows", "0"];
 
-/// What a row says: port, address, MAC.
-pub type Said = (String, IpAddr, Mac);
+/// The port, address and MAC of a static binding.
+pub type Binding = (String, IpAddr, Mac);
 
-/// A rig, the manifests of its nodes, and what OVN-Kubernetes wrote itself.
+/// A rig with its peer nodes, their manifests, and OVN-Kubernetes' masquerade rows.
 pub struct Nodes {
     pub rig: Rig,
     pub manifests: Manifests,
@@ -23,7 +23,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Puts other nodes on the wire of a rig, which the manifests know of. The host has resolved the first.
+    /// Adds `peers` nodes and their manifests to a rig. The host has resolved the first node.
     pub fn on(rig: Rig, peers: u8) -> Self {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
         Self {
@@ -32,7 +32,7 @@ impl Nodes {
         }
     }
 
-    /// As [`Nodes::on`], but without OVN-Kubernetes' static bindings of the masquerade addresses.
+    /// Works like [`Nodes::on`], but without OVN-Kubernetes' static bindings of the masquerade addresses.
     pub fn on_bare(rig: Rig, peers: u8) -> Self {
         let manifests = rig.lab.manifests().unwrap();
         let peers = (1..=peers)
@@ -55,31 +55,32 @@ impl Nodes {
         }
     }
 
-    /// The flags of an agent that steers, mirrors and reads the manifests, and further ones.
-    pub fn flags<'a>(&'a self, further: &[&'a str]) -> Vec<&'a str> {
+    /// Returns the flags of an agent that steers, mirrors and reads the manifests, plus
+    /// `extra_flags`.
+    pub fn flags<'a>(&'a self, extra_flags: &[&'a str]) -> Vec<&'a str> {
         let nodes = self.manifests.directory().to_str().unwrap();
-        [&STEER, &["--nodes", nodes][..], further].concat()
+        [&STEER, &["--nodes", nodes][..], extra_flags].concat()
     }
 
-    pub fn agent(&self, further: &[&str]) -> AgentProcess {
-        self.rig.agent(&self.flags(further))
+    pub fn agent(&self, extra_flags: &[&str]) -> AgentProcess {
+        self.rig.agent(&self.flags(extra_flags))
     }
 
-    /// What every follower should have: each peer's addresses with its MAC.
-    pub fn wanted(&self) -> BTreeSet<Said> {
-        let followers = self.rig.lab.udns();
-        followers
-            .flat_map(|network| {
-                self.peers.iter().flat_map(move |peer| {
-                    let said = move |ip| (network.external_port(), ip, peer.mac());
-                    peer.addresses().map(said)
-                })
-            })
-            .collect()
+    /// Returns the expected bindings: every address of every peer, on every follower.
+    pub fn wanted(&self) -> BTreeSet<Binding> {
+        let mut bindings = BTreeSet::new();
+        for network in self.rig.lab.udns() {
+            for peer in &self.peers {
+                for ip in peer.addresses() {
+                    bindings.insert((network.external_port(), ip, peer.mac()));
+                }
+            }
+        }
+        bindings
     }
 
-    /// What the northbound rows say, those of the masquerade addresses apart.
-    pub fn written(&self) -> BTreeSet<Said> {
+    /// Reads the static bindings, except those of the masquerade addresses.
+    pub fn written(&self) -> BTreeSet<Binding> {
         let rows = self.rig.lab.static_bindings().unwrap();
         let ours = rows.into_iter().filter(|row| !row.is_masquerade());
         ours.map(|row| {
@@ -93,18 +94,18 @@ impl Nodes {
         .collect()
     }
 
-    /// The addresses of all peers.
+    /// Returns the addresses of all peers.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.peers.iter().flat_map(PeerNode::addresses).collect()
     }
 
-    /// Waits until the northbound rows are what is wanted, no more and no less.
+    /// Waits until the static bindings equal [`Nodes::wanted`].
     pub fn wait_for_static_rows(&self) {
         self.wait_for_rows(&self.wanted());
     }
 
-    /// Waits until the northbound rows are these, those of the masquerade addresses apart.
-    pub fn wait_for_rows(&self, wanted: &BTreeSet<Said>) {
+    /// Waits until [`Nodes::written`] equals `wanted`.
+    pub fn wait_for_rows(&self, wanted: &BTreeSet<Binding>) {
         eventually("the static bindings of all node IPs", || {
             let written = self.written();
             if written == *wanted {
@@ -127,8 +128,8 @@ impl Nodes {
         let _never_written = std::fs::remove_file(state);
     }
 
-    /// Asserts that what OVN-Kubernetes wrote is as it was.
-    pub fn masquerade_rows_are_untouched(&self) {
+    /// Asserts that OVN-Kubernetes' masquerade rows are unchanged.
+    pub fn assert_masquerade_rows_unchanged(&self) {
         let rows = self.rig.lab.static_bindings().unwrap();
         let theirs: Vec<_> = rows
             .into_iter()
@@ -138,15 +139,16 @@ impl Nodes {
     }
 }
 
-/// A Node object as it is when the node has these addresses and no others.
+/// Replaces the addresses of a Node object.
 pub fn claiming(mut manifest: Value, addresses: &[&str]) -> Value {
     let annotation = &mut manifest["metadata"]["annotations"]["k8s.ovn.org/l3-gateway-config"];
     let mut config: Value = serde_json::from_str(annotation.as_str().unwrap()).unwrap();
     let networks = addresses.iter().map(|ip| format!("{ip}/16"));
     config["default"]["ip-addresses"] = networks.collect();
     *annotation = config.to_string().into();
-    let listed = addresses.iter();
-    let listed = listed.map(|ip| json!({"type": "InternalIP", "address": ip}));
+    let listed = addresses
+        .iter()
+        .map(|ip| json!({"type": "InternalIP", "address": ip}));
     manifest["status"]["addresses"] = listed.collect();
     manifest
 }

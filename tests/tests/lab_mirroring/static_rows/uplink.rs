@@ -1,29 +1,29 @@
 //! Node IPs at an uplink, where one UDN is the source.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::collections::BTreeSet;
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{
     BRIDGE_MAC, Lab, NODE, NODE_IPV4, NODE_IPV6, Network, PeerNode, UPLINK_BRIDGE, uplink_manifest,
 };
 
-use super::support::{Nodes, Said};
+use super::support::{Binding, Nodes};
 use crate::rig::{Rig, eventually};
 
-/// What these networks' routers should say of a node at the uplink: its addresses with its MAC.
-fn said(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<Said> {
-    let ports = networks.iter().map(|id| Network(*id).external_port());
-    ports
-        .flat_map(|port| {
-            nodes.iter().flat_map(move |(node, mac)| {
-                let port = port.clone();
-                node.addresses().map(|ip: IpAddr| (port.clone(), ip, *mac))
-            })
-        })
-        .collect()
+/// Returns the bindings that the routers of `networks` should have for `nodes`.
+fn expected_bindings(networks: &[u16], nodes: &[(&PeerNode, Mac)]) -> BTreeSet<Binding> {
+    let mut bindings = BTreeSet::new();
+    for id in networks {
+        for (node, mac) in nodes {
+            for ip in node.addresses() {
+                bindings.insert((Network(*id).external_port(), ip, *mac));
+            }
+        }
+    }
+    bindings
 }
 
-fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Said>) {
+fn wait_for(nodes: &Nodes, wanted: &BTreeSet<Binding>) {
     eventually("the static bindings at the uplink", || {
         let written = nodes.written();
         if written == *wanted {
@@ -45,7 +45,7 @@ fn publish(nodes: &Nodes, node: &PeerNode, mac: Mac) {
         .unwrap();
 }
 
-/// What `neighsteer topology` says that this node's addresses at the uplink are.
+/// Returns this node's addresses on the uplink, as `neighsteer topology` reports them.
 fn node_addresses(nodes: &Nodes) -> Vec<String> {
     let topology = nodes.rig.json(&["topology"]);
     let groups = topology["groups"].as_array().unwrap();
@@ -59,35 +59,39 @@ fn a_follower_that_becomes_the_source_keeps_its_rows_right_and_gets_no_new_one()
     rig.lab.move_to_named_uplink(&[2, 3, 4]).unwrap();
     // At the uplink nodes have other MACs than on the default network, where this test has none.
     let mut nodes = Nodes::on_bare(rig, 0);
-    let [first, second] = [1, 2].map(|number| nodes.rig.lab.add_peer_node(number).unwrap());
-    let [one, other, third] = [1, 2, 3].map(|last| Mac([0x02, 0xee, 0, 0, 0, last]));
+    let first = nodes.rig.lab.add_peer_node(1).unwrap();
+    let second = nodes.rig.lab.add_peer_node(2).unwrap();
+    let first_mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
+    let changed_mac = Mac([0x02, 0xee, 0, 0, 0, 2]);
+    let second_mac = Mac([0x02, 0xee, 0, 0, 0, 3]);
     let own = uplink_manifest(NODE, UPLINK_BRIDGE, BRIDGE_MAC, NODE_IPV4, NODE_IPV6);
     nodes.manifests.write(&format!("up.{NODE}"), &own).unwrap();
-    publish(&nodes, &first, one);
+    publish(&nodes, &first, first_mac);
     nodes
         .rig
         .lab
-        .host_resolves(UPLINK_BRIDGE, first.addresses(), one)
+        .host_resolves(UPLINK_BRIDGE, first.addresses(), first_mac)
         .unwrap();
+
     let _agent = nodes.agent(&[]);
-    // The first by name is the source.
-    wait_for(&nodes, &said(&[3, 4], &[(&first, one)]));
+    // The router whose name sorts first is the source.
+    wait_for(&nodes, &expected_bindings(&[3, 4], &[(&first, first_mac)]));
     assert_eq!(
         node_addresses(&nodes),
         [NODE_IPV4.to_string(), NODE_IPV6.to_string()],
-        "no masquerade ones"
+        "masquerade addresses must not be listed"
     );
 
     nodes.rig.lab.remove_udn(2).unwrap();
-    publish(&nodes, &first, other);
-    publish(&nodes, &second, third);
-    let mut wanted = said(&[3, 4], &[(&first, other)]);
-    wanted.extend(said(&[4], &[(&second, third)]));
+    publish(&nodes, &first, changed_mac);
+    publish(&nodes, &second, second_mac);
+    let mut wanted = expected_bindings(&[3, 4], &[(&first, changed_mac)]);
+    wanted.extend(expected_bindings(&[4], &[(&second, second_mac)]));
     wait_for(&nodes, &wanted);
 
     nodes
         .manifests
         .remove(&format!("up.{}", first.name()))
         .unwrap();
-    wait_for(&nodes, &said(&[4], &[(&second, third)]));
+    wait_for(&nodes, &expected_bindings(&[4], &[(&second, second_mac)]));
 }

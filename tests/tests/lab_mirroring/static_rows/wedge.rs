@@ -4,14 +4,14 @@ use neighsteer::ids::Mac;
 use neighsteer_tests::lab::{AgentProcess, Daemon, Lab, Network, OvnVersion};
 use nix::sys::signal::Signal;
 
-use super::support::{Nodes, Said};
+use super::support::{Binding, Nodes};
 use crate::rig::{Rig, eventually};
 
 const UDNS: u16 = 8;
 
-/// A node whose agent has written static bindings, without those of OVN-Kubernetes itself, which would be its
-/// own to delete.
-fn started(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
+/// Starts a node and waits for the agent's static bindings. The node has no masquerade rows,
+/// because OVN-Kubernetes would have to delete those.
+fn start(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
     let rig = Rig::build(Lab::builder().version(version).masquerade(false), udns, &[]);
     let nodes = Nodes::on_bare(rig, 2);
     let agent = nodes.agent(&[]);
@@ -19,10 +19,10 @@ fn started(version: OvnVersion, udns: u16) -> (Nodes, AgentProcess) {
     (nodes, agent)
 }
 
-/// Removes UDNs one after the other, each after `before`, while the MAC of a node changes each time;
-/// northd has to follow every time.
-fn northd_goes_on(before: impl Fn(&Lab, Network)) {
-    let (mut nodes, _agent) = started(OvnVersion::V23_03, UDNS);
+/// Removes UDNs one by one. Before each removal, changes a node's MAC and calls `before`. northd
+/// must process every removal.
+fn assert_northd_survives_removals(before: impl Fn(&Lab, Network)) {
+    let (mut nodes, _agent) = start(OvnVersion::V23_03, UDNS);
     for (id, last) in (1..UDNS).zip(1u8..) {
         let mac = Mac([0x02, 0xdd, 0, 0, 0, last]);
         nodes.peers[0].set_mac(mac).unwrap();
@@ -37,21 +37,21 @@ fn northd_goes_on(before: impl Fn(&Lab, Network)) {
 }
 
 #[test]
-fn northd_goes_on_when_a_router_goes_before_its_static_rows() {
-    northd_goes_on(|_, _| {});
+fn northd_keeps_working_if_a_router_is_deleted_before_its_static_rows() {
+    assert_northd_survives_removals(|_, _| {});
 }
 
 #[test]
-fn northd_goes_on_when_a_routers_static_rows_go_first() {
-    northd_goes_on(|lab, network| {
+fn northd_keeps_working_if_a_routers_static_rows_are_deleted_first() {
+    assert_northd_survives_removals(|lab, network| {
         let port = network.external_port();
         lab.delete_static_bindings(&port).unwrap();
     });
 }
 
 #[test]
-fn rows_of_a_udn_that_went_while_the_agent_was_away_go_when_it_is_back() {
-    let (mut nodes, mut agent) = started(OvnVersion::V25_03, 3);
+fn rows_of_a_udn_removed_while_the_agent_was_down_are_deleted_at_its_restart() {
+    let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();
     assert!(nodes.written().len() > nodes.wanted().len());
@@ -60,8 +60,8 @@ fn rows_of_a_udn_that_went_while_the_agent_was_away_go_when_it_is_back() {
 }
 
 #[test]
-fn rows_of_a_udn_that_went_go_although_the_state_file_is_lost() {
-    let (mut nodes, mut agent) = started(OvnVersion::V25_03, 3);
+fn rows_of_a_removed_udn_are_deleted_even_without_the_state_file() {
+    let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     for by_cleanup in [false, true] {
         agent.kill().unwrap();
         nodes.forget_state();
@@ -79,7 +79,7 @@ fn rows_of_a_udn_that_went_go_although_the_state_file_is_lost() {
     }
 }
 
-/// What the agent does while a UDN is deleted and made again.
+/// What the agent does while a UDN is deleted and recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Meanwhile {
     Runs,
@@ -87,10 +87,10 @@ enum Meanwhile {
     IsKilled,
 }
 
-/// Deletes a UDN and makes it again under the same name before northd has seen it gone: northd has to
-/// follow, and the new router gets its rows.
-fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
-    let (mut nodes, mut agent) = started(OvnVersion::V23_03, 4);
+/// Recreates a UDN under the same name before northd has seen the deletion. northd must keep
+/// working, and the new router must get its rows.
+fn assert_northd_survives_recreation(meanwhile: Meanwhile) {
+    let (mut nodes, mut agent) = start(OvnVersion::V23_03, 4);
     for (id, last) in [(2, 1), (3, 2)] {
         let lab = &nodes.rig.lab;
         let former = rows_at(&nodes, id);
@@ -102,13 +102,13 @@ fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
         }
         lab.recreate_udn(id).unwrap();
         if meanwhile == Meanwhile::Runs {
-            // Neither the former port's rows nor new ones, while all others are written.
+            // The recreated port has no rows yet, while all other ports get the new MAC.
             let mac = Mac([0x02, 0xee, 0, 0, 0, last]);
             nodes.peers[0].set_mac(mac).unwrap();
             nodes.manifests.put(&nodes.peers[0]).unwrap();
             let port = Network(id).external_port();
             let mut others = nodes.wanted();
-            others.retain(|(at, ..)| *at != port);
+            others.retain(|(row_port, ..)| *row_port != port);
             eventually("all rows but those of the new router", || {
                 let written = nodes.written();
                 if written == others {
@@ -133,32 +133,32 @@ fn northd_follows_a_udn_made_again(meanwhile: Meanwhile) {
     }
 }
 
-fn rows_at(nodes: &Nodes, id: u16) -> Vec<Said> {
+fn rows_at(nodes: &Nodes, id: u16) -> Vec<Binding> {
     let port = Network(id).external_port();
     let rows = nodes.written().into_iter();
-    rows.filter(|(at, ..)| *at == port).collect()
+    rows.filter(|(row_port, ..)| *row_port == port).collect()
 }
 
 #[test]
-fn a_udn_made_again_before_northd_saw_it_go_does_not_stop_northd() {
-    northd_follows_a_udn_made_again(Meanwhile::Runs);
+fn a_udn_recreated_before_northd_saw_its_deletion_does_not_stop_northd() {
+    assert_northd_survives_recreation(Meanwhile::Runs);
 }
 
 #[test]
-fn a_udn_made_again_while_the_agent_hung_does_not_stop_northd_for_good() {
-    northd_follows_a_udn_made_again(Meanwhile::Hangs);
+fn a_udn_recreated_while_the_agent_hung_does_not_stop_northd_for_good() {
+    assert_northd_survives_recreation(Meanwhile::Hangs);
 }
 
 #[test]
-fn a_udn_made_again_while_the_agent_was_dead_does_not_stop_northd_for_good() {
-    northd_follows_a_udn_made_again(Meanwhile::IsKilled);
+fn a_udn_recreated_while_the_agent_was_dead_does_not_stop_northd_for_good() {
+    assert_northd_survives_recreation(Meanwhile::IsKilled);
 }
 
 #[test]
 fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
-    let (mut nodes, mut agent) = started(OvnVersion::V23_03, 5);
-    let mut made_again = Vec::new();
-    for (gone, again) in [(2, 3), (4, 5)] {
+    let (mut nodes, mut agent) = start(OvnVersion::V23_03, 5);
+    let mut recreated_ports = Vec::new();
+    for (removed, recreated) in [(2, 3), (4, 5)] {
         agent.kill().unwrap();
         nodes.forget_state();
         agent = nodes.rig.agent(&["--keep-rows"]);
@@ -175,13 +175,13 @@ fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
                 }
             });
         // Waits until northd has followed.
-        nodes.rig.lab.remove_udn(gone).unwrap();
-        nodes.rig.lab.recreate_udn(again).unwrap();
+        nodes.rig.lab.remove_udn(removed).unwrap();
+        nodes.rig.lab.recreate_udn(recreated).unwrap();
         nodes.rig.lab.sync().unwrap();
         // The agent has no source of nodes: it does not know the rows for the new router.
-        made_again.push(Network(again).external_port());
+        recreated_ports.push(Network(recreated).external_port());
         let mut wanted = nodes.wanted();
-        wanted.retain(|(port, ..)| !made_again.contains(port));
+        wanted.retain(|(port, ..)| !recreated_ports.contains(port));
         // northd may have followed before the agent knows of the new router.
         nodes.wait_for_rows(&wanted);
         nodes.rig.lab.sync().unwrap();
@@ -190,13 +190,13 @@ fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
 
 #[test]
 fn a_cleanup_that_keeps_rows_deletes_those_of_ports_that_are_gone() {
-    let (mut nodes, mut agent) = started(OvnVersion::V25_03, 3);
+    let (mut nodes, mut agent) = start(OvnVersion::V25_03, 3);
     agent.kill().unwrap();
     nodes.rig.lab.remove_udn(2).unwrap();
     let output = nodes.rig.run(&["cleanup", "--keep-rows"]);
     assert!(output.status.success(), "{output:?}");
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.contains("4 static bindings deleted"), "{said}");
-    assert!(said.contains("8 static bindings kept"), "{said}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("4 static bindings deleted"), "{text}");
+    assert!(text.contains("8 static bindings kept"), "{text}");
     assert_eq!(nodes.written(), nodes.wanted());
 }

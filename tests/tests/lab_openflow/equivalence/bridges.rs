@@ -1,4 +1,4 @@
-//! Bridges of every kind with the flows of the design on them.
+//! Test bridges in every configuration, with the planned flows installed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,30 +20,30 @@ use neighsteer_tests::{
 use super::manager;
 
 pub const GATEWAY_VLAN: u16 = 5;
-/// The most secondary localnet ports that a default group has here.
+/// The max number of secondary localnet ports on a default network's bridge.
 const SECONDARY: u16 = 3;
 
 /// What is installed on a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flows {
-    /// The whole design, on a bridge that had no flow.
+    /// Our complete set of flows, on a bridge that had none.
     Complete,
     /// Our flows over those that OVN-Kubernetes has today.
     Overlay,
-    /// OVN-Kubernetes' flows of today alone.
+    /// Only OVN-Kubernetes' current flows.
     Today,
     /// Our plan's complete flows, with the gate off.
     GateOff,
 }
 
-/// One bridge.
+/// A test bridge's flows and topology.
 #[derive(Clone, Debug)]
 pub struct Bridge {
     pub flows: Flows,
     pub group: BridgeGroup,
 }
 
-/// How often each port gets a frame, by name; the bridge's own name is LOCAL.
+/// The number of copies of a frame for each port name. LOCAL has the bridge's name.
 pub type Receivers = BTreeMap<Arc<str>, usize>;
 
 fn ofport(number: u16) -> OfPort {
@@ -91,7 +91,7 @@ impl Bridge {
             followers: [("blue", 3), ("green", 4)]
                 .map(|(network, number)| router(bridge, Some(network), number))
                 .to_vec(),
-            gateway_vlan: vlan.then_some(GATEWAY_VLAN),
+            gateway_vlan: if vlan { Some(GATEWAY_VLAN) } else { None },
             ipv4: true,
             ipv6: true,
             node_addresses: vec![NODE_IP.into(), NODE_IP6.into()],
@@ -104,7 +104,7 @@ impl Bridge {
         &self.group.bridge
     }
 
-    /// Every port that the frames of these tests can leave by, with its number; LOCAL aside.
+    /// Returns the name and number of every port except LOCAL.
     fn ports(&self) -> Vec<(Arc<str>, OfPort)> {
         let group = &self.group;
         let routers = std::iter::once(&group.source).chain(&group.followers);
@@ -116,7 +116,7 @@ impl Bridge {
             .collect()
     }
 
-    /// How often the followers together get a frame.
+    /// Counts the copies that all followers receive.
     pub fn copies_to_followers(&self, receivers: &Receivers) -> usize {
         let followers = self.group.followers.iter();
         followers
@@ -124,8 +124,8 @@ impl Bridge {
             .sum()
     }
 
-    /// Source, host, uplink and secondary ports once each, but for the port that a frame came in by.
-    pub fn everybody_but_followers(&self, came_in_by: OfPort) -> Receivers {
+    /// Returns one copy each for the source, the host and the ingress ports, except `in_port`.
+    pub fn everybody_but_followers(&self, in_port: OfPort) -> Receivers {
         let followers: Vec<OfPort> = self
             .group
             .followers
@@ -135,12 +135,12 @@ impl Bridge {
         let others = self
             .ports()
             .into_iter()
-            .filter(|(_, ofport)| *ofport != came_in_by && !followers.contains(ofport));
+            .filter(|(_, ofport)| *ofport != in_port && !followers.contains(ofport));
         let local = (Arc::clone(&self.group.bridge), 1);
         others.map(|(name, _)| (name, 1)).chain([local]).collect()
     }
 
-    /// Source and host once each.
+    /// Returns one copy each for the source and the host.
     pub fn source_and_host(&self) -> Receivers {
         let source = Arc::clone(&self.group.source.patch_port);
         [(source, 1), (Arc::clone(&self.group.bridge), 1)].into()
@@ -158,8 +158,8 @@ impl Bridge {
     }
 }
 
-/// The default network's bridge with 0 to 3 secondary localnet ports and an uplink's own, each with
-/// and without a gateway VLAN.
+/// Returns the default network's bridge with 0 to 3 secondary localnet ports, and an uplink's
+/// bridge, each with and without a gateway VLAN.
 pub fn every_kind(flows: Flows) -> Vec<Bridge> {
     let set = match flows {
         Flows::Complete => "all",
@@ -179,7 +179,7 @@ pub fn every_kind(flows: Flows) -> Vec<Bridge> {
     bridges
 }
 
-/// Every kind of bridge with our flows, installed in both ways.
+/// Returns every kind of bridge with our flows, both complete and as an overlay.
 pub fn ours() -> Vec<Bridge> {
     [Flows::Complete, Flows::Overlay].map(every_kind).concat()
 }
@@ -192,7 +192,7 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// `None` where Open vSwitch is not installed.
+    /// Starts the switch. Returns `None` if Open vSwitch is not installed.
     pub async fn start(bridges: Vec<Bridge>) -> Option<Self> {
         let switch = DummySwitch::start_or_skip().unwrap()?;
         let control = UnixCtl::of_vswitchd(switch.run_directory()).unwrap();
@@ -203,12 +203,12 @@ impl Lab {
             session,
         };
         for bridge in lab.bridges.clone() {
-            lab.make(&bridge).await;
+            lab.create_bridge(&bridge).await;
         }
         Some(lab)
     }
 
-    async fn make(&mut self, bridge: &Bridge) {
+    async fn create_bridge(&mut self, bridge: &Bridge) {
         let name = bridge.name();
         self.switch
             .add_bridge(name, &BRIDGE_MAC.to_string())
@@ -220,19 +220,19 @@ impl Lab {
             let tag = format!("tag={vlan}");
             self.switch.vsctl(&["set", "port", name, &tag]).unwrap();
         }
-        // No catch-all of the bridge's own.
+        // Delete the bridge's default `NORMAL` flow.
         self.switch.ofctl(&["del-flows"], name, &[]).unwrap();
         if matches!(bridge.flows, Flows::Overlay | Flows::Today) {
             self.put_todays_flows(bridge).await;
         }
         if let Some(plan) = bridge.plan() {
-            self.carry_out(&plan).await;
+            self.apply_plan(&plan).await;
         }
     }
 
     async fn put_todays_flows(&mut self, bridge: &Bridge) {
         let name = bridge.name();
-        // ovs-ofctl and not our own client, which writes no conntrack action.
+        // Use ovs-ofctl, because our client cannot write conntrack actions.
         let file = self.switch.run_directory().join(format!("{name}.flows"));
         std::fs::write(&file, manager::flows(&bridge.group).join("\n")).unwrap();
         let file = file.to_str().unwrap();
@@ -255,16 +255,16 @@ impl Lab {
             .unwrap();
     }
 
-    /// What the agent does, by the same client.
-    async fn carry_out(&mut self, plan: &BridgePlan) {
-        let native = Switch::new(self.switch.run_directory());
-        let installed = native.dump_flows(&plan.bridge, None).await.unwrap();
+    /// Applies a plan as the agent does, with the same client.
+    async fn apply_plan(&mut self, plan: &BridgePlan) {
+        let client = Switch::new(self.switch.run_directory());
+        let installed = client.dump_flows(&plan.bridge, None).await.unwrap();
         assert_eq!(plan::foreign_gate(plan, &installed), Vec::<String>::new());
         let changes = plan::diff(&plan.flows, &installed);
-        native.change_flows(&plan.bridge, &changes).await.unwrap();
-        let ports = native.ports(&plan.bridge).await.unwrap();
+        client.change_flows(&plan.bridge, &changes).await.unwrap();
+        let ports = client.ports(&plan.bridge).await.unwrap();
         let flags = plan::port_changes(plan, &ports);
-        native
+        client
             .set_no_flood(&plan.bridge, &flags.no_flood)
             .await
             .unwrap();
@@ -275,7 +275,7 @@ impl Lab {
                 .await
                 .unwrap();
         }
-        let installed = native.dump_flows(&plan.bridge, None).await.unwrap();
+        let installed = client.dump_flows(&plan.bridge, None).await.unwrap();
         let changes = plan::diff(&plan.flows, &installed);
         assert!(
             changes.is_empty() && changes.foreign.is_empty(),
@@ -287,7 +287,7 @@ impl Lab {
         assert_eq!(plan::manager_flows(&installed).is_some(), foreign);
     }
 
-    /// A frame's way through a bridge, and its receivers.
+    /// Traces a frame through a bridge, and returns the trace and the receivers.
     pub async fn trace(
         &mut self,
         bridge: &Bridge,
@@ -305,7 +305,7 @@ impl Lab {
         (Trace::parse(bridge.name(), text), receivers)
     }
 
-    /// Lets a frame come in by a port, as from the wire.
+    /// Injects a frame on `port`.
     pub async fn receive(&mut self, port: &str, frame: &[u8]) {
         self.session
             .call("netdev-dummy/receive", &[port, &hex(frame)])
@@ -313,8 +313,8 @@ impl Lab {
             .unwrap();
     }
 
-    /// Forgets what was learned; static entries stay.
-    pub async fn forget(&mut self, bridge: &Bridge) {
+    /// Flushes the learnt FDB entries. Static entries stay.
+    pub async fn flush_fdb(&mut self, bridge: &Bridge) {
         let flushed = self.session.call("fdb/flush", &[bridge.name()]).await;
         flushed.unwrap();
     }
@@ -324,7 +324,8 @@ impl Lab {
     }
 }
 
-/// The ports among the datapath's actions. Arguments of other actions are in parentheses.
+/// Counts the output ports in a trace's datapath actions. Skips text in parentheses, which holds
+/// the arguments of other actions.
 fn receivers(bridge: &Bridge, text: &str) -> Receivers {
     let mut known: Receivers = bridge
         .ports()
@@ -333,17 +334,19 @@ fn receivers(bridge: &Bridge, text: &str) -> Receivers {
         .collect();
     known.insert(Arc::clone(&bridge.group.bridge), 0);
     let lines = text.lines();
+
     for actions in lines.filter_map(|line| line.trim().strip_prefix("Datapath actions: ")) {
         let mut depth = 0_usize;
-        let outside = actions.chars().filter(|character| {
+        let mut top_level = String::new();
+        for character in actions.chars() {
             match character {
                 '(' => depth += 1,
                 ')' => depth -= 1,
-                _ => return depth == 0,
+                _ if depth == 0 => top_level.push(character),
+                _ => {}
             }
-            false
-        });
-        for action in outside.collect::<String>().split(',') {
+        }
+        for action in top_level.split(',') {
             if let Some(copies) = known.get_mut(action.trim_matches('"')) {
                 *copies += 1;
             }

@@ -1,4 +1,4 @@
-//! Generated frames by every ingress port of every bridge.
+//! Traces generated frames from every ingress port of every bridge.
 
 use neighsteer_common::{Bytes, Decision, Policy, classify};
 use neighsteer_tests::{
@@ -19,8 +19,8 @@ use super::{
 /// How many generated frames are traced on each bridge.
 const FRAMES: usize = 250;
 
-/// VLAN IDs of the outermost tag, which is the VLAN that a switch puts the frame in, and of the one
-/// below it; 0 for none.
+/// Returns the VLAN IDs of the outer and the inner tag, or 0 for a missing tag. A switch forwards
+/// by the outer tag.
 fn vlans_of(frame: &[u8]) -> [u16; 2] {
     let tag_at = |at: usize| match frame.get(at..at + 4) {
         Some([0x81, 0x00, high, low] | [0x88, 0xa8, high, low]) => {
@@ -34,8 +34,8 @@ fn vlans_of(frame: &[u8]) -> [u16; 2] {
     }
 }
 
-/// The receivers of a steered or flooded frame; `None` where the design leaves it to other flows.
-fn expected(
+/// Returns the receivers of a steered or flooded frame, or `None` if other flows handle it.
+fn expected_receivers(
     bridge: &Bridge,
     decision: Decision,
     port: neighsteer::ids::OfPort,
@@ -49,7 +49,8 @@ fn expected(
             let mut receivers = bridge.source_and_host();
             let from_shared = frame.get(6..12) == Some(&BRIDGE_MAC.0);
             if gateway.is_none() && vlan != 0 && from_shared {
-                // Learned in a VLAN that the static entry is not in: the way to it is back.
+                // This VLAN has no static entry, so the switch learns the shared MAC on the ingress
+                // port, and the host gets no copy.
                 receivers.remove(&bridge.group.bridge);
             } else if gateway.is_none() && vlan != 0 {
                 receivers = bridge.everybody_but_followers(port);
@@ -69,7 +70,11 @@ fn expected(
     }
 }
 
-fn next(runner: &mut TestRunner, strategy: &impl Strategy<Value = Case>, bridge: &Bridge) -> Case {
+fn next_case(
+    runner: &mut TestRunner,
+    strategy: &impl Strategy<Value = Case>,
+    bridge: &Bridge,
+) -> Case {
     loop {
         let mut case = strategy.new_tree(runner).unwrap().current();
         case.policy = Policy {
@@ -77,7 +82,7 @@ fn next(runner: &mut TestRunner, strategy: &impl Strategy<Value = Case>, bridge:
             gateway_vlan: bridge.group.gateway_vlan,
             ..case.policy
         };
-        // `ofproto/trace` wants an Ethernet header.
+        // `ofproto/trace` needs an Ethernet header.
         if case.frame.len() >= 14 {
             return case;
         }
@@ -107,15 +112,15 @@ impl Count {
             outer_tag: tag,
         };
         let decision = classify(&bytes, Some(&case.policy)).decision;
-        let [kernel, userspace] = [Datapath::Kernel, Datapath::Userspace]
-            .map(|datapath| oracle::decision(frame, tag, &case.policy, datapath));
+        let kernel = oracle::decision(frame, tag, &case.policy, Datapath::Kernel);
+        let userspace = oracle::decision(frame, tag, &case.policy, Datapath::Userspace);
         let wire = case.on_the_wire();
-        // Each frame for itself, whatever senders those before it had.
-        lab.forget(bridge).await;
+        // MACs learnt from earlier frames must not affect this frame.
+        lab.flush_fdb(bridge).await;
         let (trace, receivers) = lab.trace(bridge, port, &wire).await;
         let context = || format!("{case:?} on {}\n{}", bridge.name(), trace.raw);
         self.traced += 1;
-        // `ofproto/trace` reads as the userspace datapath does, the classifier as the kernel.
+        // `ofproto/trace` parses like the userspace datapath, and the classifier like the kernel.
         if kernel == userspace {
             assert_eq!(decision, userspace, "{}", context());
         } else {
@@ -128,13 +133,13 @@ impl Count {
             let copies = bridge.copies_to_followers(&receivers);
             assert_eq!(copies, 0, "{}", context());
         }
-        if let Some(mut expected) = expected(bridge, userspace, port, &wire) {
+        if let Some(mut expected_receivers) = expected_receivers(bridge, userspace, port, &wire) {
             self.flooded += usize::from(!steered);
             if trace.priority() == Some(12) {
                 // NS for the node: the manager's flow gives the source two copies.
-                expected.insert(bridge.group.source.patch_port.clone(), 2);
+                expected_receivers.insert(bridge.group.source.patch_port.clone(), 2);
             }
-            assert_eq!(receivers, expected, "{}", context());
+            assert_eq!(receivers, expected_receivers, "{}", context());
         }
     }
 }
@@ -151,7 +156,7 @@ async fn decisions_agree_with_the_switch_on_generated_frames_and_receivers_with_
         let ports = ingress(&bridge);
         for index in 0..FRAMES {
             let (_, port) = ports[index % ports.len()];
-            let case = next(&mut runner, &strategy, &bridge);
+            let case = next_case(&mut runner, &strategy, &bridge);
             count.check(&mut lab, &bridge, port, &case).await;
         }
     }

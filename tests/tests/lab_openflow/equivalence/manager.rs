@@ -1,19 +1,19 @@
-//! What ovnkube-node has on a bridge today, where it bears on ARP and NDP: written down a second
-//! time, apart from the plan, and in the older order of outputs that nodes in the field have.
+//! The flows of ovnkube-node that affect ARP and NDP. They are written independently of the plan,
+//! with the older order of outputs that deployed nodes have.
 
 use neighsteer::{ids::OfPort, topology::BridgeGroup};
 
 const COOKIE: &str = "cookie=0xdeff105";
 
-/// Flows in the syntax of ovs-ofctl.
+/// Returns the flows in the syntax of ovs-ofctl.
 pub fn flows(group: &BridgeGroup) -> Vec<String> {
     let mac = group.bridge_mac;
     let uplink = group.uplink.ofport;
-    let default = group
-        .source
-        .network
-        .is_none()
-        .then_some(group.source.ofport);
+    let default_patch = if group.source.network.is_none() {
+        Some(group.source.ofport)
+    } else {
+        None
+    };
     let vlan = group
         .gateway_vlan
         .map_or(String::new(), |id| format!("dl_vlan={id},"));
@@ -23,12 +23,14 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     let mut flows = Vec::new();
     let mut add = |rest: String| flows.push(format!("{COOKIE},{rest}"));
     let patches = patches(group);
+
     for patch in &patches {
         add(format!(
             "priority=10,in_port={patch},dl_src={mac},actions=NORMAL"
         ));
         add(format!("priority=9,in_port={patch},actions=drop"));
     }
+
     let all = outputs(&patches);
     add(format!(
         "priority=10,{vlan}dl_dst={mac},actions={all}NORMAL"
@@ -36,9 +38,9 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     let user_defined: Vec<OfPort> = patches
         .iter()
         .copied()
-        .filter(|port| Some(*port) != default)
+        .filter(|port| Some(*port) != default_patch)
         .collect();
-    if let Some(default) = default {
+    if let Some(default_patch) = default_patch {
         for address in &group.node_addresses {
             let kind = if address.is_ipv4() {
                 format!("arp,arp_op=1,arp_tpa={address}")
@@ -46,7 +48,7 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
                 format!("icmp6,icmpv6_type=135,nd_target={address}")
             };
             add(format!(
-                "priority=12,{vlan}{kind},actions=output:{default},NORMAL"
+                "priority=12,{vlan}{kind},actions=output:{default_patch},NORMAL"
             ));
         }
         for kind in [
@@ -58,17 +60,20 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
             ));
         }
     }
+
     for family in ["ip", "ipv6"] {
         add(format!(
             "priority=50,{family},dl_dst={mac},actions=ct(zone=64000,nat,table=1)"
         ));
     }
+
     let user_defined = outputs(&user_defined);
     for kind in [134, 136] {
         add(format!(
             "table=1,priority=14,icmp6,icmpv6_type={kind},actions={user_defined}FLOOD"
         ));
     }
+
     add(format!(
         "table=1,priority=10,{vlan}dl_dst={mac},actions=LOCAL"
     ));
@@ -77,11 +82,13 @@ pub fn flows(group: &BridgeGroup) -> Vec<String> {
     flows
 }
 
-/// ovnkube-node sets no-flood on the default network's bridge alone.
+/// Returns the ports that ovnkube-node sets to no-flood. It does so only on the default network's
+/// bridge.
 pub fn no_flood_ports(group: &BridgeGroup) -> Vec<OfPort> {
-    let is_default = group.source.network.is_none();
-    let followers = group.followers.iter().filter(|_| is_default);
-    followers.map(|router| router.ofport).collect()
+    if group.source.network.is_some() {
+        return Vec::new();
+    }
+    group.followers.iter().map(|router| router.ofport).collect()
 }
 
 fn patches(group: &BridgeGroup) -> Vec<OfPort> {

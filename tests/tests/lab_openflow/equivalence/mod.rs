@@ -15,11 +15,11 @@ use neighsteer_tests::frames::{
 
 use bridges::{Bridge, Flows, GATEWAY_VLAN, Lab, every_kind, ours};
 
-/// How long the switch may take over a frame.
+/// The max time for the switch to process a frame.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The frame as it is on a bridge: with the gateway's tag, if it has one.
-fn on(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
+/// Encodes a frame, with the tag of the bridge's gateway VLAN if there is one.
+fn wire_bytes(bridge: &Bridge, frame: &EthernetFrame) -> Vec<u8> {
     let mut frame = frame.clone();
     frame
         .tags
@@ -36,7 +36,7 @@ fn ndp_frame(
     message.packet(source, to).frame(from, multicast_mac(to))
 }
 
-/// Frames that hosts send to all others on the link, each with the legacy flow that would take it.
+/// Returns the broadcast and multicast frames that hosts send, each with a label.
 fn announcements() -> Vec<(&'static str, EthernetFrame)> {
     let node_group = ndp::solicited_node(NODE_IP6);
     let host_group = ndp::solicited_node(HOST_IP6);
@@ -87,7 +87,7 @@ fn announcements() -> Vec<(&'static str, EthernetFrame)> {
     ]
 }
 
-/// What hosts send to the shared address.
+/// Returns the unicast frames that hosts send to the shared MAC.
 fn unicast(from: Mac) -> Vec<EthernetFrame> {
     let to = BRIDGE_MAC;
     let ndp = |message: Ndp| message.packet(HOST_IP6, NODE_IP6).frame(from, to);
@@ -115,7 +115,8 @@ async fn unicast_from_outside_reaches_source_and_host_alone() {
     for bridge in lab.bridges.clone() {
         for (_, port) in ingress(&bridge) {
             for frame in unicast(HOST_MAC) {
-                let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &frame)).await;
+                let (trace, receivers) =
+                    lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
                 assert_eq!(trace.priority(), Some(52), "{}", trace.raw);
                 assert_eq!(receivers, bridge.source_and_host(), "{}", trace.raw);
             }
@@ -129,10 +130,11 @@ async fn broadcast_and_multicast_from_outside_reach_everybody_but_followers() {
         return;
     };
     for bridge in lab.bridges.clone() {
-        let default = bridge.group.source.network.is_none();
+        let is_default_bridge = bridge.group.source.network.is_none();
         for (_, port) in ingress(&bridge) {
             for (what, frame) in announcements() {
-                let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &frame)).await;
+                let (trace, receivers) =
+                    lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
                 let mut expected = bridge.everybody_but_followers(port);
                 let is_uplink = port == bridge.group.uplink.ofport;
                 let mut priority = match what {
@@ -140,8 +142,10 @@ async fn broadcast_and_multicast_from_outside_reach_everybody_but_followers() {
                     "announcement" | "probe" | "who has the node" | "unsolicited NA" => 13,
                     _ => 0,
                 };
-                if (bridge.flows, what, default) == (Flows::Overlay, "NS for the node", true) {
-                    // The flow of the manager that is not shadowed: one router gets it twice.
+                if (bridge.flows, what, is_default_bridge)
+                    == (Flows::Overlay, "NS for the node", true)
+                {
+                    // This flow of the manager is not shadowed, and gives the source two copies.
                     priority = 12;
                     expected.insert(bridge.group.source.patch_port.clone(), 2);
                 }
@@ -165,7 +169,7 @@ async fn without_ours_todays_flows_bring_every_follower_a_copy() {
             Arp::announcement(HOST_MAC, HOST_IP).frame(BROADCAST),
         ];
         for frame in frames {
-            let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &frame)).await;
+            let (trace, receivers) = lab.trace(&bridge, port, &wire_bytes(&bridge, &frame)).await;
             assert!(
                 bridge.copies_to_followers(&receivers) >= count,
                 "{}",
@@ -183,31 +187,39 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
     for bridge in lab.bridges.clone() {
         let port = bridge.group.uplink.ofport;
         let source = bridge.group.source.patch_port.clone();
-        let followers = bridge.group.followers.iter();
-        let followers: Vec<_> = followers
+        let followers: Vec<_> = bridge
+            .group
+            .followers
+            .iter()
             .map(|router| (router.patch_port.clone(), 1))
             .collect();
         // The switch sees the shared address come from a router.
-        let question = Arp::request(BRIDGE_MAC, NODE_IP, HOST_IP).frame(BROADCAST);
-        let asking = bridge.group.followers[0].ofport;
-        lab.trace(&bridge, asking, &on(&bridge, &question)).await;
+        let request = Arp::request(BRIDGE_MAC, NODE_IP, HOST_IP).frame(BROADCAST);
+        let follower_port = bridge.group.followers[0].ofport;
+        lab.trace(&bridge, follower_port, &wire_bytes(&bridge, &request))
+            .await;
 
         let reply = Arp::reply(HOST_MAC, HOST_IP, BRIDGE_MAC, NODE_IP).frame(BRIDGE_MAC);
-        let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &reply)).await;
+        let (trace, receivers) = lab.trace(&bridge, port, &wire_bytes(&bridge, &reply)).await;
         let mut expected = bridge.source_and_host();
         expected.extend(followers.clone());
         assert_eq!(receivers, expected, "{}", trace.raw);
 
         let announcement = Arp::announcement(HOST_MAC, HOST_IP).frame(BROADCAST);
-        let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &announcement)).await;
+        let (trace, receivers) = lab
+            .trace(&bridge, port, &wire_bytes(&bridge, &announcement))
+            .await;
         let mut expected = bridge.everybody_but_followers(port);
         expected.extend(followers.clone());
         assert_eq!(receivers, expected, "{}", trace.raw);
 
         let request = Arp::request(HOST_MAC, HOST_IP, NODE_IP).frame(BROADCAST);
-        let (trace, receivers) = lab.trace(&bridge, port, &on(&bridge, &request)).await;
+        let (trace, receivers) = lab
+            .trace(&bridge, port, &wire_bytes(&bridge, &request))
+            .await;
         if bridge.group.source.network.is_none() {
-            // The filter for the node's addresses: the default network's router twice, no other.
+            // The flow for the node's addresses gives the default network's router two copies, and
+            // the other routers none.
             expected = bridge.everybody_but_followers(port);
             expected.insert(source, 2);
         }
@@ -216,13 +228,13 @@ async fn with_the_gate_off_the_complete_set_does_what_todays_flows_do() {
 }
 
 #[tokio::test]
-async fn what_a_follower_asks_everybody_reaches_no_other_follower() {
+async fn a_followers_broadcast_request_reaches_no_other_follower() {
     let Some(mut lab) = Lab::start(ours()).await else {
         return;
     };
     for bridge in lab.bridges.clone() {
         let host_group = ndp::solicited_node(HOST_IP6);
-        let questions = [
+        let requests = [
             Arp::request(BRIDGE_MAC, NODE_IP, HOST_IP).frame(BROADCAST),
             ndp_frame(
                 BRIDGE_MAC,
@@ -232,9 +244,9 @@ async fn what_a_follower_asks_everybody_reaches_no_other_follower() {
             ),
         ];
         for follower in bridge.group.followers.clone() {
-            for frame in &questions {
+            for frame in &requests {
                 let (trace, receivers) = lab
-                    .trace(&bridge, follower.ofport, &on(&bridge, frame))
+                    .trace(&bridge, follower.ofport, &wire_bytes(&bridge, frame))
                     .await;
                 assert_eq!(trace.priority(), Some(14), "{}", trace.raw);
                 let expected = bridge.everybody_but_followers(follower.ofport);
@@ -244,7 +256,7 @@ async fn what_a_follower_asks_everybody_reaches_no_other_follower() {
                     ..frame.clone()
                 };
                 let (trace, receivers) = lab
-                    .trace(&bridge, follower.ofport, &on(&bridge, &forged))
+                    .trace(&bridge, follower.ofport, &wire_bytes(&bridge, &forged))
                     .await;
                 assert_eq!(trace.priority(), Some(9), "{}", trace.raw);
                 assert!(receivers.is_empty(), "{}", trace.raw);
@@ -289,15 +301,15 @@ async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by
         for (name, port) in ingress(&bridge) {
             for index in 0..unicast(sender).len() {
                 sender.0[4] += 1;
-                let frame = on(&bridge, &unicast(sender)[index]);
+                let frame = wire_bytes(&bridge, &unicast(sender)[index]);
                 lab.receive(&name, &frame).await;
                 let deadline = Instant::now() + TIMEOUT;
                 loop {
                     let entries = lab.fdb(&bridge).await;
                     let learned = entries.iter().find(|entry| entry.mac == sender);
                     if let Some(entry) = learned {
-                        let at = (entry.port, entry.vlan, entry.is_static);
-                        assert_eq!(at, (Some(Port::Number(port)), vlan, false));
+                        let location = (entry.port, entry.vlan, entry.is_static);
+                        assert_eq!(location, (Some(Port::Number(port)), vlan, false));
                         break;
                     }
                     assert!(Instant::now() < deadline, "{sender} in {entries:?}");
@@ -310,7 +322,7 @@ async fn the_sender_of_a_steered_frame_is_learned_at_the_port_that_it_came_in_by
             .iter()
             .find(|entry| entry.mac == BRIDGE_MAC)
             .unwrap();
-        let at = (shared.port, shared.vlan, shared.is_static);
-        assert_eq!(at, (Some(Port::Local), vlan, true));
+        let location = (shared.port, shared.vlan, shared.is_static);
+        assert_eq!(location, (Some(Port::Local), vlan, true));
     }
 }

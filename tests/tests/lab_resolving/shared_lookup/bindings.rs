@@ -60,24 +60,31 @@ fn after_a_clean_stop_no_follower_gets_a_kept_mac() {
     };
     let stray = unicast_solicitation(MACS[0], sender, BRIDGE_MAC, NODE_IPV6);
     rig.lab.send_from_outside(&[stray], Duration::ZERO).unwrap();
-    let keeps = || {
+    let has_old_mac_flow = || {
         lookup_flows(&rig)
             .iter()
             .any(|flow| flow.contains(&GATEWAY_MAC.to_string()))
     };
     eventually("a flow with the old MAC", || {
-        if keeps() { Ok(()) } else { Err("none") }
+        if has_old_mac_flow() {
+            Ok(())
+        } else {
+            Err("none")
+        }
     });
 
     assert!(agent.terminate(TIMEOUT).unwrap().success());
-    assert!(!keeps(), "{:#?}", lookup_flows(&rig));
+    assert!(!has_old_mac_flow(), "{:#?}", lookup_flows(&rig));
     rig.ping(Network(1), host);
 }
 
 fn static_bindings_stay_with_their_router(rig: &Rig) {
-    let of_source = absent_hosts(3);
-    let of_follower = absent_hosts(4);
-    for (network, hosts) in [(Network::DEFAULT, of_source), (Network(1), of_follower)] {
+    let source_hosts = absent_hosts(3);
+    let follower_hosts = absent_hosts(4);
+    for (network, hosts) in [
+        (Network::DEFAULT, source_hosts),
+        (Network(1), follower_hosts),
+    ] {
         for host in hosts {
             let ip = host.to_string();
             let mac = MACS[1].to_string();
@@ -86,10 +93,10 @@ fn static_bindings_stay_with_their_router(rig: &Rig) {
                 .unwrap();
         }
     }
-    learn(rig, Network::DEFAULT, &of_follower, MACS[0]);
-    assert_eq!(sent(rig, of_follower), [Sent::DatagramTo(MACS[1]); 2]);
-    wait_until_sent(rig, of_source, Sent::Request);
-    assert_eq!(row_count(rig, Network(1), &of_source), 0);
+    learn(rig, Network::DEFAULT, &follower_hosts, MACS[0]);
+    assert_eq!(sent(rig, follower_hosts), [Sent::DatagramTo(MACS[1]); 2]);
+    wait_until_sent(rig, source_hosts, Sent::Request);
+    assert_eq!(row_count(rig, Network(1), &source_hosts), 0);
 }
 
 fn a_deleted_binding_is_not_used(rig: &Rig) {
@@ -108,7 +115,9 @@ fn a_deleted_binding_is_not_used(rig: &Rig) {
 /// A router learns from such a request only if `lookup_arp_ip` finds the sender, in the table of
 /// the shared lookup. Followers get these requests while no agent runs.
 fn a_request_for_another_host_makes_no_row(rig: &Rig) {
-    let [known, other, last] = [1, 2, 3].map(|number| Ipv4Addr::new(172, 18, 61, number));
+    let known = Ipv4Addr::new(172, 18, 61, 1);
+    let other = Ipv4Addr::new(172, 18, 61, 2);
+    let last = Ipv4Addr::new(172, 18, 61, 3);
     learn(rig, Network::DEFAULT, &[known.into()], MACS[0]);
     let port = rig.lab.ofport(&Network(1).patch_port()).unwrap();
     for frame in [
@@ -146,6 +155,7 @@ fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
         let rows = row_count(rig, Network(1), &hosts);
         if rows == 2 { Ok(()) } else { Err(rows) }
     });
+
     for host in hosts {
         assert_eq!(
             rig.wait_for_bindings(host, &[0, 1]),
@@ -154,6 +164,8 @@ fn a_mac_changes_before_the_follower_has_a_row(rig: &Rig) {
     }
 }
 
+/// Waits until the router sends `expected` for each host.
+///
 /// The deadline is too short for a periodic renewal of the flows, and for a copied row.
 #[track_caller]
 fn wait_until_sent(rig: &Rig, hosts: [IpAddr; 2], expected: Sent) {

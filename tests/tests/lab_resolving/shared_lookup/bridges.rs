@@ -10,7 +10,7 @@ use neighsteer_tests::{
 use super::{MACS, Sent, absent_hosts, agent, learn, on_two_releases, sent_on, start};
 use crate::rig::{Rig, eventually};
 
-/// Of br-ex and of the second bridge, like [`MACS`].
+/// The sources of br-ex and of the second bridge, in the order of [`MACS`].
 const SOURCES: [Network; 2] = [Network::DEFAULT, Network(2)];
 const FOLLOWERS: [Network; 2] = [Network(1), Network(3)];
 
@@ -81,6 +81,7 @@ fn the_port_on_the_egress_gateway_bridge_shares_only_the_bindings_of_that_bridge
     rig.lab.add_egress_gateway_bridge().unwrap();
     let _agent = agent(&rig, &[]);
     rig.wait_for_lookup(EGRESS_BRIDGE, "active");
+
     // OVN learns any address from a reply, so a host on br-ex can create this row.
     let host = IpAddr::from([172, 19, 7, 7]);
     learn(&rig, Network::DEFAULT, &[host], MACS[0]);

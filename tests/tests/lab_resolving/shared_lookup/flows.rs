@@ -1,4 +1,4 @@
-//! When br-int has the lookup's flows, and what the node does without them.
+//! Tests when the lookup's flows are installed on br-int, and how the node works without them.
 
 use std::{fs, os::unix::net::UnixListener};
 
@@ -37,8 +37,15 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
     for network in rig.lab.networks() {
         learn(&rig, network, &unspecified, MACS[0]);
     }
+
     let mut observer = rig.agent(&[]);
-    rig.wait_for_status("a pass", |status| (status["settled"] == true).then_some(()));
+    rig.wait_for_status("the observer to settle", |status| {
+        if status["settled"] == true {
+            Some(())
+        } else {
+            None
+        }
+    });
     rig.run(&["agent", "--dry-run", "--steer"]);
     rig.run(&["doctor", "--steer"]);
     assert_eq!(lookup_flows(&rig), [""; 0]);
@@ -47,7 +54,7 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
     for (number, flag) in [(1, "--no-shared-lookup"), (2, "--mirror=asked")] {
         agent(&rig, &[]).terminate(TIMEOUT).unwrap();
         let left = lookup_flows(&rig);
-        assert!(!left.is_empty(), "the flows are to last through a restart");
+        assert!(!left.is_empty(), "the flows must survive a restart");
         assert!(
             !left.iter().any(|flow| flow.contains("controller(")),
             "{left:#?}"
@@ -125,13 +132,14 @@ fn deleted_flows_come_back_but_not_before_those_of_ovn() {
                 None
             }
         });
-        // The agent has been at work since.
+        // A mirrored row proves that the agent has run since the deletion.
         let next_hop = format!("172.18.7.{number}");
         rig.source_learns_next_hop(&next_hop);
         rig.wait_for_bindings(next_hop.parse().unwrap(), &[0, 1, 2]);
         assert_eq!(rig.lab.flows("br-int").unwrap(), [""; 0]);
     };
     assert_empty(1);
+
     first.terminate(TIMEOUT).unwrap();
     let _second = rig.steering_agent();
     assert_empty(2);

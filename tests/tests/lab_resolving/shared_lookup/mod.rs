@@ -22,7 +22,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    idle::at_once,
+    idle::in_parallel,
     known_neighbours::{add_host, host, rig_of, warm_up},
     rig::{Rig, STEER, eventually, is_request_of_any_mac, now_ms},
 };
@@ -35,17 +35,17 @@ const MACS: [Mac; 2] = [Mac([2, 0xaa, 0, 0, 0, 1]), Mac([2, 0xaa, 0, 0, 0, 2])];
 /// Runs a test on the release of `NEIGHSTEER_LAB_OVN` and on the newest one, side by side.
 fn on_two_releases(test: impl Fn(Builder) + Sync) {
     let newest = Lab::builder().version(OvnVersion::newest());
-    at_once([Lab::builder(), newest], test);
+    in_parallel([Lab::builder(), newest], test);
 }
 
-/// A node with pods in its first UDNs, which have resolved their routers.
+/// Starts a node with pods in its first UDNs, which have resolved their routers.
 fn start(builder: Builder, udns: u16, pods: u16) -> Rig {
     let rig = rig_of(builder.release(Release::LATEST), udns, pods);
     warm_up(&rig, &(1..=pods).map(Network).collect::<Vec<_>>());
     rig
 }
 
-/// A steering agent with further flags, once the lookup is active.
+/// Starts a steering agent with extra flags, and waits until the lookup is active.
 fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());
     rig.wait_for_lookup(BRIDGE, "active");
@@ -64,7 +64,7 @@ fn learn(rig: &Rig, network: Network, addresses: &[IpAddr], mac: Mac) {
     rig.lab.sync_datapath().unwrap();
 }
 
-/// Hosts of both families that only the source has a row for.
+/// Adds hosts of both families that only the source has a row for.
 fn known_hosts(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAddr> {
     let hosts: Vec<_> = numbers
         .flat_map(|number| Family::ALL.map(|family| add_host(rig, family, number)))
@@ -73,12 +73,12 @@ fn known_hosts(rig: &Rig, numbers: RangeInclusive<u8>) -> Vec<IpAddr> {
     hosts
 }
 
-/// An address of each family that no host has.
+/// Returns an address of each family that no host has.
 fn absent_hosts(number: u8) -> [IpAddr; 2] {
     Family::ALL.map(|family| host(family, number))
 }
 
-/// How many of these hosts a network's router has a row for.
+/// Counts the rows that the network's router has for `hosts`.
 fn row_count(rig: &Rig, network: Network, hosts: &[IpAddr]) -> usize {
     let rows = rig.lab.all_mac_bindings().unwrap();
     rows.iter()
@@ -117,8 +117,8 @@ fn sent_on(rig: &Rig, interface: &str, network: Network, to: IpAddr) -> Sent {
     first_frame(rig, interface, network, to, true)
 }
 
-/// [`sent`] for absent hosts that keep getting datagrams, so that healing sends requests too. If the router itself sends
-/// a request, the datagram never arrives.
+/// Works like [`sent`], but ignores requests, because healing also sends them for absent hosts that
+/// keep getting datagrams. If the router itself sends a request, the datagram never arrives.
 fn datagrams(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
     hosts.map(|host| first_frame(rig, EXTERNAL_INTERFACE, Network(1), host, false))
 }
@@ -150,7 +150,7 @@ fn first_frame(
     })
 }
 
-/// [`sent_on`] br-ex's uplink, for the first UDN.
+/// Calls [`sent_on`] for each host, from the first UDN and on br-ex's uplink.
 fn sent(rig: &Rig, hosts: [IpAddr; 2]) -> [Sent; 2] {
     hosts.map(|host| sent_on(rig, EXTERNAL_INTERFACE, Network(1), host))
 }

@@ -1,4 +1,5 @@
-//! The packet-ins that report the lookup's use are few, cost the tenant no packet, and keep its payload to themselves.
+//! The packet-ins that report the lookup's use are rate-limited, cause no packet loss, and leak no
+//! payload.
 
 use std::{
     fs,
@@ -58,7 +59,8 @@ fn a_slow_stream_gets_its_row_beside_a_fast_one_and_their_payload_is_not_recorde
     let agent = agent(&rig, &["--log=trace"]);
     let hosts = known_hosts(&rig, 1..=1);
     let _sink = sink(&rig);
-    let [first, second] = [1, 2].map(|network| pod_socket(&rig, Network(network)));
+    let first = pod_socket(&rig, Network(1));
+    let second = pod_socket(&rig, Network(2));
     let sent = AtomicU64::new(0);
     let streams = |stop: &AtomicBool| {
         thread::scope(|scope| {
@@ -143,6 +145,7 @@ fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins()
             rig.wait_for_lookup(BRIDGE, "active");
         },
     );
+
     // These are all OpenFlow messages of ovs-vswitchd, also its replies.
     let messages = messages(&rig) - before;
     let sent = sent.into_inner();

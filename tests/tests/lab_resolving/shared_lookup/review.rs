@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{agent, lookup_flows, lookup_meters, start};
 use crate::rig::Rig;
 
-/// The dry run's part for br-int.
+/// Returns the dry run's part for br-int.
 fn dry_run(rig: &Rig, flags: &[&str]) -> Value {
     let report = rig.json(&[&["agent", "--dry-run"], flags].concat());
     let mut bridges = report["bridges"].as_array().unwrap().iter();
@@ -37,20 +37,21 @@ fn flows_and_the_dry_run_show_what_the_agent_then_installs() {
             .all(|flow| all.contains(&format!("\n# {flow}\n"))),
         "{all}"
     );
-    let differs = || {
+    let diff_exit_code = || {
         rig.run(&["flows", "--bridge=br-int", "--diff"])
             .status
             .code()
     };
-    assert_eq!(differs(), Some(1));
+    assert_eq!(diff_exit_code(), Some(1));
     assert_eq!((lookup_flows(&rig).len(), lookup_meters(&rig)), (0, 0));
 
     let _agent = agent(&rig, &[]);
     // The lease and its spacer have another cookie.
     assert_eq!(lookup_flows(&rig).len() + 2, texts.len());
     assert_eq!(lookup_meters(&rig), count(&planned["add_meters"]));
-    assert_eq!(differs(), Some(0));
+    assert_eq!(diff_exit_code(), Some(0));
     let settled = dry_run(&rig, &["--steer"]);
+
     for list in ["add_flows", "delete_flows", "add_meters", "delete_meters"] {
         assert_eq!(count(&settled[list]), 0, "{settled}");
     }

@@ -33,7 +33,9 @@ fn pools_and_a_scan_need_no_retry_and_only_pairs_that_stay_in_use_get_a_row() {
         let rig = start(builder, 10, 3);
         let _agent = agent(&rig, &[]);
         let hosts = known_hosts(&rig, 1..=25);
-        let [pool, scanner, steady] = [1, 2, 3].map(Network);
+        let pool = Network(1);
+        let scanner = Network(2);
+        let steady = Network(3);
         for host in &hosts[..6] {
             assert_no_retry(&rig, &[(pool, *host); 20]);
         }
@@ -62,7 +64,8 @@ fn a_follower_at_its_cap_keeps_using_the_lookup_and_others_still_get_rows() {
     let rig = start(Lab::builder(), 2, 2);
     let _agent = agent(&rig, &["--mirror-neighbours=6"]);
     let hosts = known_hosts(&rig, 1..=8);
-    let [busy, other] = [1, 2].map(Network);
+    let busy = Network(1);
+    let other = Network(2);
     let mut used = pairs(busy, &hosts);
     use_until(&rig, &used, || row_count(&rig, busy, &hosts) > 0);
     used.extend(pairs(other, &hosts[14..]));
@@ -70,12 +73,10 @@ fn a_follower_at_its_cap_keeps_using_the_lookup_and_others_still_get_rows() {
     let rows = row_count(&rig, busy, &hosts);
     assert!(rows <= 6, "{rows} rows");
     use_until(&rig, &used, || {
+        // Only the follower below its cap still needs packet-ins.
         let flows = lookup_flows(&rig);
-        flows
-            .iter()
-            .filter(|flow| flow.contains("controller("))
-            .count()
-            == 1
+        let packet_in_flows = flows.iter().filter(|flow| flow.contains("controller("));
+        packet_in_flows.count() == 1
     });
 }
 
@@ -87,6 +88,7 @@ fn after_a_boot_yesterdays_rows_are_neither_refreshed_nor_copied() {
     rig.lab.stop_daemon(Daemon::Northd).unwrap();
     let gateway = IpAddr::from(GATEWAY_IPV4);
     let yesterday = now_ms() - 24 * 3_600_000;
+
     for (network, later) in [(0, 60_000), (1, 0), (2, 120_000)] {
         let ip = gateway.to_string();
         let mac = MACS[0].to_string();
@@ -94,6 +96,7 @@ fn after_a_boot_yesterdays_rows_are_neither_refreshed_nor_copied() {
             .insert_mac_binding(Network(network), &ip, &mac, yesterday + later)
             .unwrap();
     }
+
     let expired = rig.lab.mac_bindings(gateway).unwrap();
     let _agent = agent(&rig, &[]);
     // The mirror handles the rows of its first snapshot before this one.
@@ -102,7 +105,7 @@ fn after_a_boot_yesterdays_rows_are_neither_refreshed_nor_copied() {
     assert_eq!(rig.lab.mac_bindings(gateway).unwrap(), expired);
 
     rig.lab.start_daemon(Daemon::Northd).unwrap();
-    eventually("the expired rows to go", || {
+    eventually("the expired rows to be deleted", || {
         let rows = rig.lab.mac_bindings(gateway).unwrap();
         let old = rows.iter().find(|row| row.mac == MACS[0].to_string());
         old.map_or(Ok(()), |row| Err(format!("{row:?}")))

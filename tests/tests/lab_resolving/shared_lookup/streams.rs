@@ -15,12 +15,12 @@ use neighsteer_tests::{
 
 use super::{agent, known_hosts, lookup_flows, pod_socket, row_count, start};
 use crate::{
-    idle::at_once,
+    idle::in_parallel,
     rig::{Rig, TIMEOUT, eventually},
 };
 
 const PACE: Duration = Duration::from_millis(20);
-/// A stream of this age has its row.
+/// The max time until a stream gets its own row.
 const ESTABLISHED: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +32,7 @@ enum Leaving {
     Kill,
 }
 
-/// The first UDN's pod sends datagrams to hosts, which echo them. `event` runs once the router has
+/// Sends datagrams from the first UDN's pod to hosts, which echo them. `event` runs once the router has
 /// rows for the hosts. Returns how many datagrams got no echo.
 fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) -> usize {
     let client = pod_socket(rig, Network(1));
@@ -45,6 +45,7 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
         .iter()
         .map(|host| bind(host).unwrap().unwrap())
         .collect();
+
     for socket in servers.iter().chain([&client]) {
         socket.set_nonblocking(true).unwrap();
     }
@@ -129,7 +130,7 @@ fn leave(rig: &mut Rig, way: Leaving) {
             }
             Leaving::SteerFalse => {
                 agent = rig.agent(&[]);
-                // Before the flows can expire.
+                // The observer must delete the flows before they expire.
                 TIMEOUT / 2
             }
             Leaving::Stop | Leaving::Kill => 2 * TIMEOUT,
@@ -153,7 +154,7 @@ fn a_stream_loses_nothing_more_through_a_restart_of_ovn_controller_and_each_way_
         (Lab::builder(), &[SteerFalse, Pause]),
         (newest(), &[Cleanup]),
     ];
-    at_once(labs, |(builder, ways)| {
+    in_parallel(labs, |(builder, ways)| {
         let mut rig = start(builder, 2, 1);
         if !matches!(ways, [Stop | Kill]) {
             restart_ovn_controller(&mut rig);

@@ -1,4 +1,4 @@
-//! Start, steering, status, clean-up.
+//! The agent's life cycle: start, steering, status and cleanup.
 
 use neighsteer_tests::{
     frames::neighbor_advertisement,
@@ -8,13 +8,14 @@ use neighsteer_tests::{
 use super::rig;
 use crate::rig::{FLOWS, TIMEOUT, gateway_reply};
 
-pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
+pub fn the_agent_steers_and_cleanup_restores_the_bridge(version: OvnVersion) {
     let rig = rig(version, 3);
-    // Our flows are to outlive the agent.
+    // Pause the manager, so that our flows outlive the agent.
     rig.lab.pause_manager().unwrap();
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
+
     let flows = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
 
@@ -23,6 +24,7 @@ pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     no_flood.sort();
     assert_eq!(no_flood, [1, 2, 3].map(|udn| Network(udn).patch_port()));
     assert!(rig.lab.has_static_fdb_entry().unwrap());
+
     for frame in [
         gateway_reply(),
         neighbor_advertisement(GATEWAY_MAC, GATEWAY_IPV6, BRIDGE_MAC, NODE_IPV6),
@@ -36,6 +38,7 @@ pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
         assert!(trace.outputs_to("br-ex"), "{actions}");
         assert!(!trace.outputs_to(&rig.lab.uplink()), "{actions}");
     }
+
     let audit = rig.run(&["audit"]);
     assert_eq!(audit.status.code(), Some(0), "{audit:?}");
     assert_eq!(rig.status()["bad_bindings"], 0, "{}", rig.status());
@@ -45,6 +48,9 @@ pub fn the_agent_steers_says_so_and_is_cleaned_up_after(version: OvnVersion) {
     assert!(cleaned.status.success(), "{cleaned:?}");
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
     let left = rig.lab.no_flood_ports().unwrap();
-    assert_eq!(left, [""; 0], "no flow of this manager needs them");
-    assert!(rig.lab.has_static_fdb_entry().unwrap(), "it needs this");
+    assert_eq!(left, [""; 0], "no flow of this manager needs the flags");
+    assert!(
+        rig.lab.has_static_fdb_entry().unwrap(),
+        "the manager needs the FDB entry"
+    );
 }

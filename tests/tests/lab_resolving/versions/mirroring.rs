@@ -17,12 +17,12 @@ const HOSTS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7)),
 ];
-const OTHER: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
+const NEW_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6)];
 
 /// Deletes the rows of all followers in one transaction, as ovn-northd does when they have aged.
 fn delete_followers_rows(rig: &Rig, address: IpAddr) {
-    // A monitor says nothing of a row that comes and goes between two of its updates.
+    // A monitor does not report a row that is inserted and deleted between two updates.
     rig.wait_for_status("the agent to see all rows", |status| {
         let rows = rig.lab.all_mac_bindings().unwrap().into_iter();
         let external = rows.filter(|row| row.logical_port.starts_with("rtoe-"));
@@ -83,14 +83,14 @@ pub fn a_gateway_with_another_mac_reaches_every_follower(version: OvnVersion) {
         rig.wait_for_bindings(gateway, &[0, 1, 2, 3]);
     }
     let announcements = [
-        arp_announcement(OTHER, GATEWAY_IPV4),
-        unsolicited_advertisement(OTHER, GATEWAY_IPV6),
+        arp_announcement(NEW_MAC, GATEWAY_IPV4),
+        unsolicited_advertisement(NEW_MAC, GATEWAY_IPV6),
     ];
     rig.lab
         .send_from_outside(&announcements, Duration::ZERO)
         .unwrap();
     for gateway in GATEWAYS {
-        wait_for_mac(&rig, gateway, OTHER);
+        wait_for_mac(&rig, gateway, NEW_MAC);
     }
 }
 
@@ -108,12 +108,14 @@ pub fn a_followers_row_that_vanishes_under_a_live_source_is_put_back(version: Ov
     }
 }
 
-pub fn one_sign_of_the_source_restores_the_rows_of_all_followers(version: OvnVersion) {
+pub fn one_update_of_the_source_restores_the_rows_of_all_followers(version: OvnVersion) {
     let rig = rig(version, 6);
     let _agent = rig.steering_agent();
     let gateway = IpAddr::V4(GATEWAY_IPV4);
     let all = [0, 1, 2, 3, 4, 5, 6];
-    // No follower asks: OVN would make a row of each late answer, and there would be less to put back.
+
+    // No follower sends a request. Otherwise OVN would recreate rows from late replies, leaving
+    // fewer for the agent to restore.
     let reply = gateway_reply();
     rig.lab.send_from_outside(&[reply], Duration::ZERO).unwrap();
     rig.wait_for_bindings(gateway, &all);
@@ -130,14 +132,15 @@ pub fn one_sign_of_the_source_restores_the_rows_of_all_followers(version: OvnVer
             None
         }
     });
-    // Put back a moment ago, they are not put back again before the cooldown is over: now it is the
-    // source's sign of life that does it.
+
+    // The cooldown prevents a second restore so soon. This time, the update of the source's row
+    // brings the rows back.
     delete_followers_rows(&rig, gateway);
-    let announcement = arp_announcement(OTHER, GATEWAY_IPV4);
+    let announcement = arp_announcement(NEW_MAC, GATEWAY_IPV4);
     rig.lab
         .send_from_outside(&[announcement], Duration::ZERO)
         .unwrap();
-    wait_for_mac(&rig, gateway, OTHER);
+    wait_for_mac(&rig, gateway, NEW_MAC);
     let status = rig.status();
     assert_eq!(put_back(&status), Some(6), "{status}");
 }

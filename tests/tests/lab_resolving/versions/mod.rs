@@ -11,11 +11,11 @@ use crate::rig::Rig;
 
 #[test]
 fn on_ovn_23_03_the_agent_steers_and_a_first_packet_is_answered() {
-    the_agent_steers_says_so_and_is_cleaned_up_after(OvnVersion::V23_03);
+    the_agent_steers_and_cleanup_restores_the_bridge(OvnVersion::V23_03);
     the_first_packet_of_a_pod_to_an_unresolved_host_is_answered(OvnVersion::V23_03);
 }
 
-/// A lab of a version without fan-out flows, with one pod in its last UDN.
+/// Starts a lab without fan-out flows and with one pod in its last UDN, and checks its versions.
 fn rig(version: OvnVersion, udns: u16) -> Rig {
     let rig = Rig::build(Lab::builder().version(version), udns, &[udns]);
     let running = rig.lab.versions().unwrap();
@@ -26,7 +26,7 @@ fn rig(version: OvnVersion, udns: u16) -> Rig {
     let open_vswitch = match version {
         OvnVersion::V23_03 => "3.1.",
         OvnVersion::V25_03 => "3.5.",
-        // Debian's sid moves.
+        // The version in Debian sid changes over time.
         _ => return rig,
     };
     assert!(

@@ -1,4 +1,4 @@
-//! What the kernel's datapath and ovs-vswitchd have counted.
+//! Reads the counters of the kernel's datapath and of ovs-vswitchd.
 
 use neighsteer_tests::lab::{Daemon, Lab};
 
@@ -6,7 +6,7 @@ fn appctl(lab: &Lab, arguments: &[&str]) -> String {
     lab.appctl(Daemon::Vswitchd, arguments).unwrap()
 }
 
-/// The number that follows a label, such as `missed:`.
+/// Parses the number that follows a label, such as `missed:`.
 fn number_after(text: &str, label: &str) -> u64 {
     let (_, rest) = text
         .split_once(label)
@@ -30,7 +30,7 @@ pub(crate) fn purge(lab: &Lab) {
     appctl(lab, &["revalidator/purge"]);
 }
 
-/// The datapath's flows whose text has this part.
+/// Returns the datapath flows that contain `part`.
 pub(crate) fn datapath_flows(lab: &Lab, part: &str) -> Vec<String> {
     let flows = appctl(lab, &["dpctl/dump-flows"]);
     flows
@@ -40,7 +40,7 @@ pub(crate) fn datapath_flows(lab: &Lab, part: &str) -> Vec<String> {
         .collect()
 }
 
-/// The packets that these flows have taken.
+/// Sums the packet counters of `flows`.
 pub(crate) fn packets(flows: &[String]) -> u64 {
     flows
         .iter()
@@ -48,19 +48,20 @@ pub(crate) fn packets(flows: &[String]) -> u64 {
         .sum()
 }
 
-/// Packets that have passed the datapath.
+/// Counts the packets that have passed the datapath.
 pub(crate) fn lookups(lab: &Lab) -> u64 {
     let text = appctl(lab, &["dpctl/show"]);
     number_after(&text, "lookups: hit:") + number_after(&text, "missed:")
 }
 
-/// Packets that found no flow, or one that hands them to ovs-vswitchd. Linux 6.1 has no counter for the latter.
+/// Counts the packets that matched no flow, or a flow with a `userspace` action. Linux 6.1 has no
+/// counter for the latter.
 pub(crate) fn upcalls(lab: &Lab) -> u64 {
     let missed = number_after(&appctl(lab, &["dpctl/show"]), "missed:");
     missed + packets(&datapath_flows(lab, "userspace("))
 }
 
-/// How often a change of OpenFlow tables has made ovs-vswitchd revalidate all datapath flows.
+/// Counts how often a change of OpenFlow tables has made ovs-vswitchd revalidate all datapath flows.
 pub(crate) fn revalidations(lab: &Lab) -> u64 {
     lab.coverage("rev_flow_table").unwrap()
 }

@@ -19,9 +19,9 @@ use neighsteer_tests::{
     vm,
 };
 
-/// The addresses of a scan, and of the host's tunnels.
+/// The number of scanned addresses, and of on-link tunnel peers.
 const ADDRESSES: u8 = 200;
-/// Broadcast requests, and the hosts that send them.
+/// The number of broadcast requests, and of the hosts that send them.
 const REQUESTS: u64 = 1000;
 const SENDERS: u8 = 5;
 const GENEVE: u16 = 6081;
@@ -34,7 +34,7 @@ struct Costs {
     flows_of_tunnels: usize,
 }
 
-/// Without the agent and with it. All tests share one lab, which takes half a minute to start.
+/// The costs without the agent and with it. All tests share one lab, which takes half a minute to start.
 static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
     let rig = Rig::on(Lab::builder().pods([1]).kernel_datapath().start().unwrap());
     let lab = &rig.lab;
@@ -47,13 +47,14 @@ static COSTS: LazyLock<[Costs; 2]> = LazyLock::new(|| {
     [false, true].map(|has_agent| measure(&rig, has_agent))
 });
 
-/// The other ends of the host's tunnels: nodes on the link, each with its own MAC, and some beyond the gateway.
+/// Returns the other ends of the host's tunnels: nodes on the link, each with its own MAC, and some beyond the gateway.
 fn tunnel_peers() -> impl Iterator<Item = Ipv4Addr> {
     let on_link = (1..=ADDRESSES).map(|host| Ipv4Addr::new(172, 18, 60, host));
     on_link.chain((1..=20).map(|host| Ipv4Addr::new(198, 51, 100, host)))
 }
 
-/// The host keeps the gateway's old MAC, as one does that has missed the announcement.
+/// Adds the host's neighbour entries and route for the tunnel peers. The host keeps the gateway's
+/// old MAC, as if it had missed the announcement.
 fn add_tunnel_peers(lab: &Lab) {
     let mut lines = vec![
         format!("neigh replace {GATEWAY_IPV4} lladdr {GATEWAY_MAC} dev {BRIDGE}"),
@@ -99,7 +100,8 @@ fn measure(rig: &Rig, has_agent: bool) -> Costs {
     }
 }
 
-/// A pod sends to each address of a subnet without hosts, once the request for the one before is on the wire.
+/// Scans an empty subnet from a pod, one ARP request at a time. Returns the number of
+/// revalidations.
 fn scan(lab: &Lab, subnet: u8) -> u64 {
     let socket = lab
         .pod_netns(Network(1))
@@ -114,38 +116,40 @@ fn scan(lab: &Lab, subnet: u8) -> u64 {
             socket.send_to(&[0], (address, 9))?;
             // The rate of the scan, which OVN's meter lets pass.
             thread::sleep(Duration::from_millis(50));
-            ensure!(wire.count(is_request) > 0, "there is none");
+            ensure!(wire.count(is_request) > 0, "no request was captured");
             Ok(())
         });
     }
     counters::revalidations(lab) - before
 }
 
-/// Hosts that the node has nothing to do with resolve each other.
+/// Sends ARP requests between unrelated hosts, and returns the number of upcalls.
 fn broadcast_requests(lab: &Lab) -> u64 {
     let ip = |host| Ipv4Addr::new(172, 18, 9, host);
     let request = |host| who_has(Mac([2, 0, 0, 0, 0x0b, host]), ip(host), ip(host + 1));
     let send = |count: u64| {
-        let frames = (1..=SENDERS).cycle().take(count.try_into().unwrap());
+        let frames: Vec<_> = (1..=SENDERS)
+            .cycle()
+            .take(count.try_into().unwrap())
+            .map(request)
+            .collect();
         let before = counters::lookups(lab);
-        lab.send_from_outside(
-            &frames.map(request).collect::<Vec<_>>(),
-            Duration::from_millis(10),
-        )
-        .unwrap();
+        lab.send_from_outside(&frames, Duration::from_millis(10))
+            .unwrap();
         eventually("the requests to pass the datapath", || {
             let passed = counters::lookups(lab) - before;
             if passed >= count { Ok(()) } else { Err(passed) }
         });
     };
     counters::purge(lab);
+
     // The first requests make the datapath's flows.
     send(REQUESTS / 10);
-    let taken = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
+    let arp_packets = || counters::packets(&counters::datapath_flows(lab, "eth_type(0x0806)"));
     eventually("datapath flows that last for all requests", || {
-        let before = (taken(), counters::upcalls(lab));
+        let before = (arp_packets(), counters::upcalls(lab));
         send(REQUESTS);
-        let after = (taken(), counters::upcalls(lab));
+        let after = (arp_packets(), counters::upcalls(lab));
         // A flow that is deleted takes its count with it.
         ensure!(
             after.0 + after.1 >= before.0 + before.1 + REQUESTS,
@@ -155,7 +159,8 @@ fn broadcast_requests(lab: &Lab) -> u64 {
     })
 }
 
-/// The host sends Geneve packets to other nodes, while ovn-controller has not yet taken the gateway's new MAC.
+/// Sends Geneve packets from the host before ovn-controller has applied the gateway's new MAC.
+/// Returns the number of datapath flows for them.
 fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) -> usize {
     // Each run has its own MAC, because rows that already have the MAC need no redirect.
     let mac = Mac([2, 0xaa, 0, 0, 0, 1 + u8::from(has_agent)]);
@@ -189,22 +194,25 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
     })
 }
 
-/// Prints a count without the agent and with it, and fails if the agent adds more than `most`.
-fn compare(what: &str, most: u64, count: impl Fn(&Costs) -> u64) {
+/// Prints a count without the agent and with it, and fails if the agent adds more than `max_added`.
+fn compare(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
     if vm::is_elsewhere() {
         return;
     }
     let [without, with] = COSTS.each_ref().map(count);
     println!("| {what} | {without} without the agent | {with} with it |");
-    assert!(with <= without + most, "{what}: the agent may add {most}");
+    assert!(
+        with <= without + max_added,
+        "{what}: the agent may add {max_added}"
+    );
 }
 
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn a_scan_of_absent_addresses_causes_no_revalidation_for_each() {
     // On a slow machine the agent's lease may time out now and then, which causes some.
-    let most = u64::from(ADDRESSES) / 10;
-    compare("revalidations for a scan", most, |costs| {
+    let max_added = u64::from(ADDRESSES) / 10;
+    compare("revalidations for a scan", max_added, |costs| {
         costs.revalidations_of_scan
     });
 }

@@ -1,10 +1,10 @@
-//! The southbound database on three servers. The leader goes.
+//! Mirroring during leader changes in a southbound cluster of three servers.
 
 use std::time::Duration;
 
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 
-use super::{Mirror, MirrorOnServer, of_followers, relearn};
+use super::{Mirror, MirrorOnServer, follower_rows, relearn};
 use crate::faults::on_server::cluster;
 
 const FOLLOWERS: usize = 50;
@@ -20,13 +20,17 @@ async fn learn_many(mirror: &MirrorOnServer<Cluster>, round: u8) {
     mirror.learn(&ips).await;
 }
 
-/// All that the source knows is on every follower.
-async fn all_there(mirror: &mut MirrorOnServer<Cluster>, rounds: u8) {
+/// Asserts that every follower has the neighbours of the first `rounds` rounds.
+async fn assert_all_mirrored(mirror: &mut MirrorOnServer<Cluster>, rounds: u8) {
     let rows = mirror.converge().await;
     for round in 0..rounds {
         for ip in 0..20 {
             let ip = format!("10.0.{round}.{ip}");
-            assert_eq!(of_followers(&rows, FOLLOWERS, &ip).len(), FOLLOWERS, "{ip}");
+            assert_eq!(
+                follower_rows(&rows, FOLLOWERS, &ip).len(),
+                FOLLOWERS,
+                "{ip}"
+            );
         }
     }
 }
@@ -51,7 +55,7 @@ async fn when_the_leader_is_killed_amid_writes_the_next_one_gets_the_rest() {
             mirror.status().synced
         })
         .await;
-    all_there(&mut mirror, 2).await;
+    assert_all_mirrored(&mut mirror, 2).await;
 }
 
 #[tokio::test]
@@ -71,6 +75,6 @@ async fn when_the_lead_moves_amid_writes_nothing_is_lost_or_written_twice() {
                 mirror.status().synced
             })
             .await;
-        all_there(&mut mirror, round + 1).await;
+        assert_all_mirrored(&mut mirror, round + 1).await;
     }
 }

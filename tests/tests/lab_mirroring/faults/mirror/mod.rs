@@ -36,12 +36,12 @@ use neighsteer_tests::{
 
 use crate::faults::on_server::{self, Part, Subject};
 
-/// After how many seconds rows expire.
+/// The rows' age threshold, in seconds.
 pub const AGE: &str = "300";
-/// An hour, ms.
+/// One hour in milliseconds.
 pub const HOUR: i64 = 3_600_000;
 
-/// Quick to try again: a test waits for it.
+/// Returns settings with short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
     Settings {
         correction_ms: 200,
@@ -52,9 +52,9 @@ pub fn settings() -> Settings {
     }
 }
 
-/// A mirror, and what it has to do with.
+/// The mirror under test, with its routers, settings and clock.
 pub struct Mirror {
-    /// The source's first, then the followers'.
+    /// The source's datapath, followed by those of the followers.
     pub datapaths: Vec<Uuid>,
     pub group: BridgeGroup,
     pub mirroring: Mirroring,
@@ -66,14 +66,14 @@ pub struct Mirror {
 pub type MirrorOnServer<S = DatabaseServer> = on_server::OnServer<Mirror, S>;
 
 impl MirrorOnServer {
-    /// A mirror of so many followers on a server of its own.
+    /// Starts a server and a mirror with `followers` followers.
     pub async fn start(followers: usize) -> Self {
         let server = DatabaseServer::start(DatabaseServer::SOUTHBOUND).unwrap();
         let remotes = vec![server.remote()];
         MirrorOnServer::on(server, remotes, followers).await
     }
 
-    /// Ends the mirror, as an agent that is killed.
+    /// Replaces the mirror with a new one, as after a crash of the agent.
     pub async fn restart_mirror(&mut self) {
         self.mirroring = self.another_mirror(None).await;
     }
@@ -98,13 +98,13 @@ impl<S> MirrorOnServer<S> {
         mirror
     }
 
-    /// A second agent for the same routers.
+    /// Starts a second mirror for the same routers.
     pub async fn another_mirror(&self, lock: Option<&str>) -> Mirroring {
         let remotes = self.readers.clone();
         mirroring(lock, remotes, &self.group, &self.shift, self.settings).await
     }
 
-    /// The source learns these neighbours now.
+    /// Inserts the source's rows for `ips`, with the current time.
     pub async fn learn(&self, ips: &[&str]) {
         let datapath = self.datapaths[0];
         let rows: Vec<Operation> = ips
@@ -169,7 +169,7 @@ impl Subject for Mirror {
         status.synced && status.in_flight == 0
     }
 
-    fn left_to_do(&self, rows: &[BindingRow]) -> Vec<RowOperation> {
+    fn missing_writes(&self, rows: &[BindingRow]) -> Vec<RowOperation> {
         let members = GroupMembers::of(&self.group, Arc::default());
         let clock = Clock::shifted(Arc::clone(&self.shift));
         recompute(rows, &members, &self.settings, clock.now())
@@ -182,14 +182,14 @@ impl Subject for Mirror {
         }
         for follower in &self.group.followers {
             for (ip, mac) in &source_macs {
-                let of_both = rows
+                let matching = rows
                     .iter()
                     .filter(|row| row.port == follower.external_port && row.ip == *ip);
-                let macs: Vec<_> = of_both.map(|row| row.mac).collect();
+                let macs: Vec<_> = matching.map(|row| row.mac).collect();
                 assert_eq!(macs, [*mac], "{ip} on {}", follower.external_port);
             }
         }
-        // Server and tests share a clock: nothing is of the future.
+        // The server and the test share a clock, so no timestamp may be in the future.
         let ahead = rows.iter().find(|row| row.timestamp > now() + 1_000);
         assert_eq!(ahead, None);
     }
@@ -222,7 +222,7 @@ async fn mirroring(
         .unwrap()
 }
 
-/// Deletes the rows of one port about one neighbour.
+/// Builds an operation that deletes the row of `port` for `ip`.
 pub fn delete(port: &str, ip: &str) -> Operation {
     Operation::delete(MAC_BINDING)
         .filter(Clause::equal("logical_port", port))
@@ -230,7 +230,7 @@ pub fn delete(port: &str, ip: &str) -> Operation {
         .into()
 }
 
-/// Gives the source's row about a neighbour another MAC, now.
+/// Builds an operation that gives the source's row for `ip` a new MAC and the current time.
 pub fn relearn(ip: &str, mac: &str) -> Operation {
     Operation::update(MAC_BINDING)
         .filter(Clause::equal("logical_port", SOURCE))
@@ -240,10 +240,14 @@ pub fn relearn(ip: &str, mac: &str) -> Operation {
         .into()
 }
 
-/// The followers' rows about a neighbour, by port.
-pub fn of_followers<'a>(rows: &'a [BindingRow], followers: usize, ip: &str) -> Vec<&'a BindingRow> {
+/// Returns the followers' rows for `ip`.
+pub fn follower_rows<'a>(
+    rows: &'a [BindingRow],
+    followers: usize,
+    ip: &str,
+) -> Vec<&'a BindingRow> {
     let ip: std::net::IpAddr = ip.parse().unwrap();
     let ports: Vec<String> = (1..=followers).map(follower_port).collect();
-    let has = |row: &&BindingRow| row.ip == ip && ports.iter().any(|port| **port == *row.port);
-    rows.iter().filter(has).collect()
+    let is_match = |row: &&BindingRow| row.ip == ip && ports.iter().any(|port| **port == *row.port);
+    rows.iter().filter(is_match).collect()
 }

@@ -1,13 +1,13 @@
-//! A server behind a network that is cut. Needs root.
+//! Mirroring over a network that drops packets or resets connections. Needs root.
 
 use neighsteer_tests::{cable::Cable, database::DatabaseServer, mirroring::Mirroring};
 
-use super::{MirrorOnServer, of_followers, relearn};
+use super::{MirrorOnServer, follower_rows, relearn};
 
 const FOLLOWERS: usize = 20;
 
 /// Runs a test in the namespace at the agent's end.
-fn across(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
+fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
     let cable = Cable::lay().unwrap();
     let builder = DatabaseServer::builder(DatabaseServer::SOUTHBOUND);
     let server = builder.inside(&cable.server, cable.address()).start();
@@ -20,7 +20,7 @@ fn across(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
             let local = vec![server.remote()];
             let tcp = server.tcp_remote();
             let mut mirror = MirrorOnServer::on(server, local, FOLLOWERS).await;
-            // The test looks at the database past the network; the mirror goes through it.
+            // The test uses the server's Unix socket. Only the mirror connects over the cable.
             let readers = std::mem::replace(&mut mirror.readers, vec![tcp]);
             let mirroring: Mirroring = mirror.another_mirror(None).await;
             mirror.mirroring = mirroring;
@@ -32,8 +32,8 @@ fn across(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
 }
 
 #[test]
-fn what_changes_behind_a_silent_cut_is_made_up_for_when_it_is_mended() {
-    across(async |mut mirror, cable| {
+fn changes_during_a_silent_network_outage_are_mirrored_afterwards() {
+    run_across_cable(async |mut mirror, cable| {
         mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
         mirror.converge().await;
         cable.cut().unwrap();
@@ -46,16 +46,16 @@ fn what_changes_behind_a_silent_cut_is_made_up_for_when_it_is_mended() {
             .await;
         cable.mend().unwrap();
         let rows = mirror.converge().await;
-        for row in of_followers(&rows, FOLLOWERS, "10.0.0.1") {
+        for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
             assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:11");
         }
-        assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.0.3").len(), FOLLOWERS);
+        assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.3").len(), FOLLOWERS);
     });
 }
 
 #[test]
 fn connections_that_are_reset_amid_writes_cost_nothing() {
-    across(async |mut mirror, cable| {
+    run_across_cable(async |mut mirror, cable| {
         for round in 0..3 {
             let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
             let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
@@ -67,7 +67,7 @@ fn connections_that_are_reset_amid_writes_cost_nothing() {
                 .await;
             let rows = mirror.converge().await;
             for ip in ips {
-                assert_eq!(of_followers(&rows, FOLLOWERS, ip).len(), FOLLOWERS);
+                assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), FOLLOWERS);
             }
         }
     });

@@ -1,4 +1,4 @@
-//! Others write and delete while the mirror runs.
+//! Other clients write and delete rows while the mirror runs.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use neighsteer_tests::{
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
-use super::{MirrorOnServer, delete, of_followers, relearn};
+use super::{MirrorOnServer, delete, follower_rows, relearn};
 
 #[tokio::test]
 async fn followers_rows_that_are_deleted_under_a_live_source_come_back() {
@@ -24,11 +24,11 @@ async fn followers_rows_that_are_deleted_under_a_live_source_come_back() {
         .collect();
     mirror.write(&all).await;
     let rows = mirror.converge().await;
-    assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.0.1").len(), FOLLOWERS);
+    assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.1").len(), FOLLOWERS);
 }
 
 #[tokio::test]
-async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() {
+async fn a_datapath_deleted_between_plan_and_commit_fails_only_its_own_rows() {
     const FOLLOWERS: usize = 30;
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     // northd deletes a router's datapath with its port; the agent has not received the update yet.
@@ -36,19 +36,20 @@ async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() 
     let datapath = Operation::delete("Datapath_Binding").by_uuid(gone).into();
     mirror.write(&[datapath]).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
-    let held_back =
+    let has_refusals =
         |mirror: &MirrorOnServer| mirror.status().counters.errors.missing_reference >= 2;
-    mirror.run_until("refusal of the bad rows", held_back).await;
-    let others = |ip: &'static str| {
-        move |rows: &[neighsteer::mirror::BindingRow]| of_followers(rows, FOLLOWERS, ip).len()
-    };
+    mirror
+        .run_until("refusal of the bad rows", has_refusals)
+        .await;
+
     let mut rows = mirror.rows().await;
     for ip in ["10.0.0.1", "10.0.0.2"] {
-        while others(ip)(&rows) < FOLLOWERS - 1 {
+        while follower_rows(&rows, FOLLOWERS, ip).len() < FOLLOWERS - 1 {
             mirror.run_for(Duration::from_millis(50)).await;
             rows = mirror.rows().await;
         }
     }
+
     // Then the update arrives, and nothing is left to do.
     let port = follower_port(7);
     mirror
@@ -63,7 +64,7 @@ async fn a_datapath_that_goes_between_plan_and_commit_costs_its_own_row_alone() 
 async fn a_row_that_another_client_writes_first_is_no_harm() {
     const FOLLOWERS: usize = 10;
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    // Others fill the same rows at the same time: right ones, and wrong ones.
+    // Another client inserts the same rows concurrently, half of them with a wrong MAC.
     let writer = mirror.writer.clone();
     let datapaths = mirror.datapaths.clone();
     let race = tokio::spawn(async move {
@@ -74,7 +75,7 @@ async fn a_row_that_another_client_writes_first_is_no_harm() {
                 } else {
                     "02:00:00:00:00:66"
                 };
-                // Whichever is second is refused.
+                // The server refuses the later insert, so an error is expected.
                 let _ = writer
                     .transact(&[row(&follower_port(number), *datapath, ip, mac, now())])
                     .await;
@@ -97,8 +98,8 @@ fn row(port: &str, datapath: Uuid, ip: &str, mac: &str, timestamp: i64) -> Opera
         .into()
 }
 
-/// One operation on a row of the source, a follower or a stranger.
-fn any_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation {
+/// Returns a random operation on a row of the source, a follower or an unrelated router.
+fn random_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation {
     let member = random.usize(..datapaths.len());
     let member = if random.bool() { 0 } else { member };
     let port = match (member, random.u8(..20)) {
@@ -126,11 +127,17 @@ fn any_operation(random: &mut fastrand::Rng, datapaths: &[Uuid]) -> Operation {
     }
 }
 
-async fn many(client: Client, datapaths: Vec<Uuid>, operations: usize, seed: u64) -> usize {
+/// Sends random operations, and returns how many the server refused.
+async fn run_random_operations(
+    client: Client,
+    datapaths: Vec<Uuid>,
+    operations: usize,
+    seed: u64,
+) -> usize {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut refused = 0;
     for _ in 0..operations {
-        let operation = any_operation(&mut random, &datapaths);
+        let operation = random_operation(&mut random, &datapaths);
         refused += usize::from(client.transact(&[operation]).await.is_err());
     }
     refused
@@ -141,16 +148,22 @@ async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from
     const OPERATIONS: usize = 10_000;
     let mut mirror = MirrorOnServer::start(20).await;
     let seed = neighsteer_tests::seed::seed();
-    let stranger = row(
+    let foreign_row = row(
         "rtoe-GR_away",
         mirror.datapaths[0],
         "10.9.9.9",
         NEIGHBOUR_MAC,
         1,
     );
-    mirror.write(&[stranger]).await;
+    mirror.write(&[foreign_row]).await;
     let client = southbound::writer(mirror.server.remote()).await.unwrap();
-    let others = tokio::spawn(many(client, mirror.datapaths.clone(), OPERATIONS, seed));
+    let others = tokio::spawn(run_random_operations(
+        client,
+        mirror.datapaths.clone(),
+        OPERATIONS,
+        seed,
+    ));
+
     while !others.is_finished() {
         mirror.run_for(Duration::from_millis(20)).await;
     }
@@ -166,20 +179,21 @@ async fn after_ten_thousand_operations_of_another_client_all_is_as_computed_from
     if !unreadable.is_empty() {
         mirror.write(&unreadable).await;
     }
+
     // Two spellings of one address are two rows of the source; the newer one counts.
     mirror.write(&[delete(SOURCE, "FD00:0:0::1")]).await;
-    let doubles: Vec<_> = (1..=20)
+    let duplicates: Vec<_> = (1..=20)
         .map(|number| delete(&follower_port(number), "FD00:0:0::1"))
         .collect();
-    mirror.write(&doubles).await;
+    mirror.write(&duplicates).await;
     mirror
         .write(&[relearn("10.0.0.1", "02:00:00:00:00:77")])
         .await;
     let rows = mirror.converge().await;
-    let stranger = rows
+    let foreign_row = rows
         .iter()
         .find(|row| &*row.port == "rtoe-GR_away")
         .unwrap();
-    assert_eq!(stranger.timestamp, 1);
+    assert_eq!(foreign_row.timestamp, 1);
     println!("{:?}", mirror.status().counters);
 }

@@ -1,4 +1,4 @@
-//! Servers that end, hang and change under the mirror.
+//! The server crashes, hangs or changes its schema while the mirror runs.
 
 use std::{process::Command, time::Duration};
 
@@ -9,7 +9,7 @@ use neighsteer_tests::{
     southbound,
 };
 
-use super::{MirrorOnServer, delete, of_followers, relearn};
+use super::{MirrorOnServer, delete, follower_rows, relearn};
 
 const FOLLOWERS: usize = 50;
 
@@ -20,7 +20,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
         let ips: Vec<String> = (0..20).map(|ip| format!("10.0.{round}.{ip}")).collect();
         let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
         mirror.learn(&ips).await;
-        // At another moment of the burst each time.
+        // Kill the server at a different point of the burst in each round.
         mirror.run_for(Duration::from_millis(7 * round)).await;
         mirror.server.kill().unwrap();
         let lost = mirror.lost;
@@ -30,9 +30,10 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
         mirror.resurrect().await;
         let rows = mirror.converge().await;
         let wanted = (round as usize + 1) * 20 * FOLLOWERS;
-        let there = rows.iter().filter(|row| &*row.port != SOURCE).count();
-        assert_eq!(there, wanted);
+        let mirrored = rows.iter().filter(|row| &*row.port != SOURCE).count();
+        assert_eq!(mirrored, wanted);
     }
+
     let written = mirror.status().counters.writes.total();
     let before = mirror.rows().await;
     mirror.server.kill().unwrap();
@@ -44,7 +45,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
     assert_eq!(
         mirror.status().counters.writes.total(),
         written,
-        "all was right"
+        "correct rows must not be rewritten"
     );
     assert_eq!(before.len(), after.len());
 }
@@ -54,7 +55,7 @@ async fn a_server_that_hangs_past_the_probe_gets_the_newest_state_when_it_goes_o
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
-    // A change that it may or may not have received when it stops.
+    // The mirror may or may not receive this change before the server hangs.
     mirror
         .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
         .await;
@@ -68,13 +69,13 @@ async fn a_server_that_hangs_past_the_probe_gets_the_newest_state_when_it_goes_o
         .write(&[relearn("10.0.0.1", "02:00:00:00:00:12")])
         .await;
     let rows = mirror.converge().await;
-    for row in of_followers(&rows, FOLLOWERS, "10.0.0.1") {
+    for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
         assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:12");
     }
 }
 
 #[tokio::test]
-async fn what_changed_while_the_mirror_was_cut_off_is_not_undone_by_what_it_meant_to_write() {
+async fn writes_planned_before_a_disconnect_do_not_undo_later_changes() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
@@ -85,21 +86,21 @@ async fn what_changed_while_the_mirror_was_cut_off_is_not_undone_by_what_it_mean
     mirror
         .run_until("lost connection", |mirror| mirror.lost > 0)
         .await;
-    // The mirror does not run while the source changes its mind, and a follower's row goes.
+    // Before the mirror runs again, the source's MAC changes and a follower's row is deleted.
     mirror.resurrect().await;
-    let gone = delete(&follower_port(3), "10.0.0.2");
+    let deletion = delete(&follower_port(3), "10.0.0.2");
     mirror
-        .write(&[relearn("10.0.0.1", "02:00:00:00:00:22"), gone])
+        .write(&[relearn("10.0.0.1", "02:00:00:00:00:22"), deletion])
         .await;
     let rows = mirror.converge().await;
-    for row in of_followers(&rows, FOLLOWERS, "10.0.0.1") {
+    for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
         assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:22");
     }
-    assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.0.2").len(), FOLLOWERS);
+    assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.2").len(), FOLLOWERS);
 }
 
 #[tokio::test]
-async fn a_schema_that_is_converted_under_the_mirror_ends_nothing() {
+async fn the_mirror_survives_a_schema_conversion() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     mirror.learn(&["10.0.0.1"]).await;
     mirror.converge().await;
@@ -119,30 +120,31 @@ async fn a_schema_that_is_converted_under_the_mirror_ends_nothing() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
+
     let lost = |mirror: &MirrorOnServer| mirror.lost > 0;
     mirror.run_until("end of the monitor", lost).await;
     mirror.writer = southbound::writer(mirror.server.remote()).await.unwrap();
     mirror.learn(&["10.0.0.2"]).await;
     let rows = mirror.converge().await;
-    assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.0.2").len(), FOLLOWERS);
+    assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.2").len(), FOLLOWERS);
 }
 
 #[tokio::test]
-async fn a_new_follower_that_comes_while_the_server_is_away_is_filled_when_it_is_back() {
+async fn a_follower_added_while_the_server_is_down_gets_its_rows_after_the_restart() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
     let ips: Vec<String> = (0..30).map(|ip| format!("10.0.0.{ip}")).collect();
     let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
     mirror.learn(&ips).await;
     mirror.converge().await;
     let followers = mirror.group.followers.clone();
-    let without: Vec<Operation> = ips
+    let deletions: Vec<Operation> = ips
         .iter()
         .map(|ip| delete(&follower_port(FOLLOWERS), ip))
         .collect();
     mirror.group.followers.pop();
     mirror.regroup();
     mirror.converge().await;
-    mirror.write(&without).await;
+    mirror.write(&deletions).await;
     mirror.server.kill().unwrap();
     mirror
         .run_until("lost connection", |mirror| mirror.lost > 0)
@@ -153,6 +155,6 @@ async fn a_new_follower_that_comes_while_the_server_is_away_is_filled_when_it_is
     mirror.resurrect().await;
     let rows = mirror.converge().await;
     for ip in ips {
-        assert_eq!(of_followers(&rows, FOLLOWERS, ip).len(), FOLLOWERS);
+        assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), FOLLOWERS);
     }
 }

@@ -3,8 +3,8 @@
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::mirroring::{BRIDGE, Mirroring};
 
-use super::{MirrorOnServer, of_followers, relearn};
-use crate::faults::on_server::background;
+use super::{MirrorOnServer, follower_rows, relearn};
+use crate::faults::on_server::run_in_background;
 
 const FOLLOWERS: usize = 30;
 const LOCK: &str = "neighsteer_mirror_test";
@@ -22,7 +22,7 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
             mirror.mirroring.mirrors.lock_state() == Some(LockState::Held)
         })
         .await;
-    let (stop, second) = background(mirror.another_mirror(Some(LOCK)).await);
+    let (stop, second) = run_in_background(mirror.another_mirror(Some(LOCK)).await);
     mirror.learn(&["10.0.0.1", "10.0.0.2"]).await;
     mirror.converge().await;
     stop.send(()).unwrap();
@@ -31,7 +31,7 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
     assert_eq!(written(&second), 0);
     assert_eq!(written(&mirror.mirroring), 2 * FOLLOWERS as u64);
 
-    // The first one is killed with work to do.
+    // The first agent is killed while it has writes pending.
     mirror
         .write(&[relearn("10.0.0.1", "02:00:00:00:00:11")])
         .await;
@@ -43,16 +43,17 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_when_it_is_gone() {
         })
         .await;
     let rows = mirror.converge().await;
-    for row in of_followers(&rows, FOLLOWERS, "10.0.0.1") {
+
+    for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
         assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:11");
     }
-    assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.0.3").len(), FOLLOWERS);
+    assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.0.3").len(), FOLLOWERS);
 }
 
 #[tokio::test]
 async fn two_agents_that_know_nothing_of_each_other_end_with_the_same_rows() {
     let mut mirror = MirrorOnServer::start(FOLLOWERS).await;
-    let (stop, second) = background(mirror.another_mirror(None).await);
+    let (stop, second) = run_in_background(mirror.another_mirror(None).await);
     for round in 0..10 {
         let ips = [format!("10.0.1.{round}"), format!("10.0.2.{round}")];
         mirror.learn(&[&ips[0], &ips[1]]).await;
@@ -62,10 +63,10 @@ async fn two_agents_that_know_nothing_of_each_other_end_with_the_same_rows() {
     let rows = mirror.converge().await;
     stop.send(()).unwrap();
     second.await.unwrap();
-    assert_eq!(of_followers(&rows, FOLLOWERS, "10.0.1.9").len(), FOLLOWERS);
-    // And then leave each other alone.
+    assert_eq!(follower_rows(&rows, FOLLOWERS, "10.0.1.9").len(), FOLLOWERS);
+    // Once the rows are correct, neither agent writes again.
     let written = mirror.status().counters.writes.total();
-    let (stop, second) = background(mirror.another_mirror(None).await);
+    let (stop, second) = run_in_background(mirror.another_mirror(None).await);
     let comparisons = std::time::Duration::from_millis(2 * mirror.settings.compare_ms + 100);
     mirror.run_for(comparisons).await;
     stop.send(()).unwrap();

@@ -1,10 +1,10 @@
-//! The northbound database on three servers. The leader goes.
+//! Static bindings during leader changes in a northbound cluster of three servers.
 
 use neighsteer::ovsdb::LockState;
 use neighsteer_tests::{cluster::Cluster, database::DatabaseServer};
 
 use super::{Statics, StaticsOnServer, mac, node_ip, settings};
-use crate::faults::on_server::{background, cluster};
+use crate::faults::on_server::{cluster, run_in_background};
 
 const FOLLOWERS: usize = 20;
 const NODES: u16 = 50;
@@ -15,18 +15,19 @@ async fn start() -> StaticsOnServer<Cluster> {
 }
 
 #[tokio::test]
-async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_gives_the_next_the_rest() {
+async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_finishes_them() {
     let mut agent = start().await;
     agent.plan();
     agent.run_until_committed(2).await;
     let state = tempfile::tempdir().unwrap();
-    let (stop, second) = background(agent.another_writer(&state).await);
+    let (stop, second) = run_in_background(agent.another_writer(&state).await);
     let leader = agent.server.leader().unwrap();
     agent.server.members[leader].kill().unwrap();
     agent
         .run_until("lost connection", |agent| agent.lost > 0)
         .await;
-    // Whichever of them comes first has the lock there.
+
+    // The agent that reaches the new leader first gets the lock.
     agent
         .run_until("answer about the lock", |agent| {
             agent.status().synced && agent.lock() != LockState::Unknown
@@ -37,6 +38,7 @@ async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_gives_the_next_
     if agent.lock() == LockState::Waiting {
         std::mem::swap(&mut agent.statics, &mut second);
     }
+
     agent
         .run_until("lock", |agent| agent.lock() == LockState::Held)
         .await;
@@ -45,7 +47,7 @@ async fn when_the_leader_is_killed_amid_writes_one_of_two_agents_gives_the_next_
     agent.converge().await;
     assert_ne!(second.rows.lock_state(), LockState::Held);
 
-    // The one that wrote ends; nothing is left for the other but what changes then.
+    // The lock holder exits. The other agent only has to write later changes.
     agent.statics = second;
     agent.nodes.insert(node_ip(2), mac(2, 2));
     agent.plan();

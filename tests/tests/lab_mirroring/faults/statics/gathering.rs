@@ -1,4 +1,4 @@
-//! How seldom northd has to recompute everything.
+//! Changes are batched into few transactions, because each makes northd recompute everything.
 
 use neighsteer::{agent::databases::STATIC_MAC_BINDING, statics::RowWrite, writer::RowChange as _};
 use neighsteer_tests::static_rows::StaticWriter;
@@ -11,14 +11,15 @@ async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, 10, long_windows()).await;
     agent.plan();
     agent.finish().await;
-    let committed = agent.history().of_static_rows().len();
+    let committed = agent.history().static_row_transactions().len();
     let before = agent.status().counters;
+
     for flap in 0..50 {
         agent.set_mac(1, 1 - flap % 2);
         agent.statics.rows.pump();
     }
     agent.finish().await;
-    assert_eq!(agent.history().of_static_rows().len(), committed);
+    assert_eq!(agent.history().static_row_transactions().len(), committed);
     assert_eq!(agent.status().counters.transactions, before.transactions);
     assert!(agent.status().counters.windows > before.windows);
 
@@ -28,8 +29,9 @@ async fn a_node_that_flaps_costs_one_transaction_a_window_and_none_when_it_ends_
     }
     agent.finish().await;
     let history = agent.history();
-    let transactions = history.of_static_rows();
+    let transactions = history.static_row_transactions();
     assert_eq!(transactions.len(), committed + 1);
+
     let last = transactions.last().unwrap();
     // Each row is deleted and inserted.
     assert_eq!(changes(last, STATIC_MAC_BINDING).count(), 2 * FOLLOWERS);
@@ -44,11 +46,11 @@ async fn a_node_that_never_ceases_to_flap_costs_one_transaction_a_window() {
     let mut agent = StaticsOnServer::start(20, 10).await;
     agent.plan();
     agent.finish().await;
-    let committed = agent.history().of_static_rows().len();
+    let committed = agent.history().static_row_transactions().len();
     let before = agent.status().counters;
     let mut version = 0;
     while agent.status().counters.windows < before.windows + 4 {
-        // Never what is written already, so that each window has something to write.
+        // Always use a new MAC, so that each window has something to write.
         version = version % 250 + 1;
         agent.set_mac(1, version);
         agent.run_for(std::time::Duration::from_millis(10)).await;
@@ -56,8 +58,8 @@ async fn a_node_that_never_ceases_to_flap_costs_one_transaction_a_window() {
     agent.finish().await;
     let windows = agent.status().counters.windows - before.windows;
     let transactions = agent.status().counters.transactions - before.transactions;
-    let of_history = agent.history().of_static_rows().len() - committed;
-    assert_eq!(of_history as u64, transactions);
+    let in_history = agent.history().static_row_transactions().len() - committed;
+    assert_eq!(in_history as u64, transactions);
     assert!(
         (1..=windows).contains(&transactions),
         "{transactions} in {windows}"
@@ -72,6 +74,7 @@ async fn a_start_against_twenty_thousand_right_rows_writes_none_and_a_new_mac_on
         chunk_rows: 5_000,
         ..settings()
     };
+
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, settings).await;
     for gateway in &agent.gateways {
         let rows = agent
@@ -80,27 +83,29 @@ async fn a_start_against_twenty_thousand_right_rows_writes_none_and_a_new_mac_on
             .map(|(ip, mac)| RowWrite::Insert { mac: *mac }.operation(&gateway.port, *ip));
         agent.write(&rows.collect::<Vec<_>>()).await;
     }
-    let there = agent.history().of_static_rows().len();
+
+    let committed = agent.history().static_row_transactions().len();
     agent.plan();
     agent.finish().await;
     assert_eq!(agent.status().counters.transactions, 0);
-    assert_eq!(agent.history().of_static_rows().len(), there);
+    assert_eq!(agent.history().static_row_transactions().len(), committed);
 
     agent.set_mac(7, 1);
     agent.finish().await;
     let history = agent.history();
-    let transactions = history.of_static_rows();
-    assert_eq!(transactions.len(), there + 1);
+    let transactions = history.static_row_transactions();
+    assert_eq!(transactions.len(), committed + 1);
     let last = transactions.last().unwrap();
     let (deleted, inserted): (Vec<_>, Vec<_>) =
         changes(last, STATIC_MAC_BINDING).partition(|(_, row)| row.is_null());
     assert_eq!((deleted.len(), inserted.len()), (FOLLOWERS, FOLLOWERS));
+
     for (_, row) in inserted {
         assert_eq!(row["ip"], node_ip(7).to_string());
         assert_eq!(row["mac"], mac(7, 1).to_string().to_uppercase());
     }
 
-    // The next run of the agent finds all as it left it, and a node gone meanwhile.
+    // A node is removed while the agent restarts. Only that node's rows change.
     agent.nodes.remove(&node_ip(8));
     agent.statics = StaticWriter::start(
         LOCK,
@@ -112,6 +117,9 @@ async fn a_start_against_twenty_thousand_right_rows_writes_none_and_a_new_mac_on
     .unwrap();
     agent.plan();
     agent.finish().await;
-    assert_eq!(agent.history().of_static_rows().len(), there + 2);
+    assert_eq!(
+        agent.history().static_row_transactions().len(),
+        committed + 2
+    );
     assert_eq!(agent.status().counters.writes.total(), FOLLOWERS as u64);
 }

@@ -1,4 +1,5 @@
-//! Router ports that go between plan and commit: on OVN 23.03 a row for one of them stops northd.
+//! Router ports that are deleted between plan and commit. On OVN 23.03, a static binding for a
+//! deleted port stops northd.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ const FOLLOWERS: usize = 12;
 const NODES: u16 = 40;
 
 #[tokio::test]
-async fn a_router_that_goes_between_plan_and_commit_gets_no_row_and_the_others_all_of_theirs() {
+async fn a_router_deleted_between_plan_and_commit_gets_no_row_and_blocks_no_other() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
-    agent.lose(3).await;
-    agent.lose(7).await;
+    agent.delete_router(3).await;
+    agent.delete_router(7).await;
     let expected = (FOLLOWERS - 2) * usize::from(NODES);
     agent
         .run_until("rows of the others", |agent| {
@@ -28,34 +29,35 @@ async fn a_router_that_goes_between_plan_and_commit_gets_no_row_and_the_others_a
         .await;
     let status = agent.status();
     assert!(status.counters.errors.guard_failed >= 2, "{status:?}");
+
     for gateway in [3, 7] {
         agent.report_router_loss(gateway);
     }
     agent.finish().await;
     for gateway in [3, 7] {
         let port = Arc::clone(&agent.gateways[gateway].port);
-        // What OVN-Kubernetes wrote is all that there ever was.
+        // Only OVN-Kubernetes' four masquerade rows were ever inserted.
         assert_eq!(agent.history().inserted_for(&port), 4);
         assert!(!agent.statics.rows.remembered().contains(&port));
     }
 }
 
 #[tokio::test]
-async fn a_router_that_goes_amid_writes_loses_the_rows_that_it_had_at_once() {
+async fn a_router_deleted_amid_writes_loses_its_rows_at_once() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     // Each transaction has rows of all routers.
     agent.run_until_committed(2).await;
-    agent.lose(5).await;
-    let barred = |agent: &StaticsOnServer| agent.status().counters.errors.guard_failed > 0;
-    agent.run_until("refusal", barred).await;
+    agent.delete_router(5).await;
+    let was_refused = |agent: &StaticsOnServer| agent.status().counters.errors.guard_failed > 0;
+    agent.run_until("refusal", was_refused).await;
     agent.report_router_loss(5);
     let rows = agent.converge().await;
     let port = Arc::clone(&agent.gateways[5].port);
-    assert_eq!(agent.of_port(&rows, &port), Vec::<&_>::new());
+    assert_eq!(agent.rows_of_port(&rows, &port), Vec::<&_>::new());
     assert!(
         agent.history().inserted_for(&port) > 4,
-        "it had rows of ours"
+        "the port must have had some of our rows"
     );
     assert!(agent.status().counters.urgent_transactions > 0);
     agent.finish().await;
@@ -65,23 +67,23 @@ async fn a_router_that_goes_amid_writes_loses_the_rows_that_it_had_at_once() {
 async fn a_router_that_is_recreated_under_its_name_gets_its_rows_once_that_is_known() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
-    agent.lose(2).await;
-    let again = Gateway {
+    agent.delete_router(2).await;
+    let recreated = Gateway {
         router: Uuid::random(),
         port_row: Uuid::random(),
         port: Arc::clone(&agent.gateways[2].port),
     };
-    agent.write(&northbound::add(&again)).await;
-    let barred = |agent: &StaticsOnServer| agent.status().barred_ports == 1;
-    agent.run_until("refusal", barred).await;
-    agent.targets[2].port_row = Some(again.port_row);
-    agent.gateways[2] = again;
+    agent.write(&northbound::add(&recreated)).await;
+    let was_refused = |agent: &StaticsOnServer| agent.status().barred_ports == 1;
+    agent.run_until("refusal", was_refused).await;
+    agent.targets[2].port_row = Some(recreated.port_row);
+    agent.gateways[2] = recreated;
     agent.plan();
     agent.finish().await;
 }
 
 #[tokio::test]
-async fn a_guard_for_a_port_that_is_gone_or_another_one_inserts_nothing() {
+async fn a_batch_inserts_nothing_if_a_guarded_port_is_deleted_recreated_or_renamed() {
     let agent = StaticsOnServer::start(2, 1).await;
     let batch = |gateways: &[&Gateway], port_row: Option<Uuid>| Batch {
         id: BatchId(0),
@@ -116,25 +118,28 @@ async fn a_guard_for_a_port_that_is_gone_or_another_one_inserts_nothing() {
         other => panic!("{other:?}"),
     };
     let before = agent.rows().await;
-    let [first, second] = [&agent.gateways[0], &agent.gateways[1]];
-    agent.lose(1).await;
+    let first = &agent.gateways[0];
+    let second = &agent.gateways[1];
+    agent.delete_router(1).await;
     assert_eq!(refused_at(batch(&[first, second], None)).await, 1);
-    // The row of another port of that name.
-    let again = Gateway {
+
+    // The port is recreated with the same name and a new UUID.
+    let recreated = Gateway {
         router: Uuid::random(),
         port_row: Uuid::random(),
         port: Arc::clone(&second.port),
     };
-    agent.write(&northbound::add(&again)).await;
+    agent.write(&northbound::add(&recreated)).await;
     assert_eq!(refused_at(batch(&[first, second], None)).await, 1);
-    // The port under another name.
+
+    // The port is renamed.
     let rename = Operation::update("Logical_Router_Port").by_uuid(first.port_row);
     agent
         .write(&[rename.set("name", "rtoe-GR_renamed").into()])
         .await;
-    assert_eq!(refused_at(batch(&[first, &again], None)).await, 0);
+    assert_eq!(refused_at(batch(&[first, &recreated], None)).await, 0);
     assert_eq!(agent.rows().await.len(), before.len());
-    // All is as it was said.
-    agent.write(&batch(&[&again], None).transaction()).await;
+    // A guard that matches the port lets the insert through.
+    agent.write(&batch(&[&recreated], None).transaction()).await;
     assert_eq!(agent.rows().await.len(), before.len() + 1);
 }

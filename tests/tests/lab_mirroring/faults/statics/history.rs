@@ -1,4 +1,4 @@
-//! What a server has committed, transaction by transaction.
+//! The transactions that a server has committed.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use serde_json::Value;
 /// All of a server's transactions.
 pub struct History(Vec<Value>);
 
-/// Reads them.
+/// Reads the server's transaction log.
 pub fn history(server: &DatabaseServer) -> History {
     History(server.history().unwrap())
 }
 
-/// What a transaction changed in a table, by row: the columns, or `null`.
+/// Returns the UUID and changed columns of each changed row in `table`. A deleted row has `null`.
 pub fn changes<'a>(
     transaction: &'a Value,
     table: &str,
@@ -24,29 +24,32 @@ pub fn changes<'a>(
 }
 
 impl History {
-    /// The transactions that changed static bindings.
-    pub fn of_static_rows(&self) -> Vec<&Value> {
-        let all = self.0.iter();
-        all.filter(|transaction| transaction.get(STATIC_MAC_BINDING).is_some())
+    /// Returns the transactions that changed static bindings.
+    pub fn static_row_transactions(&self) -> Vec<&Value> {
+        self.0
+            .iter()
+            .filter(|transaction| transaction.get(STATIC_MAC_BINDING).is_some())
             .collect()
     }
 
-    /// The static bindings that were ever inserted for a port.
+    /// Counts the static bindings that were ever inserted for `port`.
     pub fn inserted_for(&self, port: &str) -> usize {
-        let all = self.0.iter();
-        let rows = all.flat_map(|transaction| changes(transaction, STATIC_MAC_BINDING));
-        rows.filter(|(_, row)| row["logical_port"] == port).count()
+        self.0
+            .iter()
+            .flat_map(|transaction| changes(transaction, STATIC_MAC_BINDING))
+            .filter(|(_, row)| row["logical_port"] == port)
+            .count()
     }
 
     /// Asserts that no row was ever inserted for a gateway router whose port was not there.
     pub fn check_ports(&self, gateways: &[Gateway]) {
-        let mut there: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut port_names: BTreeMap<&str, &str> = BTreeMap::new();
         for transaction in &self.0 {
             for (uuid, row) in changes(transaction, "Logical_Router_Port") {
-                match row.get("name").and_then(Value::as_str) {
-                    Some(name) => drop(there.insert(uuid, name)),
-                    None if row.is_null() => drop(there.remove(uuid)),
-                    None => {}
+                if let Some(name) = row.get("name").and_then(Value::as_str) {
+                    port_names.insert(uuid, name);
+                } else if row.is_null() {
+                    port_names.remove(uuid);
                 }
             }
             for (_, row) in changes(transaction, STATIC_MAC_BINDING) {
@@ -54,8 +57,8 @@ impl History {
                     continue;
                 };
                 if gateways.iter().any(|gateway| &*gateway.port == port) {
-                    let is_there = there.values().any(|name| *name == port);
-                    assert!(is_there, "a row for {port}, which is gone: {row}");
+                    let port_exists = port_names.values().any(|name| *name == port);
+                    assert!(port_exists, "a row for {port}, which is gone: {row}");
                 }
             }
         }

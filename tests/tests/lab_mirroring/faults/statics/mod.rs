@@ -1,4 +1,4 @@
-//! Static bindings. Besides: never a row for a port that was gone.
+//! Fault tests for static bindings. They also check that no row is inserted for a deleted port.
 
 mod clusters;
 mod gathering;
@@ -40,7 +40,7 @@ pub const LOCK: &str = "neighsteer_static_test";
 /// A gateway router's port on another chassis, and one of hybrid overlay.
 const FOREIGN_PORTS: [&str; 2] = ["rtoe-GR_net1_elsewhere", "rtos-node"];
 
-/// Small transactions, and quick to try again: a test waits for it.
+/// Returns settings with small transactions and short retry delays, to keep the tests fast.
 pub fn settings() -> Settings {
     Settings {
         gather_ms: 100,
@@ -52,7 +52,7 @@ pub fn settings() -> Settings {
     }
 }
 
-/// For a test whose steps have to fit into one window, on a busy machine too.
+/// Returns settings for a test whose steps must fit into one window, even on a busy machine.
 pub fn long_windows() -> Settings {
     Settings {
         gather_ms: 2_000,
@@ -61,7 +61,7 @@ pub fn long_windows() -> Settings {
     }
 }
 
-/// A node's address, of one family or the other.
+/// Returns a node's address: IPv4 for even numbers, IPv6 for odd ones.
 pub fn node_ip(node: u16) -> IpAddr {
     let [high, low] = node.to_be_bytes();
     if node.is_multiple_of(2) {
@@ -71,13 +71,13 @@ pub fn node_ip(node: u16) -> IpAddr {
     }
 }
 
-/// A MAC, which differs with both.
+/// Returns a MAC that is unique for each `node` and `version`.
 pub fn mac(node: u16, version: u8) -> Mac {
     let [high, low] = node.to_be_bytes();
     Mac([2, 0, 0, version, high, low])
 }
 
-/// Static bindings, and what they have to do with.
+/// The writer under test, with its inputs.
 pub struct Statics {
     pub gateways: Vec<Gateway>,
     pub targets: Vec<Target>,
@@ -85,16 +85,16 @@ pub struct Statics {
     pub mode: Mode,
     pub settings: Settings,
     pub statics: StaticWriter,
-    /// Where the ports are kept.
+    /// The writer's state directory, which records the ports.
     pub state: TempDir,
-    /// Rows that are not ours, as they were.
+    /// The initial foreign rows, which must not change.
     foreign: BTreeMap<Uuid, StaticRow>,
 }
 
 pub type StaticsOnServer<S = DatabaseServer> = on_server::OnServer<Statics, S>;
 
 impl StaticsOnServer {
-    /// Followers on a server of its own, and nodes. Nothing is planned yet.
+    /// Starts a server with `followers` routers, and a writer that has no plan yet.
     pub async fn start(followers: usize, nodes: u16) -> Self {
         Self::start_with(followers, nodes, settings()).await
     }
@@ -105,12 +105,12 @@ impl StaticsOnServer {
         StaticsOnServer::on(server, remotes, followers, nodes, settings).await
     }
 
-    /// All that was ever committed.
+    /// Returns all committed transactions.
     pub fn history(&self) -> History {
         history(&self.server)
     }
 
-    /// Ends a test: all is as wanted, and no row was ever inserted for a port that was not there.
+    /// Waits for the wanted rows, and checks that no row was ever inserted for a missing port.
     pub async fn finish(&mut self) {
         self.converge().await;
         self.history().check_ports(&self.gateways);
@@ -152,8 +152,8 @@ impl<S> StaticsOnServer<S> {
         agent
     }
 
-    /// The rows that OVN-Kubernetes writes for masquerade addresses, and rows on other ports. Some of both do
-    /// not override, unlike our rows.
+    /// Inserts OVN-Kubernetes' rows for masquerade addresses, and rows on other ports. Unlike our
+    /// rows, some of them have `override_dynamic_mac` off.
     async fn write_foreign_rows(&mut self) {
         let mut inserts = Vec::new();
         for gateway in &self.gateways {
@@ -178,7 +178,7 @@ impl<S> StaticsOnServer<S> {
         self.foreign = rows.into_iter().map(|row| (row.uuid, row)).collect();
     }
 
-    /// Another agent for the same chassis.
+    /// Starts a second writer for the same chassis.
     pub async fn another_writer(&self, state: &TempDir) -> StaticWriter {
         let mut another = StaticWriter::start(
             LOCK,
@@ -194,13 +194,13 @@ impl<S> StaticsOnServer<S> {
         another
     }
 
-    /// The database loses a gateway router. Our static bindings get no update yet.
-    pub async fn lose(&self, gateway: usize) {
+    /// Deletes a gateway router from the database without notifying the writer.
+    pub async fn delete_router(&self, gateway: usize) {
         self.write(&[northbound::remove(&self.gateways[gateway])])
             .await;
     }
 
-    /// Waits until a transaction is due, and lets the rows know nothing of what happens meanwhile.
+    /// Waits until a transaction is due. The writer handles no updates once it has a deadline.
     pub async fn until_due(&mut self) {
         let due = |agent: &Self| agent.statics.rows.next_deadline();
         self.run_until("deadline", |agent| due(agent).is_some())
@@ -208,7 +208,7 @@ impl<S> StaticsOnServer<S> {
         tokio::time::sleep_until(due(self).unwrap().into()).await;
     }
 
-    /// The agent's loop, until so many transactions are committed.
+    /// Runs the agent's loop until it has committed `transactions` transactions in total.
     pub async fn run_until_committed(&mut self, transactions: u64) {
         self.run_until("transactions", |agent| {
             agent.status().counters.transactions >= transactions
@@ -218,7 +218,7 @@ impl<S> StaticsOnServer<S> {
 }
 
 impl Statics {
-    /// The bindings of all nodes.
+    /// Returns the wanted bindings of all nodes.
     fn wanted(&self) -> WantedBindings {
         let bindings = self.nodes.iter();
         let bridge = BridgeBindings {
@@ -244,7 +244,7 @@ impl Statics {
         self.statics.rows.plan(targets, Some(&wanted), self.mode);
     }
 
-    /// A node has another MAC from now on.
+    /// Changes a node's MAC and plans again.
     pub fn set_mac(&mut self, node: u16, version: u8) {
         self.nodes.insert(node_ip(node), mac(node, version));
         self.plan();
@@ -267,10 +267,10 @@ impl Statics {
         self.statics.rows.lock_state()
     }
 
-    /// The rows of one port for node addresses.
-    pub fn of_port<'a>(&self, rows: &'a [StaticRow], port: &str) -> Vec<&'a StaticRow> {
-        let of_port = rows.iter().filter(|row| &*row.port == port);
-        of_port
+    /// Returns the rows of `port`, without the initial foreign rows.
+    pub fn rows_of_port<'a>(&self, rows: &'a [StaticRow], port: &str) -> Vec<&'a StaticRow> {
+        rows.iter()
+            .filter(|row| &*row.port == port)
             .filter(|row| !self.foreign.contains_key(&row.uuid))
             .collect()
     }
@@ -310,7 +310,7 @@ impl Subject for Statics {
         self.statics.rows.is_idle()
     }
 
-    fn left_to_do(&self, rows: &[StaticRow]) -> Vec<RowOperation> {
+    fn missing_writes(&self, rows: &[StaticRow]) -> Vec<RowOperation> {
         let wanted = self.wanted();
         let masquerade = &self.settings.masquerade;
         recompute(rows, &self.targets, Some(&wanted), self.mode, masquerade)
@@ -321,32 +321,36 @@ impl Subject for Statics {
             .iter()
             .cloned()
             .partition(|row| self.foreign.contains_key(&row.uuid));
-        assert_eq!(theirs.len(), self.foreign.len(), "a row of others is gone");
+        assert_eq!(
+            theirs.len(),
+            self.foreign.len(),
+            "a foreign row was deleted"
+        );
         for row in theirs {
             assert_eq!(self.foreign[&row.uuid], row);
         }
         let mut expected = BTreeSet::new();
         if self.mode == Mode::Write {
-            for target in self
-                .targets
-                .iter()
-                .filter(|target| target.treatment == Treatment::Follower)
-            {
-                let of_port = self.nodes.iter();
-                expected.extend(of_port.map(|(ip, mac)| (Arc::clone(&target.port), *ip, *mac)));
+            for target in &self.targets {
+                if target.treatment != Treatment::Follower {
+                    continue;
+                }
+                for (ip, mac) in &self.nodes {
+                    expected.insert((Arc::clone(&target.port), *ip, *mac));
+                }
             }
         }
         let mut found = BTreeSet::new();
         for row in &ours {
-            // A test's other client has written it: it stays, in the place of ours.
+            // A row that the test's client has written stays, and takes the place of ours.
             if row.owner == Owner::Foreign {
                 expected.retain(|(port, ip, _)| (port, Some(*ip)) != (&row.port, row.ip));
             }
         }
         for row in ours.into_iter().filter(|row| row.owner == Owner::Ours) {
             assert!(row.override_dynamic_mac, "{row:?}");
-            let said = (row.port, row.ip.unwrap(), row.mac.unwrap());
-            assert!(found.insert(said.clone()), "twice: {said:?}");
+            let binding = (row.port, row.ip.unwrap(), row.mac.unwrap());
+            assert!(found.insert(binding.clone()), "twice: {binding:?}");
         }
         assert_eq!(found.len(), expected.len());
         assert_eq!(found, expected);

@@ -1,4 +1,4 @@
-//! Others write to rows of our ports meanwhile.
+//! Other clients write static bindings on our ports while the writer runs.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use neighsteer_tests::{mirroring::follower_port, northbound};
 
 use super::{StaticsOnServer, long_windows, mac, node_ip};
 
-const STRANGE_MAC: &str = "02:66:66:66:66:66";
+const FOREIGN_MAC: &str = "02:66:66:66:66:66";
 
 #[tokio::test]
 async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone() {
@@ -19,17 +19,19 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
     const NODES: u16 = 40;
     let mut agent = StaticsOnServer::start_with(FOLLOWERS, NODES, long_windows()).await;
     agent.plan();
+
     // The static bindings get no update before the transaction is built.
     agent.until_due().await;
     let port = &agent.gateways[2].port;
     let ip = node_ip(2).to_string();
-    let theirs = northbound::insert(port, &ip, STRANGE_MAC, false);
+    let theirs = northbound::insert(port, &ip, FOREIGN_MAC, false);
     let results = agent.write(&[theirs]).await;
     let [OperationResult::Inserted(uuid)] = results[..] else {
         panic!("{results:?}");
     };
     agent.statics.rows.pump();
     assert_eq!(agent.status().in_flight, 1);
+
     agent
         .run_until("refusal", |agent| {
             agent.status().counters.errors.duplicate_index > 0
@@ -37,8 +39,9 @@ async fn a_row_that_another_client_inserts_right_before_costs_its_own_row_alone(
         .await;
     let rows = agent.converge().await;
     let theirs = rows.iter().find(|row| row.uuid == uuid).unwrap();
-    assert_eq!(theirs.mac, STRANGE_MAC.parse().ok());
+    assert_eq!(theirs.mac, FOREIGN_MAC.parse().ok());
     assert_eq!(agent.status().in_the_way, 1);
+
     let counters = agent.status().counters;
     assert_eq!(counters.errors.duplicate_index, 1);
     assert_eq!(counters.errors.rows_at_fault, 1);
@@ -55,7 +58,7 @@ async fn a_row_that_another_client_takes_over_right_before_its_deletion_stays() 
     let mut agent = StaticsOnServer::start(2, 10).await;
     agent.plan();
     agent.finish().await;
-    // As OVN-Kubernetes does it: in place, with the same MAC in lower case.
+    // Take the row over as OVN-Kubernetes does: in place, with the same MAC in lower case.
     let taken = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("ip", &*node_ip(10).to_string()))
         .set("mac", mac(10, 0).to_string());
@@ -70,8 +73,9 @@ async fn a_row_that_another_client_takes_over_right_before_its_deletion_stays() 
     assert_eq!(agent.status().counters.errors.rows_missed, 2);
 }
 
-/// One operation on a row of one of our ports for a node's address, a former node's, or none.
-fn any_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) -> Operation {
+/// Returns a random operation on one of our ports. Its address is a node's, a former node's, or
+/// invalid.
+fn random_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) -> Operation {
     let port = follower_port(random.usize(1..=followers));
     let node = random.u16(1..=nodes + 3);
     let mut ip = node_ip(node).to_string();
@@ -81,11 +85,12 @@ fn any_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) -> Op
         4 => ip = "no address".to_owned(),
         _ => {}
     }
+
     let mac = match random.u8(..4) {
         0 => mac(node, 0).to_string(),
         1 => mac(node, 0).to_string().to_uppercase(),
         2 => "no MAC at all".to_owned(),
-        _ => STRANGE_MAC.to_owned(),
+        _ => FOREIGN_MAC.to_owned(),
     };
     let update = Operation::update(STATIC_MAC_BINDING)
         .filter(Clause::equal("logical_port", &*port))
@@ -101,11 +106,18 @@ fn any_operation(random: &mut fastrand::Rng, followers: usize, nodes: u16) -> Op
     }
 }
 
-async fn many(client: Client, operations: usize, followers: usize, nodes: u16, seed: u64) -> usize {
+/// Sends random operations, and returns how many the server refused.
+async fn run_random_operations(
+    client: Client,
+    operations: usize,
+    followers: usize,
+    nodes: u16,
+    seed: u64,
+) -> usize {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut refused = 0;
     for _ in 0..operations {
-        let operation = any_operation(&mut random, followers, nodes);
+        let operation = random_operation(&mut random, followers, nodes);
         refused += usize::from(client.transact(&[operation]).await.is_err());
     }
     refused
@@ -119,8 +131,11 @@ async fn after_ten_thousand_operations_of_another_client_and_every_mode_all_is_a
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     let seed = neighsteer_tests::seed::seed();
     let client = northbound::writer(agent.server.remote()).await.unwrap();
-    let others = tokio::spawn(many(client, OPERATIONS, FOLLOWERS, NODES, seed));
+    let others = tokio::spawn(run_random_operations(
+        client, OPERATIONS, FOLLOWERS, NODES, seed,
+    ));
     let modes = [Mode::Write, Mode::Retain, Mode::Withdraw];
+
     for mode in modes.iter().cycle() {
         agent.mode = *mode;
         agent.plan();
@@ -129,6 +144,7 @@ async fn after_ten_thousand_operations_of_another_client_and_every_mode_all_is_a
             break;
         }
     }
+
     println!("{} of {OPERATIONS} refused", others.await.unwrap());
     for mode in [Mode::Withdraw, Mode::Write] {
         agent.mode = mode;
@@ -155,14 +171,15 @@ async fn modes_that_change_amid_writes_end_with_the_rows_of_the_last_one() {
             agent.run_until_committed(committed + 2).await;
         }
     }
+
     agent.finish().await;
     agent.mode = Mode::Retain;
     agent.plan();
-    // Those that are there are corrected, and none is inserted.
-    let gone = Operation::delete(STATIC_MAC_BINDING)
+    // In this mode, existing rows are corrected and none is inserted.
+    let deletion = Operation::delete(STATIC_MAC_BINDING)
         .filter(Clause::equal("logical_port", &*follower_port(1)))
         .filter(Clause::equal("ip", &*node_ip(1).to_string()));
-    agent.write(&[gone.into()]).await;
+    agent.write(&[deletion.into()]).await;
     agent.nodes.insert(node_ip(2), mac(2, 1));
     agent.plan();
     let inserted = agent.status().counters.writes.inserted;

@@ -1,4 +1,4 @@
-//! Servers that end and hang under static bindings.
+//! The server crashes or hangs while static bindings are written.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::{StaticsOnServer, node_ip};
 
 const FOLLOWERS: usize = 20;
 const NODES: u16 = 100;
-/// Transactions for all of them.
+/// The number of transactions that all rows need, at 100 rows each.
 const CHUNKS: u64 = 20;
 
 #[tokio::test]
@@ -14,10 +14,10 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     let mut committed = 0;
-    // At other points of the plan each time.
+    // Kill the server at a different point of the plan in each round.
     for chunks in [1, 4, 8] {
         agent.run_until_committed(committed + chunks).await;
-        // And of the next transaction, which is under way.
+        // Also vary how far the next transaction has got.
         agent.run_for(Duration::from_millis(chunks)).await;
         agent.server.kill().unwrap();
         let lost = agent.lost;
@@ -27,8 +27,9 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no
         committed = agent.status().counters.transactions;
         agent.resurrect().await;
     }
+
     agent.converge().await;
-    let committed = agent.history().of_static_rows().len();
+    let committed = agent.history().static_row_transactions().len();
     agent.server.kill().unwrap();
     agent
         .run_until("lost connection", |agent| !agent.status().synced)
@@ -39,9 +40,9 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no
         .await;
     agent.finish().await;
     assert_eq!(
-        agent.history().of_static_rows().len(),
+        agent.history().static_row_transactions().len(),
         committed,
-        "all was right"
+        "correct rows must not be rewritten"
     );
 }
 
@@ -54,7 +55,7 @@ async fn a_server_that_hangs_past_the_probe_amid_writes_gets_the_newest_state_wh
     agent
         .run_until("probe without an answer", |agent| agent.lost > 0)
         .await;
-    // One that was written, one that was not, and one that leaves.
+    // Change a node whose rows are written and a node whose rows are pending. Remove a third.
     agent.set_mac(2, 1);
     agent.set_mac(NODES - 1, 1);
     agent.nodes.remove(&node_ip(4));
@@ -64,24 +65,26 @@ async fn a_server_that_hangs_past_the_probe_amid_writes_gets_the_newest_state_wh
 }
 
 #[tokio::test]
-async fn what_nodes_do_while_the_server_is_away_is_written_as_differences_alone() {
+async fn after_a_server_outage_only_the_net_changes_of_nodes_are_written() {
     let mut agent = StaticsOnServer::start(FOLLOWERS, NODES).await;
     agent.plan();
     agent.converge().await;
     let before = agent.status().counters.writes;
-    let committed = agent.history().of_static_rows().len();
+    let committed = agent.history().static_row_transactions().len();
     agent.server.kill().unwrap();
     agent
         .run_until("lost connection", |agent| agent.lost > 0)
         .await;
+
     for node in 1..=10 {
         agent.set_mac(node, 1);
         agent.run_for(Duration::from_millis(5)).await;
     }
     for node in 3..=10 {
-        // As it was.
+        // Restore the original MAC.
         agent.set_mac(node, 0);
     }
+
     agent.nodes.remove(&node_ip(50));
     agent.set_mac(NODES + 1, 0);
     agent.resurrect().await;
@@ -94,7 +97,10 @@ async fn what_nodes_do_while_the_server_is_away_is_written_as_differences_alone(
     assert_eq!(after.updated - before.updated, 2 * followers);
     assert_eq!(after.inserted - before.inserted, followers);
     assert_eq!(after.deleted - before.deleted, followers);
-    assert_eq!(agent.history().of_static_rows().len(), committed + 1);
+    assert_eq!(
+        agent.history().static_row_transactions().len(),
+        committed + 1
+    );
 }
 
 #[tokio::test]
@@ -105,7 +111,8 @@ async fn a_follower_that_leaves_and_comes_back_while_the_server_hangs_is_not_fil
     let before = agent.status().counters;
     let target = agent.targets.pop().unwrap();
     agent.plan();
-    // Long enough for the monitor to cease to cover it, which is not reported to the rows yet.
+    // This round trip gives the monitor time to drop the port. The writer does not see that update
+    // yet.
     agent.rows().await;
     agent.server.pause().unwrap();
     agent.targets.push(target);

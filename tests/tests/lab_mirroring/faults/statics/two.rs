@@ -3,7 +3,7 @@
 use neighsteer::ovsdb::LockState;
 
 use super::{LOCK, StaticsOnServer};
-use crate::faults::on_server::background;
+use crate::faults::on_server::run_in_background;
 
 const FOLLOWERS: usize = 10;
 const NODES: u16 = 60;
@@ -16,7 +16,7 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_with_nothing_to_write
         .run_until("lock", |agent| agent.lock() == LockState::Held)
         .await;
     let state = tempfile::tempdir().unwrap();
-    let (stop, second) = background(agent.another_writer(&state).await);
+    let (stop, second) = run_in_background(agent.another_writer(&state).await);
     agent.converge().await;
     agent.set_mac(1, 1);
     agent.converge().await;
@@ -30,11 +30,12 @@ async fn of_two_agents_one_writes_and_the_other_takes_over_with_nothing_to_write
     agent
         .run_until("lock", |agent| agent.lock() == LockState::Held)
         .await;
-    let committed = agent.history().of_static_rows().len();
+    let committed = agent.history().static_row_transactions().len();
     agent.finish().await;
     assert_eq!(agent.status().counters.writes.total(), 0);
-    assert_eq!(agent.history().of_static_rows().len(), committed);
-    // And writes what comes.
+    assert_eq!(agent.history().static_row_transactions().len(), committed);
+
+    // The second agent writes later changes.
     agent.set_mac(2, 1);
     agent.finish().await;
     assert_eq!(agent.status().counters.writes.total(), FOLLOWERS as u64);
@@ -57,13 +58,14 @@ async fn an_agent_whose_lock_is_stolen_amid_writes_commits_nothing_until_it_is_b
         .run_until("theft", |agent| agent.lock() == LockState::Stolen)
         .await;
     agent.set_mac(1, 1);
-    let committed = agent.history().of_static_rows().len();
+    let committed = agent.history().static_row_transactions().len();
     agent
         .run_for(std::time::Duration::from_millis(
             agent.settings.retry.longest_ms,
         ))
         .await;
-    assert_eq!(agent.history().of_static_rows().len(), committed);
+    assert_eq!(agent.history().static_row_transactions().len(), committed);
+
     thief.kill().unwrap();
     thief.wait().unwrap();
     agent.finish().await;
