@@ -25,7 +25,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it in a network namespace, and opens a page there.
+    /// Starts Chromium in a network namespace, and opens a page there.
     ///
     /// # Errors
     /// If Chromium does not start. `cargo xtask setup` fetches it.

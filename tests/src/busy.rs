@@ -26,7 +26,7 @@ const DISCARD_PORT: u16 = 9;
 const ROUND: Duration = Duration::from_secs(5);
 /// The time between two first contacts.
 const CONTACT_INTERVAL: Duration = Duration::from_millis(200);
-/// The most seconds that a phase may last. Each takes one host for the first contacts.
+/// The maximum length of a phase. Each second uses one host for the first contacts.
 const MAX_SECONDS: u32 = 60;
 
 /// What ovs-vswitchd has spent in one phase.
@@ -103,7 +103,8 @@ impl<'a> BusyNode<'a> {
         })?;
         let datapath = &bindings.first().context("the router has no port binding")?["datapath"];
         let inserts = self.hosts.iter().take(count.try_into()?).map(|host| {
-            let row = json!({"logical_port": port, "datapath": datapath, "ip": host, "mac": GATEWAY_MAC.to_string(), "timestamp": now()});
+            let row = json!({"logical_port": port, "datapath": datapath, "ip": host,
+                "mac": GATEWAY_MAC.to_string(), "timestamp": now()});
             json!({"op": "insert", "table": "MAC_Binding", "row": row})
         });
         self.lab.with_database(Daemon::Southbound, |southbound| {
@@ -112,7 +113,7 @@ impl<'a> BusyNode<'a> {
         Ok(())
     }
 
-    /// Fills the datapath, and measures both phases for so many seconds each.
+    /// Fills the datapath, and measures both phases for `seconds` each.
     ///
     /// # Errors
     /// If a packet cannot be sent, or ovs-vswitchd does not answer.

@@ -1,4 +1,4 @@
-//! A cable between two network namespaces, to be cut.
+//! A link between two network namespaces that a test can cut.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -11,18 +11,18 @@ use crate::lab::{LabError, Namespace, run};
 /// The address of the server's end.
 const SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 
-/// Two namespaces with a bridge between them in a third. Cut there, neither end notices.
+/// Two namespaces, connected by a bridge in a third. Neither end notices a cut at the bridge.
 #[derive(Debug)]
 pub struct Cable {
-    /// Where the client is.
+    /// The client's namespace.
     pub client: Namespace,
-    /// Where the server is.
+    /// The server's namespace.
     pub server: Namespace,
     middle: Namespace,
 }
 
 impl Cable {
-    /// Lays a cable.
+    /// Creates the namespaces and connects them.
     ///
     /// # Errors
     /// Without root, or if a tool fails.
@@ -65,7 +65,7 @@ impl Cable {
         IpAddr::V4(SERVER)
     }
 
-    /// Loses every packet from now on, without a word to either end.
+    /// Silently drops every packet from now on.
     ///
     /// # Errors
     /// If a tool fails.
@@ -99,7 +99,7 @@ impl Drop for Cable {
     fn drop(&mut self) {
         for namespace in [&self.client, &self.server, &self.middle] {
             if let Err(error) = namespace.remove() {
-                tracing::warn!(%error, namespace = namespace.name(), "namespace stays");
+                tracing::warn!(%error, namespace = namespace.name(), "cannot remove the namespace");
             }
         }
     }

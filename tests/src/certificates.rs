@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::database::{DatabaseError, failed, tool};
 
-/// What `openssl ca` needs to know.
+/// The configuration of `openssl ca`.
 const CONFIGURATION: &str = "\
 [ca]
 default_ca = authority
@@ -28,7 +28,7 @@ unique_subject = no
 commonName = supplied
 ";
 
-/// An authority in a directory of its own.
+/// A certificate authority in a temporary directory.
 #[derive(Debug)]
 pub struct Authority {
     directory: TempDir,
@@ -50,7 +50,7 @@ pub enum Key {
 /// When a certificate is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validity {
-    /// Now and for ten years.
+    /// From 2020 to 2060.
     Valid,
     /// In 2020 only.
     Expired,
@@ -95,9 +95,9 @@ impl Authority {
         self.path("authority.pem")
     }
 
-    /// Issues a key and a certificate, in files that start with `file`; those that are there are
-    /// replaced. `alternatives` as openssl writes them (`DNS:a,IP:10.0.0.1`); `None` = a common
-    /// name only.
+    /// Issues a key and a certificate in files that start with `file`, replacing existing ones.
+    /// `alternatives` are the subject alternative names in openssl's syntax (`DNS:a,IP:10.0.0.1`).
+    /// With `None`, the certificate has only a common name.
     ///
     /// # Errors
     /// If openssl fails.
@@ -109,8 +109,11 @@ impl Authority {
         key: Key,
         validity: Validity,
     ) -> Result<TlsFiles, DatabaseError> {
-        let [key_file, request, certificate, extensions] =
-            ["key", "request", "pem", "extensions"].map(|kind| format!("{file}.{kind}"));
+        let key_file = format!("{file}.key");
+        let request = format!("{file}.request");
+        let certificate = format!("{file}.pem");
+        let extensions = format!("{file}.extensions");
+
         self.key(key, &key_file)?;
         self.openssl(&[
             "req",
@@ -122,11 +125,11 @@ impl Authority {
             "-out",
             &request,
         ])?;
-        let mut wanted = "basicConstraints = CA:FALSE\n".to_owned();
+        let mut extension_lines = "basicConstraints = CA:FALSE\n".to_owned();
         if let Some(names) = alternatives {
-            wanted.push_str(&format!("subjectAltName = {names}\n"));
+            extension_lines.push_str(&format!("subjectAltName = {names}\n"));
         }
-        self.write(&extensions, &wanted)?;
+        self.write(&extensions, &extension_lines)?;
         let (from, until) = match validity {
             Validity::Valid => ("20200101000000Z", "20600101000000Z"),
             Validity::Expired => ("20200101000000Z", "20200201000000Z"),
@@ -169,7 +172,7 @@ impl Authority {
                 "-out",
             ],
             Key::RsaPkcs8 => &["genpkey", "-algorithm", "RSA", "-out"],
-            // With the size behind the file, as this one wants it.
+            // `-traditional` selects PKCS #1.
             Key::RsaPkcs1 => &["genrsa", "-traditional", "-out"],
         };
         self.openssl(&[arguments, &[file]].concat())

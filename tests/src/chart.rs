@@ -1,4 +1,4 @@
-//! What the chart has Kubernetes give to the agent's pod, as the rendered manifest says.
+//! The agent's pod template, as read from the chart's rendered manifests.
 
 use serde_json::Value;
 
@@ -11,19 +11,19 @@ const REMOVE: &str = include_str!("../../deploy/manifests/remove.yaml");
 pub struct Pod(Value);
 
 impl Pod {
-    /// One that steers.
+    /// Returns the pod of a steering agent.
     #[must_use]
     pub fn of_the_chart() -> Self {
         Self::read(STEER)
     }
 
-    /// One with the values for OpenShift.
+    /// Returns the pod with the values for OpenShift.
     #[must_use]
     pub fn on_openshift() -> Self {
         Self::read(OPENSHIFT)
     }
 
-    /// One that takes neighsteer off its node.
+    /// Returns the pod that removes neighsteer from its node.
     #[must_use]
     pub fn that_removes() -> Self {
         Self::read(REMOVE)
@@ -48,7 +48,7 @@ impl Pod {
         list(&self.container()["args"]).map(text).collect()
     }
 
-    /// The same of the container that runs first.
+    /// The arguments of the first init container.
     #[must_use]
     pub fn first_arguments(&self) -> Vec<&str> {
         list(&self.0["spec"]["initContainers"][0]["args"])
@@ -56,7 +56,7 @@ impl Pod {
             .collect()
     }
 
-    /// The only capabilities that it has, such as `net_admin`.
+    /// All capabilities of the agent's container, such as `net_admin`.
     #[must_use]
     pub fn capabilities(&self) -> Vec<String> {
         let added = &self.container()["securityContext"]["capabilities"]["add"];
@@ -65,12 +65,12 @@ impl Pod {
             .collect()
     }
 
-    /// Folders of the host, each with the place where the pod sees it.
+    /// The `hostPath` volumes, each as its host path and its mount path.
     #[must_use]
     pub fn host_folders(&self) -> Vec<(&str, &str)> {
         let volumes = list(&self.0["spec"]["volumes"]);
-        let of_the_host = volumes.filter(|volume| volume["hostPath"].is_object());
-        let mounts = of_the_host.flat_map(|volume| {
+        let host_volumes = volumes.filter(|volume| volume["hostPath"].is_object());
+        let mounts = host_volumes.flat_map(|volume| {
             let mounts = list(&self.container()["volumeMounts"]);
             let mounts = mounts.filter(|mount| mount["name"] == volume["name"]);
             mounts.map(|mount| (text(&volume["hostPath"]["path"]), text(&mount["mountPath"])))

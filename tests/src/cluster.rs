@@ -12,7 +12,7 @@ use crate::{
 /// How long members may take to agree, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A clustered database. Its members end with it.
+/// A clustered database. Its members are killed on drop.
 #[derive(Debug)]
 pub struct Cluster {
     database: String,
@@ -49,7 +49,7 @@ impl Cluster {
     /// Waits until a member's `cluster/status` is as wanted.
     ///
     /// # Errors
-    /// If it is not in time.
+    /// On a timeout.
     pub fn until(&self, member: usize, wanted: impl Fn(&str) -> bool) -> Result<(), DatabaseError> {
         let what = format_args!("member {member} of the cluster");
         let waited = wait_until(TIMEOUT, what, || match self.status(member) {
@@ -64,10 +64,10 @@ impl Cluster {
         self.members[member].control(&["cluster/status", &self.database])
     }
 
-    /// Waits for a member that leads, and returns its place.
+    /// Waits for a leader, and returns its index.
     ///
     /// # Errors
-    /// If none does in time.
+    /// If no leader is elected in time.
     pub fn leader(&self) -> Result<usize, DatabaseError> {
         wait_until(TIMEOUT, "a leader", || {
             (0..self.members.len())
@@ -80,7 +80,7 @@ impl Cluster {
         .map_err(tool_failed)
     }
 
-    /// A member that does not lead.
+    /// Returns the index of a member that is not the leader.
     ///
     /// # Errors
     /// If no leader is elected in time.
@@ -88,11 +88,11 @@ impl Cluster {
         Ok(usize::from(self.leader()? == 0))
     }
 
-    /// Makes the leader hand the lead on, as it does before it writes a snapshot, and returns the
-    /// former and the next one.
+    /// Transfers the leadership, as a leader does before it writes a snapshot. Returns the indexes of
+    /// the old and the new leader.
     ///
     /// # Errors
-    /// If the lead does not move in time.
+    /// If the leadership does not move in time.
     pub fn transfer(&self) -> Result<(usize, usize), DatabaseError> {
         let former = self.leader()?;
         self.members[former].control(&["cluster/failure-test", "transfer-leadership"])?;
@@ -103,7 +103,7 @@ impl Cluster {
     /// Makes this member the leader.
     ///
     /// # Errors
-    /// If a server does not do as it should.
+    /// If an election times out, or a server does not restart.
     pub fn lead(&mut self, member: usize) -> Result<(), DatabaseError> {
         loop {
             if self.leader()? == member || self.transfer()?.1 == member {

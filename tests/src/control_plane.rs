@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 pub use crate::lab::COPP_RATE as RATE;
 use crate::lab::{Daemon, Lab, Network};
 
-/// What is limited, each by a meter of its own.
+/// The rate-limited protocols. Each has its own meter.
 const PROTOCOLS: [&str; 2] = ["arp", "arp-resolve"];
 
 /// Lets the meters' buckets fill up: they hold the packets of one second, and Open vSwitch does not show their level.
@@ -23,7 +23,7 @@ pub fn wait_for_refill() {
 /// Gives all routers the policy, with this many packets a second.
 ///
 /// # Errors
-/// When OVN does not follow.
+/// If OVN does not apply the policy.
 pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
     let meters = PROTOCOLS.map(|name| json!([name, name]));
     let mut operations = vec![
@@ -48,18 +48,18 @@ pub fn set(lab: &Lab, rate: u32) -> anyhow::Result<()> {
     write(lab, operations)
 }
 
-/// The first UDN's pod sends a packet to each address of the network that no host has, 10,000 a second.
+/// Scans unused addresses of the external network from the first UDN's pod, at 10,000 packets a second.
 ///
 /// # Errors
-/// When it cannot send.
+/// If the pod cannot send.
 pub fn scan(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     scan_at(lab, 10_000, stop)
 }
 
-/// The same with so many packets a second.
+/// Runs [`scan`] at `rate` packets a second.
 ///
 /// # Errors
-/// When it cannot send.
+/// If the pod cannot send.
 pub fn scan_at(lab: &Lab, rate: u32, stop: &Receiver<()>) -> anyhow::Result<()> {
     let bind = || UdpSocket::bind("0.0.0.0:0");
     let socket = lab.pod_netns(Network(1)).enter(bind)??;

@@ -17,46 +17,46 @@ use crate::generate::Case;
 pub struct Entry {
     /// The file's name, without `.json`.
     pub name: String,
-    /// What is odd about it, and where that was seen.
+    /// What is unusual about the frame, and where it was seen.
     pub description: String,
-    /// The frame and what is known beside it.
+    /// The frame, its outer tag and the policy.
     pub case: Case,
     /// The verdict that it must get.
     pub verdict: Verdict,
-    /// Where ovs-vswitchd's own parser, and so `ofproto/trace`, reads it differently from the
-    /// kernel's: what the flow table does with it there, and why.
+    /// The decision of the userspace datapath and the reason, if ovs-vswitchd's parser (which
+    /// `ofproto/trace` uses) reads the frame differently from the kernel's.
     pub userspace: Option<(Decision, String)>,
 }
 
 /// A file of the corpus that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CorpusError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {path}")]
     Read {
         /// The file or folder.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// It is not JSON of the shape that the README describes.
+    /// The file is not JSON of the shape that the README describes.
     #[error("{path} is not an entry of the corpus")]
     Parse {
         /// The file.
         path: PathBuf,
-        /// Where and why.
+        /// The parser's error.
         #[source]
         source: serde_json::Error,
     },
-    /// A field holds something else than its kind of value.
+    /// A field has an invalid value.
     #[error("{path}: {value:?} is no {wanted}")]
     Value {
         /// The file.
         path: PathBuf,
-        /// What it holds.
+        /// The invalid value.
         value: String,
-        /// What it should hold.
+        /// The expected kind of value.
         wanted: &'static str,
     },
 }
@@ -97,7 +97,7 @@ struct FileUserspace {
     reason: String,
 }
 
-/// Every entry, by name.
+/// Loads all entries, sorted by name.
 ///
 /// # Errors
 /// At the first file that cannot be used.
@@ -130,7 +130,7 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
         path: path.to_owned(),
         source,
     })?;
-    let wrong = |value: &str, wanted| CorpusError::Value {
+    let invalid = |value: &str, wanted| CorpusError::Value {
         path: path.to_owned(),
         value: value.to_owned(),
         wanted,
@@ -138,13 +138,13 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
     let number = |text: &str| {
         text.strip_prefix("0x")
             .and_then(|digits| u16::from_str_radix(digits, 16).ok())
-            .ok_or_else(|| wrong(text, "16-bit number in hex"))
+            .ok_or_else(|| invalid(text, "16-bit number in hex"))
     };
-    let decision = |name: &str| Decision::from_name(name).ok_or_else(|| wrong(name, "decision"));
+    let decision = |name: &str| Decision::from_name(name).ok_or_else(|| invalid(name, "decision"));
 
     let mut frame = Vec::new();
     for line in &file.frame {
-        unhex(line, &mut frame).ok_or_else(|| wrong(line, "row of hex bytes"))?;
+        unhex(line, &mut frame).ok_or_else(|| invalid(line, "row of hex bytes"))?;
     }
     let outer_tag = match &file.outer_tag {
         Some(tag) => Some(OuterTag {
@@ -155,7 +155,7 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
     };
     let mut notes = Notes::default();
     for note in &file.verdict.notes {
-        notes |= Notes::from_name(note).ok_or_else(|| wrong(note, "note"))?;
+        notes |= Notes::from_name(note).ok_or_else(|| invalid(note, "note"))?;
     }
     Ok(Entry {
         name: path
@@ -174,7 +174,7 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
         },
         verdict: Verdict {
             kind: Kind::from_name(&file.verdict.kind)
-                .ok_or_else(|| wrong(&file.verdict.kind, "kind"))?,
+                .ok_or_else(|| invalid(&file.verdict.kind, "kind"))?,
             decision: decision(&file.verdict.decision)?,
             notes,
         },
@@ -185,7 +185,7 @@ fn read(path: &Path) -> Result<Entry, CorpusError> {
     })
 }
 
-/// Appends the bytes of a row of hex digits; spaces may stand between bytes.
+/// Appends the bytes of a row of hex digits; spaces may separate bytes.
 fn unhex(line: &str, bytes: &mut Vec<u8>) -> Option<()> {
     for part in line.split(' ') {
         if part.len() % 2 != 0 || !part.bytes().all(|digit| digit.is_ascii_hexdigit()) {

@@ -1,4 +1,4 @@
-//! A database server of one's own, to be killed, paused and started again.
+//! A private ovsdb-server that a test can kill, pause and restart.
 
 use std::{
     fs, io,
@@ -20,9 +20,9 @@ use crate::lab::{Namespace, wait_until};
 use crate::schema::Schema;
 
 /// How long a server may take to start.
-const START: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An ovsdb-server with one database in a directory of its own; both go with it.
+/// An ovsdb-server with one database in a temporary directory. Both are removed on drop.
 #[derive(Debug)]
 pub struct DatabaseServer {
     directory: TempDir,
@@ -35,7 +35,7 @@ pub struct DatabaseServer {
     process: Option<Child>,
 }
 
-/// What a server is to be like.
+/// The options for starting a [`DatabaseServer`].
 #[derive(Debug)]
 pub struct ServerBuilder {
     schema: PathBuf,
@@ -50,7 +50,7 @@ enum Model {
     Standalone,
     /// The first member of a cluster.
     First,
-    /// One more, which joins this one.
+    /// A member that joins an existing cluster.
     Joining {
         database: String,
         raft: PathBuf,
@@ -58,14 +58,14 @@ enum Model {
 }
 
 impl ServerBuilder {
-    /// The first member of a cluster, which remembers its last transactions.
+    /// Makes the server the first member of a cluster, which remembers its last transactions.
     #[must_use]
     pub fn clustered(mut self) -> Self {
         self.model = Model::First;
         self
     }
 
-    /// One more member of the cluster of `member`, which has `database`.
+    /// Makes the server join the cluster of `member`, which serves `database`.
     #[must_use]
     pub fn joining(mut self, member: &DatabaseServer, database: &str) -> Self {
         self.model = Model::Joining {
@@ -156,7 +156,7 @@ impl ServerBuilder {
     }
 }
 
-/// Why there is no server.
+/// An error from starting or controlling a server.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
     /// A file or a process could not be made.
@@ -168,17 +168,17 @@ pub enum DatabaseError {
         #[source]
         source: io::Error,
     },
-    /// A tool said no.
+    /// A tool failed.
     #[error("{tool} failed: {message}")]
     Tool {
-        /// Its name.
+        /// The tool's name.
         tool: &'static str,
-        /// What it printed.
+        /// The tool's error output.
         message: String,
     },
 }
 
-/// What fails with which words.
+/// Returns a function that adds the attempted action to an I/O error.
 pub(crate) fn failed(what: &'static str) -> impl FnOnce(io::Error) -> DatabaseError {
     move |source| DatabaseError::Io { what, source }
 }
@@ -214,7 +214,7 @@ impl DatabaseServer {
         Self::builder(schema).start()
     }
 
-    /// The same as the only member of a cluster, which remembers its last transactions.
+    /// Starts a server as the only member of a cluster, which remembers its last transactions.
     ///
     /// # Errors
     /// If a tool is missing or fails.
@@ -222,7 +222,7 @@ impl DatabaseServer {
         Self::builder(schema).clustered().start()
     }
 
-    /// A server to be described first.
+    /// Returns a builder for a server with this schema.
     pub fn builder(schema: impl AsRef<Path>) -> ServerBuilder {
         ServerBuilder {
             schema: schema.as_ref().to_owned(),
@@ -264,15 +264,15 @@ impl DatabaseServer {
             .arg(format!("--remote=punix:{}", self.socket().display()))
             .arg(format!("--remote={kind}:{}:{}", self.port, self.host))
             .arg(format!("--unixctl={}", directory.join("ctl").display()))
-            // After a restart, 3.1 takes the difference to the default of a set with at least one
-            // member for the whole: of [0] changed to [-1] it makes [-1, 0]. Write wholes.
+            // Write whole columns. After a restart, OVS 3.1 misreads the diff against the default of a
+            // non-empty set: [0] changed to [-1] becomes [-1, 0].
             .arg("--disable-file-column-diff")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
             .map_err(failed("run ovsdb-server"))?;
-        let started = wait_until(START, "ovsdb-server to accept or to end", || {
+        let started = wait_until(START_TIMEOUT, "ovsdb-server to accept or to end", || {
             let control = self.directory.path().join("ctl");
             if UnixStream::connect(control).is_ok() {
                 return Ok(true);
@@ -290,7 +290,7 @@ impl DatabaseServer {
             });
         }
         self.process = Some(process);
-        // It answers here only when every remote listens.
+        // The control socket answers only after all remotes are listening.
         self.control(&["version"]).map(drop)
     }
 
@@ -306,7 +306,7 @@ impl DatabaseServer {
         Ok(())
     }
 
-    /// Stops the server in its tracks; its connections stay open.
+    /// Pauses the server with SIGSTOP; its connections stay open.
     ///
     /// # Errors
     /// If there is no such process.
@@ -314,7 +314,7 @@ impl DatabaseServer {
         self.signal(Signal::SIGSTOP)
     }
 
-    /// Lets it go on.
+    /// Resumes a paused server.
     ///
     /// # Errors
     /// If there is no such process.
@@ -346,7 +346,7 @@ impl DatabaseServer {
         Remote::Unix(self.socket())
     }
 
-    /// The same server over TCP, or over TLS if it was made so.
+    /// The server's TCP remote, or its SSL remote if it uses TLS.
     #[must_use]
     pub fn tcp_remote(&self) -> Remote {
         let host = self.host.to_string();
@@ -357,10 +357,10 @@ impl DatabaseServer {
         }
     }
 
-    /// Says something to the server's control socket (ovs-appctl(8)) and returns its answer.
+    /// Runs an ovs-appctl(8) command on the server, and returns the output.
     ///
     /// # Errors
-    /// If it does not answer, or with an error.
+    /// If the command fails or times out.
     pub fn control(&self, arguments: &[&str]) -> Result<String, DatabaseError> {
         let mut command = Command::new("ovs-appctl");
         command.arg("--timeout=20").arg("--target");
@@ -381,7 +381,7 @@ impl DatabaseServer {
         parsed.map_err(|error| failed("read the file")(error.into()))
     }
 
-    /// Where the members of a cluster meet.
+    /// The path of this member's Raft socket.
     fn raft(&self) -> PathBuf {
         self.directory.path().join("raft")
     }

@@ -1,4 +1,4 @@
-//! An Open vSwitch of its own with dummy devices: real daemons, no privilege, no network.
+//! A private Open vSwitch with dummy devices. The daemons are real, but need no root and no network.
 
 use std::{
     io,
@@ -14,7 +14,7 @@ use crate::{lab::wait_until, schema::Schema, vm};
 
 /// How long a daemon may take to start or to end.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Nothing of the system's, and dummies in its place.
+/// The flags that replace the system's devices with dummies.
 const DUMMIES: [&str; 2] = ["--enable-dummy=override", "--disable-system"];
 
 /// ovsdb-server and ovs-vswitchd in a temporary directory; both end when it is dropped.
@@ -35,7 +35,7 @@ pub enum DummySwitchError {
     Program {
         /// The program.
         program: String,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
@@ -44,9 +44,9 @@ pub enum DummySwitchError {
     Failed {
         /// The command line.
         command: String,
-        /// How it ended.
+        /// The exit status.
         status: std::process::ExitStatus,
-        /// What it printed.
+        /// The error output.
         message: String,
     },
     /// A daemon did not get ready.
@@ -85,7 +85,7 @@ impl DummySwitch {
             .arg("create")
             .args([database.as_path(), Schema::OpenVswitch.as_ref()]))?;
         let socket = directory.path().join("db.sock");
-        let server = daemon(
+        let server = spawn_daemon(
             directory.path(),
             Command::new("ovsdb-server")
                 .arg(format!("--remote=punix:{}", socket.display()))
@@ -98,7 +98,7 @@ impl DummySwitch {
             database: server,
             vswitchd: None,
         };
-        listening(&socket)?;
+        wait_for_socket(&socket)?;
         switch.vsctl(&["--no-wait", "init"])?;
         if !settings.is_empty() {
             let set = ["--no-wait", "set", "Open_vSwitch", "."];
@@ -108,8 +108,8 @@ impl DummySwitch {
         Ok(switch)
     }
 
-    /// As [`DummySwitch::start`], reading two VLAN tags as ovn-controller has it. `None`, said as
-    /// a skipped test says it, if Open vSwitch is not installed.
+    /// Starts a switch that parses two VLAN tags, as ovn-controller configures it. If Open vSwitch is
+    /// not installed, reports the test as skipped and returns `None`.
     ///
     /// # Errors
     /// If it is installed and does not start.
@@ -138,7 +138,7 @@ impl DummySwitch {
     /// # Errors
     /// If it does not start.
     pub fn start_vswitchd(&mut self) -> Result<(), DummySwitchError> {
-        let vswitchd = daemon(
+        let vswitchd = spawn_daemon(
             self.directory.path(),
             Command::new("ovs-vswitchd")
                 .args(self.devices)
@@ -147,17 +147,17 @@ impl DummySwitch {
         )?;
         let control = format!("ovs-vswitchd.{}.ctl", vswitchd.id());
         self.vswitchd = Some(vswitchd);
-        listening(&self.directory.path().join(control))
+        wait_for_socket(&self.directory.path().join(control))
     }
 
     /// Ends ovs-vswitchd at once, as a crash would: its sockets stay behind.
     pub fn kill_vswitchd(&mut self) {
         if let Some(mut vswitchd) = self.vswitchd.take() {
-            end(&mut vswitchd);
+            kill_and_wait(&mut vswitchd);
         }
     }
 
-    /// Makes a bridge with the given Ethernet address, which learns as a switch does.
+    /// Adds a standalone (MAC-learning) bridge with the given MAC.
     ///
     /// # Errors
     /// If ovs-vsctl fails.
@@ -203,7 +203,7 @@ impl DummySwitch {
         self.vsctl(&arguments).map(drop)
     }
 
-    /// Runs ovs-vsctl, which waits until ovs-vswitchd has followed.
+    /// Runs ovs-vsctl, which waits until ovs-vswitchd has applied the change.
     ///
     /// # Errors
     /// If it fails.
@@ -243,12 +243,16 @@ impl DummySwitch {
 impl Drop for DummySwitch {
     fn drop(&mut self) {
         self.kill_vswitchd();
-        end(&mut self.database);
+        kill_and_wait(&mut self.database);
     }
 }
 
 /// Starts a daemon that logs to a file of its own and keeps everything else in `directory`.
-fn daemon(directory: &Path, command: &mut Command, name: &str) -> Result<Child, DummySwitchError> {
+fn spawn_daemon(
+    directory: &Path,
+    command: &mut Command,
+    name: &str,
+) -> Result<Child, DummySwitchError> {
     let file = |ending: &str| directory.join(format!("{name}.{ending}"));
     command
         .arg(format!("--pidfile={}", file("pid").display()))
@@ -298,7 +302,7 @@ fn command_line(command: &Command) -> String {
         .join(" ")
 }
 
-fn listening(socket: &Path) -> Result<(), DummySwitchError> {
+fn wait_for_socket(socket: &Path) -> Result<(), DummySwitchError> {
     wait_until(TIMEOUT, "a daemon to accept", || {
         UnixStream::connect(socket).map(drop)
     })
@@ -307,8 +311,8 @@ fn listening(socket: &Path) -> Result<(), DummySwitchError> {
     })
 }
 
-fn end(child: &mut Child) {
-    // It may have ended by itself; there is nothing to do about that here.
+fn kill_and_wait(child: &mut Child) {
+    // The process may have exited already, so errors are ignored.
     let _ = child.kill();
     let _ = child.wait();
 }

@@ -1,4 +1,4 @@
-//! A host on the wire that announces thousands of addresses, and honest neighbours behind it.
+//! A host that announces thousands of forged addresses, followed by honest neighbours.
 
 use anyhow::Context as _;
 use neighsteer::{
@@ -14,19 +14,19 @@ use crate::{
     southbound::{self, NEIGHBOUR_MAC, now},
 };
 
-/// For how long rows live, seconds: longer than this takes.
+/// The age threshold in seconds. No row expires during a flood.
 const AGE: &str = "3600";
 /// Rows that the source learns at once.
-const AT_ONCE: usize = 1_000;
+const BATCH_SIZE: usize = 1_000;
 
-/// What came of a flood.
+/// The results of a flood.
 #[derive(Debug)]
 pub struct Flood {
     /// Rows of all routers at the end.
     pub rows: usize,
     /// Neighbours that were not mirrored.
     pub left_out: usize,
-    /// The growth of the process with the mirror, in bytes of resident memory: while everything waited, and at the end.
+    /// The growth of resident memory in bytes: with all writes still queued, and at the end.
     pub growth: [u64; 2],
     /// The most rows of forged neighbours that were written while an honest neighbour waited for its rows.
     pub before_honest: usize,
@@ -61,35 +61,37 @@ impl FloodedMirror {
             row.and_then(|row| row.string("ip").ok()).as_deref() == Some(ip)
         };
         let mut seen = false;
-        let mut own = 0;
-        let mut others = 0;
-        while own < self.followers {
+        let mut honest_rows = 0;
+        let mut other_rows = 0;
+        while honest_rows < self.followers {
             match self.agent.turn().await? {
                 Turn::Changes(batch) if batch.changes.iter().any(is_honest) => {
                     seen = true;
                 }
                 Turn::Written(operations, result) => {
                     result?;
-                    let of_ip = operations
+                    let honest = operations
                         .iter()
-                        .filter(|operation| operation.ip.to_string() == ip);
-                    let of_ip = of_ip.count();
-                    own += of_ip;
-                    others += if seen { operations.len() - of_ip } else { 0 };
+                        .filter(|operation| operation.ip.to_string() == ip)
+                        .count();
+                    honest_rows += honest;
+                    if seen {
+                        other_rows += operations.len() - honest;
+                    }
                 }
                 _ => {}
             }
         }
         anyhow::ensure!(seen, "the mirror never saw {ip}");
-        Ok(others)
+        Ok(other_rows)
     }
 }
 
-/// Lets the source learn so many forged neighbours under one MAC, and then `honest` others one after the
-/// other; ends when nothing is left to write.
+/// Lets the source learn `forged` neighbours with one MAC, and then `honest` neighbours one at a
+/// time. Returns when the mirror has nothing left to write.
 ///
 /// # Errors
-/// If the server or the mirror does not do its part.
+/// If the server or the mirror fails.
 pub async fn flood(
     followers: usize,
     forged: usize,
@@ -113,7 +115,8 @@ pub async fn flood(
         datapath: *datapaths.first().context("no source")?,
         followers,
     };
-    let before = memory_bytes(std::process::id(), "VmRSS")?;
+
+    let memory_before = memory_bytes(std::process::id(), "VmRSS")?;
     let ips: Vec<String> = (0..forged)
         .map(|number| {
             format!(
@@ -124,16 +127,17 @@ pub async fn flood(
             )
         })
         .collect();
-    for ips in ips.chunks(AT_ONCE) {
+    for ips in ips.chunks(BATCH_SIZE) {
         let rows: Vec<Operation> = ips.iter().map(|ip| mirror.row(ip, NEIGHBOUR_MAC)).collect();
         writer.transact(&rows).await?;
     }
-    // No status either before the answer to the new condition.
+    // There is no status until the server has acknowledged the new monitor condition.
     let learnt = |status: Status| status.bindings >= forged;
     while !mirror.agent.status().is_some_and(learnt) {
         mirror.agent.turn().await?;
     }
-    let waiting = memory_bytes(std::process::id(), "VmRSS")?;
+    let memory_queued = memory_bytes(std::process::id(), "VmRSS")?;
+
     let mut before_honest = 0;
     for number in 0..honest {
         let ip = format!("192.0.2.{number}");
@@ -141,6 +145,7 @@ pub async fn flood(
         writer.transact(&[row]).await?;
         before_honest = before_honest.max(mirror.mirrored(&ip).await?);
     }
+
     let is_done = |status: &Status| {
         let mirrored = match mode {
             MirrorTo::All => status.bindings - status.left_out,
@@ -148,7 +153,7 @@ pub async fn flood(
         };
         status.in_flight == 0 && status.rows == status.bindings + mirrored * followers
     };
-    // A status looks at every neighbour.
+    // Check `is_idle` first, because a status scans every neighbour.
     while !(mirror.agent.is_idle() && is_done(&mirror.status()?)) {
         mirror.agent.turn().await?;
     }
@@ -156,8 +161,8 @@ pub async fn flood(
     Ok(Flood {
         rows: status.rows,
         left_out: status.left_out,
-        growth: [waiting, memory_bytes(std::process::id(), "VmRSS")?]
-            .map(|bytes| bytes.saturating_sub(before)),
+        growth: [memory_queued, memory_bytes(std::process::id(), "VmRSS")?]
+            .map(|bytes| bytes.saturating_sub(memory_before)),
         before_honest,
     })
 }

@@ -13,30 +13,30 @@ use crate::lab::Lab;
 /// Why gaps could not be watched.
 #[derive(Debug, thiserror::Error)]
 pub enum GapsError {
-    /// The system gave no runtime for the watch.
+    /// The Tokio runtime could not be created.
     #[error("cannot start the watch's runtime")]
     Runtime(#[from] io::Error),
     /// The bridge could not be watched, or not any more.
     #[error("cannot watch the bridge")]
     Switch(#[from] SwitchError),
     /// The thread of the watch panicked.
-    #[error("the watch ended before it told anything")]
+    #[error("the watch ended without a report")]
     Ended,
 }
 
-/// A watch of its own beside the agent's.
+/// A flow monitor that is independent of the agent's.
 #[derive(Debug)]
 pub struct Gaps {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<Report, GapsError>>,
 }
 
-/// What was seen.
+/// The changes of our flows that the monitor has seen.
 #[derive(Debug, Default)]
 pub struct Report {
     /// How often a flow of ours was deleted and added again.
     pub gaps: usize,
-    /// Flows that were away at the end.
+    /// Flows that were still missing at the end.
     pub missing: usize,
     /// How often a flow of ours replaced another of ours.
     pub replaced: usize,
@@ -73,9 +73,9 @@ impl Gaps {
     /// Ends the watch.
     ///
     /// # Errors
-    /// If it ended before.
+    /// If the watch has failed earlier.
     pub fn finish(self) -> Result<Report, GapsError> {
-        // It may have ended by itself: its result says why.
+        // The thread may have exited already; its result then has the error.
         let _ = self.stop.send(());
         self.thread.join().unwrap_or(Err(GapsError::Ended))
     }
@@ -96,7 +96,7 @@ async fn collect(
                 is_stopped = true;
                 continue;
             }
-            // Events of before the stop may wait in the sockets. The runtime looks at these before any timer.
+            // Earlier events may still be queued in the socket. The runtime polls sockets before timers.
             () = tokio::time::sleep(Duration::from_millis(20)), if is_stopped => break,
         };
         match event {

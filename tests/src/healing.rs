@@ -29,7 +29,7 @@ pub const EGRESS_IPS: [IpAddr; 2] = [
 /// A MAC that no host of a lab has at first.
 pub const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 0x99]);
 
-/// An agent with `--steer` or `--heal` and further flags, once it heals.
+/// Starts an agent, and waits until healing is active. `flags` must include `--steer` or `--heal`.
 pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(flags);
     rig.wait_for_status("healing", |status| {
@@ -50,7 +50,7 @@ pub fn status(rig: &Rig) -> Value {
     rig.wait_for_status("a status", |status| status["healing"].get(BRIDGE).cloned())
 }
 
-/// Asserts that all streams are back in time.
+/// Asserts that all streams recover in time.
 #[track_caller]
 pub fn assert_back(rig: &Rig, streams: &[Stream], fault: Instant) {
     let outages: Vec<_> = streams
@@ -61,7 +61,7 @@ pub fn assert_back(rig: &Rig, streams: &[Stream], fault: Instant) {
     assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
 }
 
-/// A host with all kinds of traffic from a network's pod silently gets another MAC.
+/// Silently changes the MAC of a host that has all kinds of two-way traffic with a network's pod.
 pub fn move_host(rig: &Rig, network: Network) {
     let pod = rig.lab.pod_netns(network);
     let mut host = MovingHost::start(&rig.lab, 20, &pod, &Kind::TWO_WAY).unwrap();
@@ -70,7 +70,7 @@ pub fn move_host(rig: &Rig, network: Network) {
     assert!(!outages.contains(&None), "{outages:?}, {}", status(rig));
 }
 
-/// Steady queries of a network's pod through the gateway, in both families.
+/// Starts steady queries from a network's pod through the gateway, in both families.
 pub fn routed_streams(rig: &Rig, network: Network) -> [Stream; 2] {
     let outside = rig.lab.external_netns();
     let streams = REMOTE.map(|address| {
@@ -94,7 +94,7 @@ pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
     Instant::now()
 }
 
-/// The gateway of a network's pod silently gets another MAC.
+/// Silently changes the gateway's MAC while a network's pod sends through it.
 pub fn move_gateway(rig: &Rig, network: Network) {
     let streams = routed_streams(rig, network);
     let mac = Mac([2, 0xaa, 0, 0, 0, 1]);

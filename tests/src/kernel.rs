@@ -27,28 +27,28 @@ use crate::{frames::hex, lab::wait_until};
 
 /// The object that ships.
 pub const SHIPPED: &str = "neighsteer.bpf.o";
-/// The object whose programs hand out their verdicts.
+/// The object whose programs return their verdicts.
 pub const BENCH: &str = "neighsteer-bench.bpf.o";
 
 /// Length of `struct __sk_buff`, and where `mark` is in it.
-const SK_BUFF: usize = 192;
+const SK_BUFF_LEN: usize = 192;
 const MARK: std::ops::Range<usize> = 8..12;
 const INGRESS_INTERFACE: std::ops::Range<usize> = 36..40;
 
-/// Whether `BPF_PROG_TEST_RUN` takes a frame: it wants an Ethernet header, and a whole IP header
-/// if that one announces it.
+/// Returns whether `BPF_PROG_TEST_RUN` accepts a frame. It needs an Ethernet header, and a whole IP
+/// header if the EtherType is IPv4 or IPv6.
 #[must_use]
 pub fn can_run(frame: &[u8]) -> bool {
-    let least = match frame.get(12..14) {
+    let min_length = match frame.get(12..14) {
         None => return false,
         Some([0x08, 0x00]) => 14 + 20,
         Some([0x86, 0xdd]) => 14 + 40,
         Some(_) => 14,
     };
-    frame.len() >= least
+    frame.len() >= min_length
 }
 
-/// A committed object.
+/// Returns the path of a committed eBPF object.
 #[must_use]
 pub fn object(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../ebpf/objects", name]
@@ -56,7 +56,7 @@ pub fn object(name: &str) -> PathBuf {
         .collect()
 }
 
-/// Why the programs cannot run here, if so.
+/// Returns why the programs cannot run on this machine, or `None` if they can.
 #[must_use]
 pub fn missing() -> Option<String> {
     (!nix::unistd::geteuid().is_root()).then(|| "loading eBPF programs needs root".to_owned())
@@ -78,7 +78,7 @@ impl Programs {
         )
     }
 
-    /// The same with settings as they are.
+    /// Reads an object with explicit settings, and creates its maps.
     ///
     /// # Errors
     /// If the kernel or aya refuses it.
@@ -91,7 +91,7 @@ impl Programs {
         Ok(Self(ebpf))
     }
 
-    /// As plain bpftool or tc load it: settings untouched.
+    /// Reads an object without overriding its settings, as bpftool or tc would.
     ///
     /// # Errors
     /// If the kernel or aya refuses it.
@@ -124,7 +124,7 @@ impl Programs {
     /// Loads a tc program.
     ///
     /// # Errors
-    /// If there is none of the name, or the verifier refuses it.
+    /// If there is no such program, or the verifier rejects it.
     pub fn load_tc(&mut self, name: &str) -> anyhow::Result<&mut SchedClassifier> {
         let program = self.0.program_mut(name).with_context(|| no_program(name))?;
         let program: &mut SchedClassifier = program.try_into()?;
@@ -137,7 +137,7 @@ impl Programs {
     /// Loads an XDP program.
     ///
     /// # Errors
-    /// If there is none of the name, or the verifier refuses it.
+    /// If there is no such program, or the verifier rejects it.
     pub fn load_xdp(&mut self, name: &str) -> anyhow::Result<&mut Xdp> {
         let program = self.0.program_mut(name).with_context(|| no_program(name))?;
         let program: &mut Xdp = program.try_into()?;
@@ -154,21 +154,25 @@ impl Programs {
     pub fn run_tc(&self, name: &str, frame: &[u8]) -> anyhow::Result<Ran> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &SchedClassifier = program.try_into()?;
-        let mut left = vec![0; frame.len()];
-        let mut context = [0; SK_BUFF];
-        // As if it had come in by the loopback interface, which the kernel takes for a run.
-        let mut received = [0; SK_BUFF];
+        let mut frame_out = vec![0; frame.len()];
+        let mut context = [0; SK_BUFF_LEN];
+        // Mark the frame as received on the loopback interface, which the kernel uses for test runs.
+        let mut received = [0; SK_BUFF_LEN];
         received[INGRESS_INTERFACE].copy_from_slice(&1_u32.to_ne_bytes());
         let result = program
             .test_run(TestRunOptions {
                 data_in: Some(frame),
-                data_out: Some(&mut left),
+                data_out: Some(&mut frame_out),
                 ctx_in: Some(&received),
                 ctx_out: Some(&mut context),
                 ..TestRunOptions::default()
             })
             .with_context(|| format!("{name} cannot run on {} bytes", frame.len()))?;
-        ensure!(left == frame, "{name} changed the frame to {}", hex(&left));
+        ensure!(
+            frame_out == frame,
+            "{name} changed the frame to {}",
+            hex(&frame_out)
+        );
         Ok(Ran {
             returned: result.return_value,
             mark: context[MARK].try_into().map_or(0, u32::from_ne_bytes),
@@ -182,22 +186,26 @@ impl Programs {
     pub fn run_xdp(&self, name: &str, frame: &[u8]) -> anyhow::Result<Ran> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &Xdp = program.try_into()?;
-        let mut left = vec![0; frame.len()];
+        let mut frame_out = vec![0; frame.len()];
         let result = program
             .test_run(TestRunOptions {
                 data_in: Some(frame),
-                data_out: Some(&mut left),
+                data_out: Some(&mut frame_out),
                 ..TestRunOptions::default()
             })
             .with_context(|| format!("{name} cannot run on {} bytes", frame.len()))?;
-        ensure!(left == frame, "{name} changed the frame to {}", hex(&left));
+        ensure!(
+            frame_out == frame,
+            "{name} changed the frame to {}",
+            hex(&frame_out)
+        );
         Ok(Ran {
             returned: result.return_value,
             mark: 0,
         })
     }
 
-    /// What `COUNTERS` holds, summed over the CPUs; `last_seen_ns` is the latest.
+    /// Reads `COUNTERS`, summed over the CPUs; `last_seen_ns` is the latest.
     ///
     /// # Errors
     /// If there is no such map or it cannot be read.
@@ -222,7 +230,7 @@ impl Programs {
             .collect()
     }
 
-    /// What `CHECKS` holds, summed over interfaces and CPUs.
+    /// Reads `CHECKS`, summed over interfaces and CPUs.
     ///
     /// # Errors
     /// If there is no such map or it cannot be read.
@@ -235,7 +243,9 @@ impl Programs {
         let mut sum = CheckCounts::default();
         for entry in map.iter() {
             let (_, values) = entry?;
-            values.iter().for_each(|value| sum.add(value));
+            for value in values.iter() {
+                sum.add(value);
+            }
         }
         Ok(sum)
     }
@@ -267,7 +277,7 @@ fn no_program(name: &str) -> String {
     format!("the object has no program {name}")
 }
 
-/// A veth pair, quiet but for what is sent on purpose; it goes with this value.
+/// A veth pair without background traffic. It is deleted on drop.
 #[derive(Debug)]
 pub struct Veth {
     /// The end that sends.
@@ -293,7 +303,7 @@ impl Veth {
         // From here on the pair is removed in every case.
         let pair = Self { sender, receiver };
         for interface in [&pair.sender, &pair.receiver] {
-            // No Router Solicitations and listener reports of the kernel's own.
+            // Keep the kernel from sending Router Solicitations and MLD reports.
             let path = format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6");
             match std::fs::write(&path, "1") {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
@@ -307,13 +317,13 @@ impl Veth {
 
 impl Drop for Veth {
     fn drop(&mut self) {
-        // The peer goes with it. `drop` cannot return an error.
+        // This deletes the peer too. `drop` cannot return an error.
         let _ = ip(&format!("link del {}", self.sender));
     }
 }
 
-/// A veth pair with `tc_observe` on one end: a frame that leaves the other end goes the kernel's
-/// ordinary way, which takes the outer tag off before tc.
+/// A veth pair with `tc_observe` on the receiver. Frames take the kernel's normal receive path, which
+/// strips the outer VLAN tag before tc.
 pub struct ObservedVeth {
     socket: PacketSocket,
     programs: Programs,
@@ -321,14 +331,14 @@ pub struct ObservedVeth {
 }
 
 impl ObservedVeth {
-    /// Makes the pair, quiet but for the frames of [`Self::verdict`].
+    /// Creates the pair and attaches the program.
     ///
     /// # Errors
-    /// If an interface, a socket or the program cannot be had.
+    /// If an interface, a socket or the program cannot be created.
     pub fn new(policy: &Policy) -> anyhow::Result<Self> {
         let pair = Veth::new()?;
         let mut programs = Programs::open(BENCH, Some(policy), None)?;
-        // Already there on kernels without TCX only if something else made it.
+        // Kernels without TCX need this qdisc. It may exist already.
         let _ = tc::qdisc_add_clsact(&pair.receiver);
         programs
             .load_tc("tc_observe")?
@@ -340,8 +350,7 @@ impl ObservedVeth {
         })
     }
 
-    /// Sends one frame and says what the program saw: its verdict, and the frame's length as it is
-    /// counted.
+    /// Sends one frame, and returns the program's verdict and the length that it counted.
     ///
     /// # Errors
     /// If the frame cannot be sent or does not arrive, alone, in time.

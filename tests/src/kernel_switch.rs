@@ -9,9 +9,9 @@ use crate::dummy_switch::{DummySwitch, DummySwitchError};
 pub struct KernelSwitch(DummySwitch);
 
 impl KernelSwitch {
-    /// Starts both daemons, which then read two VLAN tags as ovn-controller has it.
+    /// Starts both daemons, which then read two VLAN tags as ovn-controller configures them to.
     ///
-    /// `settings` are further ones of the Open_vSwitch table, such as `other_config:hw-offload=true`:
+    /// `settings` are additional settings of the Open_vSwitch table, such as `other_config:hw-offload=true`:
     /// some are read only when ovs-vswitchd starts.
     ///
     /// # Errors
@@ -28,13 +28,12 @@ impl KernelSwitch {
         &self.0
     }
 
-    /// The daemons, to be ended or started.
+    /// The daemons, for killing or restarting them.
     pub fn daemons_mut(&mut self) -> &mut DummySwitch {
         &mut self.0
     }
 
-    /// Makes a bridge with the given Ethernet address, which learns as a switch does, and adds
-    /// interfaces that exist.
+    /// Adds a standalone (MAC-learning) bridge with the given MAC, and existing interfaces as its ports.
     ///
     /// # Errors
     /// If ovs-vsctl fails.

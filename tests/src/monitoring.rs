@@ -1,4 +1,4 @@
-//! The queries of the chart's monitoring, and what an HTTP port answers.
+//! The chart's monitoring queries, an HTTP client, and a real Prometheus.
 
 use std::{
     fs,
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::lab::{Lab, Namespace};
 
-/// The folder.
+/// Returns the folder with the chart's dashboard and alert rules.
 #[must_use]
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/helm/neighsteer/monitoring")
@@ -41,19 +41,19 @@ pub fn queries() -> anyhow::Result<Vec<String>> {
     Ok(rules.chain(queries).map(ToOwned::to_owned).collect())
 }
 
-/// What an HTTP server in a network namespace answers, with its head.
+/// Sends a GET request in a network namespace, and returns the response with its headers.
 ///
 /// # Errors
 /// If it does not answer.
-pub fn http_get(namespace: &Namespace, port: &str, path: &str) -> io::Result<String> {
-    let answer = namespace.enter(|| {
-        let mut stream = TcpStream::connect(port)?;
-        write!(stream, "GET {path} HTTP/1.0\r\nHost: {port}\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+pub fn http_get(namespace: &Namespace, address: &str, path: &str) -> io::Result<String> {
+    let response = namespace.enter(|| {
+        let mut stream = TcpStream::connect(address)?;
+        write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     });
-    answer.map_err(io::Error::other)?
+    response.map_err(io::Error::other)?
 }
 
 /// A real Prometheus in a lab's node, which scrapes the agent each second and evaluates the chart's alert rules.
@@ -64,9 +64,9 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    const PORT: &str = "127.0.0.1:9490";
+    const ADDRESS: &str = "127.0.0.1:9490";
 
-    /// Starts it for the agent's `--http` address.
+    /// Starts Prometheus, scraping the agent's `--http` address.
     ///
     /// # Errors
     /// If it does not start.
@@ -83,7 +83,7 @@ impl Prometheus {
         let mut command = lab.node_netns().command("prometheus");
         command.arg(format!("--config.file={}", file.display()));
         command.arg(format!("--storage.tsdb.path={}", data.display()));
-        command.arg(format!("--web.listen-address={}", Self::PORT));
+        command.arg(format!("--web.listen-address={}", Self::ADDRESS));
         command.stderr(fs::File::create(data.join("log"))?);
         Ok(Self {
             child: command.spawn().context("cannot start Prometheus")?,
@@ -98,11 +98,11 @@ impl Prometheus {
     pub fn query(&self, text: &str) -> anyhow::Result<Vec<Value>> {
         let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={encoded}");
-        let answer = http_get(&self.namespace, Self::PORT, &path)?;
-        let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
-        let mut body: Value = serde_json::from_str(body).with_context(|| answer.clone())?;
+        let response = http_get(&self.namespace, Self::ADDRESS, &path)?;
+        let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+        let mut body: Value = serde_json::from_str(body).with_context(|| response.clone())?;
         serde_json::from_value(body["data"]["result"].take())
-            .with_context(|| format!("{text}: {answer}"))
+            .with_context(|| format!("{text}: {response}"))
     }
 }
 

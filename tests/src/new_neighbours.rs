@@ -15,7 +15,7 @@ use crate::lab::{EXTERNAL_INTERFACE, GATEWAY_IPV4, Lab, Namespace, Network, Resu
 const PAUSE: Duration = Duration::from_millis(150);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pod, and how far it is.
+/// A connecting pod, and the number of its connections so far.
 #[derive(Debug)]
 pub struct NewNeighbours<'a> {
     lab: &'a Lab,

@@ -15,7 +15,7 @@ use crate::{mirroring::follower_port, southbound::synced};
 /// A gateway router of a user-defined network.
 #[derive(Clone, Debug)]
 pub struct Gateway {
-    /// Its row in `Logical_Router`; the port goes with it.
+    /// The row in `Logical_Router`. Deleting it also deletes the port.
     pub router: Uuid,
     /// Its external port's row in `Logical_Router_Port`.
     pub port_row: Uuid,
@@ -23,7 +23,7 @@ pub struct Gateway {
     pub port: Arc<str>,
 }
 
-/// The static bindings that match, and nothing else.
+/// Returns client options that monitor only the static bindings matching `condition`.
 #[must_use]
 pub fn options(remotes: Vec<Remote>, condition: MonitorCondition) -> Options {
     let rows = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS).filter(condition);
@@ -33,7 +33,7 @@ pub fn options(remotes: Vec<Remote>, condition: MonitorCondition) -> Options {
     }
 }
 
-/// A client that only writes.
+/// Connects a client that only writes.
 ///
 /// # Errors
 /// If the server does not answer.
@@ -45,7 +45,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-/// As many gateway routers; the first one's number is 1.
+/// Inserts `count` gateway routers, numbered from 1.
 ///
 /// # Errors
 /// If the server refuses them.
@@ -85,7 +85,7 @@ pub fn remove(gateway: &Gateway) -> Operation {
         .into()
 }
 
-/// A static binding to insert.
+/// Builds the insert of a static binding.
 #[must_use]
 pub fn insert(port: &str, ip: &str, mac: &str, override_dynamic_mac: bool) -> Operation {
     Operation::insert(STATIC_MAC_BINDING)

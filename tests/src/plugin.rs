@@ -23,7 +23,7 @@ pub struct Plugin {
     )>,
 }
 
-/// How the plugin has ended.
+/// The exit code and output of the plugin.
 #[derive(Debug)]
 pub struct Ended {
     /// The exit code; `None` after a signal.
@@ -58,7 +58,7 @@ impl Plugin {
         }
     }
 
-    /// A program that knows no other cluster and no proxy.
+    /// Builds a command whose environment has only this cluster, and no proxy.
     pub fn command(&self, program: impl Into<PathBuf>) -> Command {
         let mut command = Command::new(program.into());
         command.env_clear().current_dir(&self.folder);
@@ -94,7 +94,7 @@ impl From<Output> for Ended {
 }
 
 impl Ended {
-    /// Whether it has this exit code and these texts. Runs of spaces count as one.
+    /// Checks the exit code, and that the output contains these texts. Runs of spaces count as one.
     pub fn fits(&self, code: i32, texts: &[&str]) -> Result<(), String> {
         let all = format!("{}{}", self.stdout, self.stderr);
         let words = all

@@ -64,7 +64,7 @@ impl<'a> Failovers<'a> {
     /// A pod must have resolved its router before, and the agent needs [`crate::rig::LONG_GRACE`].
     ///
     /// # Errors
-    /// If it does not run.
+    /// If ovn-controller is not running.
     pub fn stop_controller(&self) -> Result<()> {
         let mut client = self.lab.tool("ovsdb-client");
         client.args(["steal", &self.lab.southbound_remote()]);
@@ -86,10 +86,10 @@ impl<'a> Failovers<'a> {
             .signal_daemon(Daemon::Controller, Signal::SIGSTOP)?)
     }
 
-    /// Lets ovn-controller go on.
+    /// Releases the lock and resumes ovn-controller.
     ///
     /// # Errors
-    /// If it does not run.
+    /// If ovn-controller is not running.
     pub fn resume_controller(&self) -> Result<()> {
         if let Some(mut holder) = self.lock_holder.take() {
             holder.kill()?;
@@ -113,14 +113,14 @@ impl<'a> Failovers<'a> {
             }
             IpAddr::V6(ip) => vec![unsolicited_advertisement(mac, ip)],
         });
-        let frames = frames.map(|mut frame| {
-            let tag = self.vlan.into_iter().flat_map(|vlan| [0x81, 0, 0, vlan]);
-            frame.splice(12..12, tag);
-            frame
-        });
-        Ok(self
-            .lab
-            .send_from_outside(&frames.into_iter().collect::<Vec<_>>(), Duration::ZERO)?)
+        let mut frames: Vec<_> = frames.collect();
+        if let Some(vlan) = self.vlan {
+            for frame in &mut frames {
+                // The 802.1Q tag follows the two MACs.
+                frame.splice(12..12, [0x81, 0, 0, vlan]);
+            }
+        }
+        Ok(self.lab.send_from_outside(&frames, Duration::ZERO)?)
     }
 
     /// Sends one datagram, and returns the frame in which it leaves the node.
@@ -161,7 +161,7 @@ impl<'a> Failovers<'a> {
                     let found = Mac(*frame.first_chunk().context("the frame is empty")?);
                     ensure!(
                         found == *mac,
-                        "that for {ip} went to {found}: {:#?}",
+                        "the datagram for {ip} went to {found}: {:#?}",
                         flows(self.lab)
                     );
                 }
@@ -173,7 +173,7 @@ impl<'a> Failovers<'a> {
     /// Waits until the bridge has no flow of a redirect.
     ///
     /// # Errors
-    /// If one stays.
+    /// If a flow remains after the timeout.
     pub fn expect_no_flows(&self) -> Result<()> {
         Ok(wait_until(TIMEOUT, "the end of all redirects", || {
             let flows = flows(self.lab)?;

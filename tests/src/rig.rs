@@ -75,23 +75,23 @@ impl Drop for Rig {
 }
 
 impl Rig {
-    /// A lab as by default.
+    /// Starts a lab with the default settings.
     pub fn start(udns: u16, pods: &[u16]) -> Self {
         Self::build(Lab::builder(), udns, pods)
     }
 
-    /// A lab whose flows nothing replaces: for tests that count writes, or look at flows that no agent restores.
+    /// Starts a lab without a flow manager, for tests that count writes or inspect flows that no agent restores.
     pub fn unmanaged(udns: u16, pods: &[u16]) -> Self {
         Self::build(Lab::builder().manager(false), udns, pods)
     }
 
-    /// A lab of this builder, with so many UDNs, and pods in these networks.
+    /// Starts a lab from `builder`, with `udns` UDNs and a pod in each network of `pods`.
     pub fn build(builder: Builder, udns: u16, pods: &[u16]) -> Self {
         let builder = builder.udns(udns).pods(pods.iter().copied());
         Self::on(builder.flows(FlowSet::Base).start().unwrap())
     }
 
-    /// The rig on a lab that runs, with whichever flows the lab has.
+    /// Wraps a running lab, and leaves its flows as they are.
     pub fn on(lab: Lab) -> Self {
         let bpffs = Path::new(DEFAULT_BPFFS);
         bpffs::ensure(bpffs).unwrap();
@@ -119,7 +119,7 @@ impl Rig {
         ["--bpffs".to_owned(), self.bpffs.display().to_string()]
     }
 
-    /// `neighsteer attach`, `detach` or `stats`.
+    /// Runs `neighsteer attach`, `detach` or `stats`.
     pub fn datapath(&self, arguments: &[&str]) -> Output {
         let mut command = self.lab.neighsteer(arguments).unwrap();
         command.args(self.bpffs_flags()).output().unwrap()
@@ -130,12 +130,12 @@ impl Rig {
         serde_json::from_slice(&self.datapath(&["stats", "--output", "json"]).stdout).ok()
     }
 
-    /// An agent that steers and mirrors, once it has converged.
+    /// Starts an agent that steers and mirrors, and waits until it has converged.
     pub fn steering_agent(&self) -> AgentProcess {
         self.steering_agent_with(&STEER)
     }
 
-    /// An agent with these flags, once it steers and mirrors.
+    /// Starts an agent with these flags, and waits until it steers and mirrors.
     pub fn steering_agent_with(&self, flags: &[&str]) -> AgentProcess {
         let agent = self.agent(flags);
         self.wait_for_status("steering and mirroring", |status| {
@@ -152,15 +152,17 @@ impl Rig {
         agent
     }
 
-    /// An agent with these flags.
+    /// Starts an agent with these flags, without waiting for it.
     pub fn agent(&self, flags: &[&str]) -> AgentProcess {
-        let names_one = flags
+        let has_mirror_flag = flags
             .iter()
             .any(|flag| flag.split('=').next() == Some("--mirror"));
-        let mirror = self.mirror.filter(|_| !names_one);
-        let flags = flags.iter().map(|flag| (*flag).to_owned());
-        let flags = flags.chain(mirror.map(|mode| format!("--mirror={mode}")));
-        self.lab.agent(flags.chain(self.bpffs_flags())).unwrap()
+        let mut flags: Vec<_> = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        if !has_mirror_flag && let Some(mode) = self.mirror {
+            flags.push(format!("--mirror={mode}"));
+        }
+        flags.extend(self.bpffs_flags());
+        self.lab.agent(flags).unwrap()
     }
 
     /// The agent's status; `Null` while none answers.
@@ -173,7 +175,7 @@ impl Rig {
         self.query(&["status", "--output", "json"])
     }
 
-    /// `neighsteer` with a subcommand that queries the agent, such as `incidents` or `pause`.
+    /// Builds a `neighsteer` command with a subcommand that queries the agent, such as `incidents` or `pause`.
     pub fn query(&self, arguments: &[&str]) -> Command {
         let mut command = self.lab.neighsteer(arguments).unwrap();
         command.arg("--state-dir").arg(self.lab.state_directory());
@@ -198,7 +200,10 @@ impl Rig {
 
     /// Waits until br-ex's part of the status meets a condition.
     pub fn wait_for_bridge(&self, what: &str, holds: impl Fn(&Value) -> bool) {
-        self.wait_for_status(what, |status| holds(bridge(status, BRIDGE)?).then_some(()));
+        self.wait_for_status(what, |status| {
+            let bridge = bridge(status, BRIDGE)?;
+            if holds(bridge) { Some(()) } else { None }
+        });
     }
 
     /// Asserts that a ping of a network's pod is answered.
@@ -225,7 +230,7 @@ impl Rig {
             .unwrap();
     }
 
-    /// [`Rig::source_learns`], and adds a route through the address. Every mode copies a next hop's
+    /// Calls [`Rig::source_learns`], and adds a route through the address. Every mode copies a next hop's
     /// row to all followers.
     pub fn source_learns_next_hop(&self, ip: &str) {
         let prefix = if ip.contains(':') {
@@ -282,7 +287,7 @@ impl Rig {
         });
     }
 
-    /// `neighsteer` with a subcommand and the lab's connection flags.
+    /// Builds a `neighsteer` command with a subcommand and the lab's connection flags.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.lab.neighsteer(arguments).unwrap();
         let flags = self.lab.agent_flags();
@@ -320,7 +325,7 @@ impl Rig {
         self.json_and_code(arguments).0
     }
 
-    /// [`Rig::json`], and the exit code.
+    /// Runs [`Rig::command`], and returns its JSON output and exit code.
     #[track_caller]
     pub fn json_and_code(&self, arguments: &[&str]) -> (Value, Option<i32>) {
         let output = self.run(&[arguments, &["--output", "json"]].concat());
@@ -330,13 +335,15 @@ impl Rig {
         }
     }
 
-    /// Takes OVN-Kubernetes' flows off br-ex: what is left switches, and has a flow of another program,
-    /// without which the agent would wait for them.
+    /// Deletes OVN-Kubernetes' flows from br-ex. A `NORMAL` flow is added first: without any flow of
+    /// another program, the agent would wait for OVN-Kubernetes.
     pub fn remove_manager(&self) {
         let other = ["priority=1,actions=NORMAL"];
         self.lab.ofctl_on("br-ex", &["add-flow"], &other).unwrap();
-        let theirs = ["cookie=0xdeff105/-1"];
-        self.lab.ofctl_on("br-ex", &["del-flows"], &theirs).unwrap();
+        let ovnkube_flows = ["cookie=0xdeff105/-1"];
+        self.lab
+            .ofctl_on("br-ex", &["del-flows"], &ovnkube_flows)
+            .unwrap();
     }
 
     /// Whether the followers' requests go to an agent.
@@ -348,14 +355,14 @@ impl Rig {
     /// Waits until the resolver's lease is there or gone, also in the datapath. Returns how long the bridge took.
     pub fn wait_for_lease(&self, is_held: bool) -> Duration {
         let start = Instant::now();
-        let is_so = || {
+        let check_lease = || {
             if self.has_lease() == is_held {
                 Ok(())
             } else {
                 Err(!is_held)
             }
         };
-        eventually("the lease to come or go", is_so);
+        eventually("the lease to be added or removed", check_lease);
         let waited = start.elapsed();
         self.lab.sync_datapath().unwrap();
         waited
@@ -369,8 +376,8 @@ impl Rig {
         std::thread::scope(|scope| {
             for family in Family::ALL {
                 scope.spawn(move || {
-                    let made = self.lab.first_connections(networks, family, count);
-                    assert_eq!(made.unwrap().retried, []);
+                    let connections = self.lab.first_connections(networks, family, count);
+                    assert_eq!(connections.unwrap().retried, []);
                 });
             }
         });
@@ -401,16 +408,16 @@ impl Rig {
 pub struct Holder(Child);
 
 impl Holder {
-    /// `lock` waits for its turn, `steal` does not.
-    pub fn start(rig: &Rig, how: &str) -> Self {
-        Self::on(&rig.lab, how)
+    /// Takes the lock. `method` is `lock`, which waits for it, or `steal`.
+    pub fn start(rig: &Rig, method: &str) -> Self {
+        Self::on(&rig.lab, method)
     }
 
     /// [`Holder::start`] without a rig.
-    pub fn on(lab: &Lab, how: &str) -> Self {
+    pub fn on(lab: &Lab, method: &str) -> Self {
         let child = lab
             .tool("ovsdb-client")
-            .args([how, &lab.southbound_remote()])
+            .args([method, &lab.southbound_remote()])
             .arg(lock_name("mirror", &lab.chassis()))
             // It holds the lock until its input ends.
             .stdin(Stdio::piped())

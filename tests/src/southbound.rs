@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// The MAC of [`insert`]'s rows.
 pub const NEIGHBOUR_MAC: &str = "02:00:00:00:00:01";
 
-/// The bindings that match, and nothing else.
+/// Returns client options that monitor only the bindings matching `condition`.
 #[must_use]
 pub fn options(remote: Remote, condition: MonitorCondition) -> Options {
     let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS).filter(condition);
@@ -32,29 +32,29 @@ pub fn options(remote: Remote, condition: MonitorCondition) -> Options {
 /// How long the first snapshot may take, whichever server gives it.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits for the first snapshot; its number of rows.
+/// Waits for the first snapshot, and returns its number of rows.
 ///
 /// # Errors
 /// If no server gives one.
 pub async fn synced(monitor: &mut Monitor) -> anyhow::Result<usize> {
-    let mut last = None;
-    let first = timeout(TIMEOUT, async {
+    let mut last_error = None;
+    let snapshot = timeout(TIMEOUT, async {
         loop {
             match monitor.next().await.context("the client has ended")? {
                 Event::Synced(batch) => return anyhow::Ok(batch.changes.len()),
-                // Another one may do better: of a cluster, only one leads.
-                Event::Disconnected { error } => last = Some(error),
+                // Keep waiting: the client tries the next cluster member, which may be the leader.
+                Event::Disconnected { error } => last_error = Some(error),
                 other => bail!("instead of a snapshot: {other:?}"),
             }
         }
     });
-    match first.await {
+    match snapshot.await {
         Ok(rows) => rows,
-        Err(_) => bail!("no snapshot within {TIMEOUT:?}: {last:?}"),
+        Err(_) => bail!("no snapshot within {TIMEOUT:?}: {last_error:?}"),
     }
 }
 
-/// A client that only writes.
+/// Connects a client that only writes.
 ///
 /// # Errors
 /// If the server does not answer.
@@ -66,7 +66,7 @@ pub async fn writer(remote: Remote) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-/// As many datapaths.
+/// Inserts `count` datapaths.
 ///
 /// # Errors
 /// If the server refuses them.
@@ -89,7 +89,7 @@ pub async fn datapaths(client: &Client, count: usize) -> anyhow::Result<Vec<Uuid
         .collect()
 }
 
-/// A binding to insert; `timestamp` in ms since the epoch.
+/// Builds the insert of a binding. `timestamp` is in milliseconds since the epoch.
 #[must_use]
 pub fn insert(port: &str, datapath: Uuid, ip: &str, timestamp: i64) -> Operation {
     Operation::insert(MAC_BINDING)
@@ -101,7 +101,7 @@ pub fn insert(port: &str, datapath: Uuid, ip: &str, timestamp: i64) -> Operation
         .into()
 }
 
-/// ms since the epoch.
+/// Returns the milliseconds since the epoch.
 #[must_use]
 pub fn now() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -1,4 +1,4 @@
-//! The agent's static bindings on a database of one's own: no OVN, no switch, no agent process.
+//! The agent's static bindings on a private database: no OVN, no switch, no agent process.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use crate::{mirroring::due, northbound, southbound::synced};
 
-/// The static bindings with their connection, and the loop that an agent's driver is to them.
+/// The static bindings, their database connection, and an event loop like that of the agent's driver.
 #[derive(Debug)]
 pub struct StaticWriter {
     /// The rows.
@@ -26,7 +26,7 @@ impl StaticWriter {
     /// `state_directory`. A connection that is silent for two seconds is probed.
     ///
     /// # Errors
-    /// If the server does not answer, the lock's name is none, or the state cannot be read.
+    /// If the server does not answer, the lock's name is invalid, or the state cannot be read.
     pub async fn start(
         lock: &str,
         remotes: Vec<Remote>,
@@ -34,7 +34,7 @@ impl StaticWriter {
         settings: Settings,
     ) -> anyhow::Result<Self> {
         let none = MonitorCondition::AnyOf(Vec::new());
-        // As the agent has it, but for the times.
+        // These are the agent's options, except for the timeouts.
         let options = Options {
             transact_timeout: Duration::from_secs(30),
             leader_only: true,
@@ -58,7 +58,7 @@ impl StaticWriter {
         })
     }
 
-    /// One turn of the agent's loop; the error of a connection that was lost in it. Cancel-safe.
+    /// Runs one turn of the agent's loop, and returns the error if the connection was lost. Cancel-safe.
     ///
     /// # Errors
     /// If the client has ended.

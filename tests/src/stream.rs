@@ -1,4 +1,4 @@
-//! What goes on in one thread while a test does something in another.
+//! Background traffic that runs while a test performs an action.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -10,24 +10,24 @@ use neighsteer::datapath::packet::PacketSocket;
 
 use crate::lab::{EXTERNAL_INTERFACE, Lab, wait_until};
 
-/// Between two frames of a stream: 1,000 a second, less if sleeping takes longer.
+/// The time between two frames of a stream: 1,000 a second, less if sleeping takes longer.
 const PACE: Duration = Duration::from_millis(1);
-/// How many frames come before something happens, and after it.
-const MORE: u64 = 500;
+/// The minimum number of frames before and after the action.
+const MARGIN_FRAMES: u64 = 500;
 /// How long they may take on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs `stream` until `middle` has ended, also if that panics: the test then fails, and does not hang.
+/// Runs `stream` until `action` has ended, also if that panics: the test then fails, and does not hang.
 /// `stream` has to return once its flag is set.
 ///
 /// # Panics
-/// If either does.
+/// If either closure panics.
 pub fn beside<S: Send, T>(
     stream: impl FnOnce(&AtomicBool) -> S + Send,
-    middle: impl FnOnce() -> T,
+    action: impl FnOnce() -> T,
 ) -> (S, T) {
-    struct SetAtTheEnd<'a>(&'a AtomicBool);
-    impl Drop for SetAtTheEnd<'_> {
+    struct SetOnDrop<'a>(&'a AtomicBool);
+    impl Drop for SetOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Relaxed);
         }
@@ -35,22 +35,22 @@ pub fn beside<S: Send, T>(
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let stream = scope.spawn(|| stream(&stop));
-        let end = SetAtTheEnd(&stop);
-        let result = middle();
-        drop(end);
+        let stop_guard = SetOnDrop(&stop);
+        let result = action();
+        drop(stop_guard);
         (stream.join().unwrap(), result)
     })
 }
 
-/// The external host sends a frame 1,000 times a second. In the middle of it, something is done: returns how many
-/// frames that was, and what came of it.
+/// Runs `action` while the external host sends `frame` 1,000 times a second. Returns the number of
+/// frames sent, and the action's result.
 ///
 /// # Panics
-/// If a frame cannot be sent, or `middle` does.
-pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], middle: impl FnOnce() -> T) -> (u64, T) {
+/// If a frame cannot be sent, or `action` panics.
+pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> (u64, T) {
     let sent = AtomicU64::new(0);
-    let after = |frames: u64| {
-        wait_until(TIMEOUT, "the stream to go on", || {
+    let wait_for_frames = |frames: u64| {
+        wait_until(TIMEOUT, "more frames to be sent", || {
             match sent.load(Ordering::Relaxed) {
                 now if now >= frames => Ok(now),
                 now => Err(format!("{now} frames")),
@@ -69,13 +69,13 @@ pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], middle: impl FnOnce() -> T) -> (u
             }
         })
     };
-    let (ended, result) = beside(stream, || {
-        let before = after(MORE);
-        let result = middle();
-        let now = after(before + MORE);
-        after(now + MORE);
+    let (stream_result, result) = beside(stream, || {
+        let before = wait_for_frames(MARGIN_FRAMES);
+        let result = action();
+        let now = wait_for_frames(before + MARGIN_FRAMES);
+        wait_for_frames(now + MARGIN_FRAMES);
         result
     });
-    ended.unwrap();
+    stream_result.unwrap();
     (sent.into_inner(), result)
 }

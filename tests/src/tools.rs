@@ -1,4 +1,4 @@
-//! Programs of the machine that tests cannot do without.
+//! Helpers that run external programs, and panic if they fail.
 
 use std::process::Command;
 

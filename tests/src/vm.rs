@@ -1,21 +1,21 @@
-//! What tests share that run in the virtual machines of `cargo xtask vm run`.
+//! Helpers for tests that run in the virtual machines of `cargo xtask vm run`.
 
 use std::{env, time::Duration};
 
 pub use crate::kernel_switch::KernelSwitch;
 
-/// Set in a machine: the version of its kernel, as `--kernel` takes it.
+/// The variable that holds a VM's kernel version, in the form that `--kernel` takes.
 const VARIABLE: &str = "NEIGHSTEER_VM";
 /// Factor for deadlines in a virtual machine, whose processors share one instruction per nanosecond.
 const SLOWER: u32 = 6;
 
-/// The kernel that this machine was started for, if it is such a machine.
+/// Returns the VM's kernel version, or `None` outside a VM.
 #[must_use]
 pub fn kernel() -> Option<String> {
     env::var(VARIABLE).ok()
 }
 
-/// Whether a test that takes such a machine runs elsewhere; says so, as a skipped test does.
+/// Returns `true` outside a VM, and then reports the calling test as skipped.
 #[must_use]
 pub fn is_elsewhere() -> bool {
     let elsewhere = kernel().is_none();
@@ -34,8 +34,8 @@ pub fn scaled(deadline: Duration) -> Duration {
     }
 }
 
-/// How many of the cases that a test tries by default it tries on this machine: what they say about
-/// the program is said by the many elsewhere, and what they say about the kernel by few.
+/// Scales down a test's number of cases in a VM. The full number checks the program outside the VM,
+/// and a few are enough to check the kernel.
 #[must_use]
 pub fn cases(default: u32) -> u32 {
     match kernel() {
@@ -44,7 +44,7 @@ pub fn cases(default: u32) -> u32 {
     }
 }
 
-/// Between frames that elsewhere are sent as fast as can be.
+/// Returns the pause between frames in a VM. Elsewhere, frames are sent at full speed.
 #[must_use]
 pub fn pause() -> Option<Duration> {
     kernel().map(|_| Duration::from_millis(1))

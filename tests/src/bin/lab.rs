@@ -1,4 +1,4 @@
-//! A lab by hand: `neighsteer-lab up|down|status|shell|demo`.
+//! Manual control of a lab: `neighsteer-lab up|down|status|shell|demo`.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -20,15 +20,15 @@ use neighsteer_tests::soak;
 #[command(name = "neighsteer-lab", bin_name = "cargo xtask lab", version)]
 struct Arguments {
     #[command(subcommand)]
-    command: Verb,
+    command: LabCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum LabCommand {
     /// Bring a lab up that stays until `down`
     Up(Up),
     /// End a lab and remove what labs left whose owner was killed
-    Down(Which),
+    Down(Down),
     /// List the labs on this machine
     Status,
     /// Show what steering changes, in a lab that comes and goes with it
@@ -103,7 +103,7 @@ struct Versions {
 }
 
 #[derive(Debug, Args)]
-struct Which {
+struct Down {
     /// The lab's ID; may be left out when there is one
     id: Option<String>,
     /// All labs that no process owns
@@ -128,18 +128,18 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let result = match arguments.command {
-        Verb::Up(up) => bring_up(&up),
-        Verb::Down(which) => take_down(&which),
-        Verb::Status => {
+        LabCommand::Up(up) => bring_up(&up),
+        LabCommand::Down(down) => take_down(&down),
+        LabCommand::Status => {
             status();
             Ok(ExitCode::SUCCESS)
         }
-        Verb::Shell(shell) => open_shell(&shell),
-        Verb::Demo(demo) => show(&demo),
-        Verb::Twins(options) => Ok(options.run()),
-        Verb::Cluster(options) => Ok(options.run()),
-        Verb::Soak(soak) => Ok(keep_busy(&soak)),
-        Verb::Installed { root } => {
+        LabCommand::Shell(shell) => open_shell(&shell),
+        LabCommand::Demo(demo) => run_demo(&demo),
+        LabCommand::Twins(options) => Ok(options.run()),
+        LabCommand::Cluster(options) => Ok(options.run()),
+        LabCommand::Soak(soak) => Ok(run_soak(&soak)),
+        LabCommand::Installed { root } => {
             installed::run(&root, &mut Progress::new()).map(|()| ExitCode::SUCCESS)
         }
     };
@@ -149,7 +149,7 @@ fn main() -> ExitCode {
     })
 }
 
-fn keep_busy(soak: &Soak) -> ExitCode {
+fn run_soak(soak: &Soak) -> ExitCode {
     let time = Duration::from_mins(soak.minutes.into());
     let run = |(steers, name): (bool, &str)| {
         let report = soak::run(
@@ -197,7 +197,7 @@ fn bring_up(up: &Up) -> Result<ExitCode, LabError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(demo: &Demo) -> Result<ExitCode, LabError> {
+fn run_demo(demo: &Demo) -> Result<ExitCode, LabError> {
     let report = demo::run(
         demo.udns,
         demo.versions.ovn,
@@ -222,18 +222,18 @@ fn show(demo: &Demo) -> Result<ExitCode, LabError> {
     })
 }
 
-fn take_down(which: &Which) -> Result<ExitCode, LabError> {
+fn take_down(down: &Down) -> Result<ExitCode, LabError> {
     let mut removed = lab::sweep()?;
-    if which.all {
+    if down.all {
         removed.extend(remove_labs(|state| state.owner.is_none())?);
     } else {
-        // What was swept may be all that was meant.
-        let done = match &which.id {
+        // The sweep may already have removed the requested lab.
+        let done = match &down.id {
             Some(id) => removed.contains(id),
             None => !removed.is_empty(),
         };
         if !done {
-            let id = choose(which.id.as_deref())?;
+            let id = choose(down.id.as_deref())?;
             removed.extend(remove_labs(|state| state.id == id)?);
         }
     }
@@ -308,7 +308,7 @@ fn open_shell(shell: &Shell) -> Result<ExitCode, LabError> {
     let status = command
         .args(arguments)
         .envs(environment)
-        // Of the build that brought us here.
+        // The build that started this program has set these variables.
         .env_remove("LD_LIBRARY_PATH")
         .env_remove("NEIGHSTEER_SETUP")
         .status()

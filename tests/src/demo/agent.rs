@@ -9,19 +9,19 @@ use crate::lab::{
 };
 
 /// How long the agent may take until it steers.
-const CONVERGED: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The priority of the steering flows.
-const STEERING: u16 = 52;
+const STEERING_PRIORITY: u16 = 52;
 
-/// Waits until the agent steers, and holds the other routers back from floods.
+/// Waits until the agent steers, and the followers' patch ports are no-flood.
 ///
 /// # Errors
-/// When it has not after a minute, or ends.
+/// If that takes more than a minute, or the agent exits.
 pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
     let frame = arp_reply(GATEWAY_MAC, GATEWAY_IPV4, BRIDGE_MAC, NODE_IPV4);
     let uplink = lab.uplink();
     let followers = lab.udns().count();
-    wait_until(CONVERGED, "the agent to steer", || {
+    wait_until(TIMEOUT, "the agent to steer", || {
         if let Some(status) = agent.try_wait().map_err(|error| error.to_string())? {
             return Ok(Err(LabError::Command {
                 command: "neighsteer agent".to_owned(),
@@ -29,14 +29,14 @@ pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
                 stderr: agent.log(),
             }));
         }
-        let look = || -> Result<(Option<u16>, usize)> {
+        let read_bridge = || -> Result<(Option<u16>, usize)> {
             Ok((
                 lab.trace(&uplink, &frame)?.priority(),
                 lab.no_flood_ports()?.len(),
             ))
         };
-        match look().map_err(|error| error.to_string())? {
-            (Some(STEERING), no_flood) if no_flood == followers => Ok(Ok(())),
+        match read_bridge().map_err(|error| error.to_string())? {
+            (Some(STEERING_PRIORITY), no_flood) if no_flood == followers => Ok(Ok(())),
             (priority, no_flood) => Err(format!(
                 "a unicast reply takes priority {priority:?}, {no_flood} of {followers} patch \
                  ports are no-flood; the agent says: {}",
@@ -48,7 +48,7 @@ pub fn wait_until_steered(lab: &Lab, agent: &mut AgentProcess) -> Result<()> {
 
 /// Waits until followers without a row use the source's bindings.
 pub(crate) fn wait_for_shared_lookup(lab: &Lab) -> Result<()> {
-    wait_until(CONVERGED, "the shared lookup", || {
+    wait_until(TIMEOUT, "the shared lookup", || {
         let status = lab.status().map_err(|error| error.to_string())?;
         let lookup = &status["shared_lookup"][BRIDGE];
         if lookup["state"] == "active" && status["settled"] == true {

@@ -1,4 +1,4 @@
-//! One measurement each.
+//! The demo's individual measurements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,15 +17,15 @@ use crate::stale_macs;
 
 /// Frames sent to measure what new neighbours cost: enough for a tick of CPU time each way.
 pub const FRAMES: u8 = 50;
-/// Slow enough for ovn-controller to write what today's flows make of a frame, at 100 UDNs.
+/// The time between frames. It lets ovn-controller write the rows of a fanned-out frame at 100 UDNs.
 const PACE: Duration = Duration::from_millis(100);
 /// The daemons are idle when they use less than 30 ms in this time.
 const IDLE_WINDOW: Duration = Duration::from_millis(600);
-const IDLE_USE: Duration = Duration::from_millis(30);
-const SETTLED: Duration = Duration::from_secs(300);
+const MAX_IDLE_CPU: Duration = Duration::from_millis(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the demo waits for a stale MAC to heal.
 pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(10);
-const PING: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Addresses that were not resolved on the node before this run.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Of one run: another number, other addresses.
+    /// Returns the addresses of a run. Each run number has different ones.
     #[must_use]
     pub fn of_run(run: u8) -> Self {
         Self {
@@ -76,10 +76,10 @@ fn translation(lab: &Lab, frame: &[u8]) -> Result<Translation> {
     })
 }
 
-/// A unicast ARP reply of a host that is not known yet.
+/// Traces a unicast ARP reply of a host that is not known yet.
 ///
 /// # Errors
-/// When Open vSwitch does not follow it.
+/// If the trace fails.
 pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     let from = addresses.host_ipv4;
     translation(
@@ -88,7 +88,7 @@ pub fn arp_reply(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     )
 }
 
-/// A unicast Neighbor Advertisement of a host that is not known yet.
+/// Traces a unicast Neighbor Advertisement of a host that is not known yet.
 pub(crate) fn advertisement(lab: &Lab, addresses: &Addresses) -> Result<Translation> {
     let target = addresses.host_ipv6;
     translation(
@@ -97,7 +97,7 @@ pub(crate) fn advertisement(lab: &Lab, addresses: &Addresses) -> Result<Translat
     )
 }
 
-/// How often a broadcast request for the node's address is answered.
+/// Counts the replies to one broadcast ARP request for the node's address.
 pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
     let capture = lab.capture_outside()?;
     let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
@@ -109,7 +109,7 @@ pub(crate) fn replies_to_who_has(lab: &Lab) -> Result<usize> {
             && frame.get(28..32) == Some(&NODE_IPV4.octets())
     };
     wait_until(
-        PING,
+        PING_TIMEOUT,
         "an answer to a request for the node's address",
         || match capture.count(is_answer) {
             0 => Err("none"),
@@ -125,18 +125,18 @@ pub(super) fn stale_mac(lab: &Lab, addresses: &Addresses) -> Result<Option<Durat
     stale_macs::new_connection_outage(lab, addresses.run, &pod, MAX_OUTAGE)
 }
 
-/// What the frames of new neighbours led to.
+/// The result of [`new_neighbours`].
 #[derive(Debug)]
 pub struct Neighbours {
     /// CPU time of ovs-vswitchd for 1,000 frames.
     pub cpu_seconds_per_1000: f64,
     /// Neighbours that any router knows, of 50.
     pub known: usize,
-    /// Routers that hold a neighbour's binding, for the neighbour that most know.
+    /// The largest number of routers that have a binding for the same neighbour.
     pub routers: usize,
 }
 
-/// Sends unicast ARP replies of as many new neighbours, and waits until OVN has done with them.
+/// Sends a unicast ARP reply from each of [`FRAMES`] new neighbours, and waits until OVN is idle.
 ///
 /// Not all of them need to be learned: ovn-controller has a queue of limited length for bindings
 /// that it has to write, and drops the rest.
@@ -155,10 +155,10 @@ pub fn new_neighbours(lab: &Lab, addresses: &Addresses, mirrored: bool) -> Resul
         routers.retain(|ip, _| neighbours.contains(ip));
         Ok(routers)
     };
-    // Bindings take a while to be seen anywhere; only then does idle mean done.
+    // Bindings appear with a delay. Before that, idle daemons do not mean that the work is done.
     let enough = if mirrored { lab.networks().count() } else { 1 };
     let cpu_seconds_per_1000 = cpu_of_replies(lab, addresses, || {
-        wait_until(SETTLED, "a new neighbour's bindings", || {
+        wait_until(SETTLE_TIMEOUT, "a new neighbour's bindings", || {
             let routers = routers_by_neighbour().map_err(|error| error.to_string())?;
             let most = routers.values().copied().max().unwrap_or_default();
             if most >= enough {
@@ -187,7 +187,7 @@ pub(super) fn sends_to_new_neighbour(
     let capture = lab.capture_outside()?;
     // IPv4 has the EtherType 0x0800, at 12.
     let is_packet = |frame: &[u8]| frame.starts_with(&mac.0) && frame.get(12..14) == Some(&[8, 0]);
-    let deadline = Instant::now() + PING;
+    let deadline = Instant::now() + PING_TIMEOUT;
     let mut has_left = false;
     while !has_left && Instant::now() < deadline {
         lab.ping(network, ip.into(), Duration::from_secs(1))?;
@@ -200,7 +200,7 @@ pub(super) fn sends_to_new_neighbour(
 /// 1,000, in seconds.
 ///
 /// # Errors
-/// When the lab does not do its part.
+/// If a lab command fails.
 pub fn known_neighbours(lab: &Lab, addresses: &Addresses) -> Result<f64> {
     // The datapath forgets the flow of a frame after 10 s.
     lab.appctl(Daemon::Vswitchd, &["revalidator/purge"])?;
@@ -210,12 +210,12 @@ pub fn known_neighbours(lab: &Lab, addresses: &Addresses) -> Result<f64> {
 fn cpu_of_replies(
     lab: &Lab,
     addresses: &Addresses,
-    arrived: impl FnOnce() -> Result<()>,
+    wait_for_rows: impl FnOnce() -> Result<()>,
 ) -> Result<f64> {
     wait_until_idle(lab)?;
     let before = lab.cpu(Daemon::Vswitchd)?;
     lab.send_from_outside(&addresses.replies(), PACE)?;
-    arrived()?;
+    wait_for_rows()?;
     wait_until_idle(lab)?;
     let used = lab.cpu(Daemon::Vswitchd)?.saturating_sub(before);
     Ok(used.as_secs_f64() * 1000.0 / f64::from(FRAMES))
@@ -224,19 +224,19 @@ fn cpu_of_replies(
 /// Waits until Open vSwitch and OVN have nothing to do.
 ///
 /// # Errors
-/// When they still have after five minutes.
+/// If they are still busy after five minutes.
 pub fn wait_until_idle(lab: &Lab) -> Result<()> {
     let daemons = [Daemon::Vswitchd, Daemon::Controller, Daemon::Northd];
     let used = || -> Result<Duration> { daemons.into_iter().map(|daemon| lab.cpu(daemon)).sum() };
     let mut window = (Instant::now(), used()?);
-    wait_until(SETTLED, "the daemons to be idle", || {
-        let (since, at) = window;
+    wait_until(SETTLE_TIMEOUT, "the daemons to be idle", || {
+        let (since, cpu_at_start) = window;
         let now = used().map_err(|error| error.to_string())?;
-        if now.saturating_sub(at) > IDLE_USE {
+        if now.saturating_sub(cpu_at_start) > MAX_IDLE_CPU {
             window = (Instant::now(), now);
             return Err(format!(
                 "{:?} used in {:?}",
-                now.saturating_sub(at),
+                now.saturating_sub(cpu_at_start),
                 since.elapsed()
             ));
         }
@@ -247,12 +247,12 @@ pub fn wait_until_idle(lab: &Lab) -> Result<()> {
     })
 }
 
-/// The first packet from a network's pod to an unresolved host.
+/// Measures the first ping from a network's pod to an unresolved host.
 pub(crate) fn first_ping(lab: &Lab, network: Network, host: IpAddr) -> Result<Option<Duration>> {
     wait_until_idle(lab)?;
     control_plane::wait_for_refill();
     lab.add_external_host(host)?;
-    lab.ping(network, host, PING)
+    lab.ping(network, host, PING_TIMEOUT)
 }
 
 /// What Open vSwitch does with one inbound frame.

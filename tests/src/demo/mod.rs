@@ -1,4 +1,4 @@
-//! The demo: one node with N UDNs, today's flows and the steered ones side by side.
+//! The demo: one node with N UDNs, the fan-out flows and the steered ones side by side.
 
 mod agent;
 mod measure;
@@ -24,11 +24,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The steps that [`run`] announces.
 const STEPS: u64 = 13;
 
-/// Brings a lab up and measures in it, first with today's flows, then with an agent at its default settings.
+/// Brings a lab up and measures in it, first with the fan-out flows, then with an agent at its default settings.
 ///
 /// # Errors
-/// When the lab or the agent does not come up, or does not answer. What the figures are worth is
-/// for [`Report::broken_promises`] to say.
+/// If the lab or the agent does not start or respond. Bad figures are not an error:
+/// [`Report::broken_promises`] checks them.
 pub fn run(
     udns: u16,
     version: OvnVersion,

@@ -1,4 +1,4 @@
-//! What a long run is at: a bar on a terminal, lines elsewhere; always on standard error.
+//! Progress output on standard error: a bar on a terminal, and plain lines otherwise.
 
 use std::fmt::Display;
 use std::io::IsTerminal as _;
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// The bar that is on the terminal.
-static SHOWN: Mutex<Option<ProgressBar>> = Mutex::new(None);
+static CURRENT_BAR: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
-/// Says what is being done within a step: beside the bar if there is one.
+/// Reports the current activity within a step, next to the bar if there is one.
 pub fn say(what: impl Display) {
-    match &*SHOWN.lock().unwrap_or_else(PoisonError::into_inner) {
+    match &*CURRENT_BAR.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(bar) => bar.set_message(what.to_string()),
         None => eprintln!("{what}"),
     }
@@ -22,7 +22,7 @@ pub fn say(what: impl Display) {
 #[derive(Debug)]
 pub struct Progress {
     bar: ProgressBar,
-    lines: bool,
+    prints_lines: bool,
     started: Instant,
     step: u64,
 }
@@ -33,17 +33,17 @@ impl Progress {
     pub fn new() -> Self {
         Self {
             bar: ProgressBar::hidden(),
-            lines: !std::io::stderr().is_terminal(),
+            prints_lines: !std::io::stderr().is_terminal(),
             started: Instant::now(),
             step: 0,
         }
     }
 
-    /// Begins with as many steps.
+    /// Starts a run with this number of steps.
     pub fn begin(&mut self, steps: u64) {
         self.bar = ProgressBar::with_draw_target(
             Some(steps),
-            if self.lines {
+            if self.prints_lines {
                 ProgressDrawTarget::hidden()
             } else {
                 ProgressDrawTarget::stderr()
@@ -54,27 +54,27 @@ impl Progress {
             self.bar.set_style(style);
         }
         self.bar.enable_steady_tick(Duration::from_millis(120));
-        if !self.lines {
-            show(Some(self.bar.clone()));
+        if !self.prints_lines {
+            set_current_bar(Some(self.bar.clone()));
         }
     }
 
-    /// The next step.
+    /// Starts the next step.
     pub fn step(&mut self, what: impl Display) {
         self.step += 1;
         self.bar.set_position(self.step);
         self.bar.set_prefix(what.to_string());
         self.bar.set_message("");
-        if self.lines {
+        if self.prints_lines {
             eprintln!("{:6.1} s  {what}", self.started.elapsed().as_secs_f64());
         }
     }
 
-    /// All is done.
+    /// Finishes the run and clears the bar.
     pub fn end(&mut self) {
-        show(None);
+        set_current_bar(None);
         self.bar.finish_and_clear();
-        if self.lines {
+        if self.prints_lines {
             eprintln!("{:6.1} s  done", self.started.elapsed().as_secs_f64());
         }
     }
@@ -88,11 +88,11 @@ impl Default for Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        show(None);
+        set_current_bar(None);
         self.bar.finish_and_clear();
     }
 }
 
-fn show(bar: Option<ProgressBar>) {
-    *SHOWN.lock().unwrap_or_else(PoisonError::into_inner) = bar;
+fn set_current_bar(bar: Option<ProgressBar>) {
+    *CURRENT_BAR.lock().unwrap_or_else(PoisonError::into_inner) = bar;
 }

@@ -9,7 +9,7 @@ use super::together::{self, EACH, Together};
 use crate::lab::Versions;
 
 /// How many lookups Open vSwitch makes for one frame before it gives up.
-const LIMIT: usize = 4096;
+const RESUBMIT_LIMIT: usize = 4096;
 
 /// One packet to an unresolved host.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -48,11 +48,11 @@ pub struct Mode {
 pub struct Report {
     /// Primary UDNs besides the default network.
     pub udns: u16,
-    /// What it ran on.
+    /// The versions of OVN and Open vSwitch.
     pub versions: Versions,
     /// The release of OVN-Kubernetes whose bridge the lab had.
     pub ovnkube: String,
-    /// Today's flows.
+    /// The figures with the fan-out flows.
     pub legacy: Mode,
     /// Steered flows, with the agent's mirror.
     pub steered: Mode,
@@ -61,7 +61,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// What the demo promises and this run did not show.
+    /// Lists the expected improvements that this run did not show.
     #[must_use]
     pub fn broken_promises(&self) -> Vec<String> {
         let steered = &self.steered;
@@ -106,12 +106,13 @@ impl Report {
             steered.stale_mac_seconds.is_some(),
             "with the agent, a stale MAC does not heal".to_owned(),
         );
-        let retried = [steered, &self.legacy].map(|mode| mode.together.retried);
+        let retried = steered.together.retried;
+        let legacy_retried = self.legacy.together.retried;
         promise(
-            retried[0] <= retried[1],
+            retried <= legacy_retried,
             format!(
                 "steered, {} connections that start together wait for a retry (legacy {})",
-                retried[0], retried[1]
+                retried, legacy_retried
             ),
         );
         for (family, ping) in [("IPv4", steered.ping_ipv4), ("IPv6", steered.ping_ipv6)] {
@@ -133,25 +134,28 @@ impl Report {
         let routers = usize::from(self.udns) + 1;
         match routers.saturating_sub(before.routers_that_learn) {
             missed @ 1.. if before.over_limit => format!(
-                "Without the agent, {missed} of {routers} networks never get an ARP reply; with it, no network is cut off, and a reply takes {after} resubmits instead of more than {}.",
-                thousands(LIMIT)
+                "Without the agent, {missed} of {routers} networks never get an ARP reply; \
+                 with it, no network is cut off, \
+                 and a reply takes {after} resubmits instead of more than {}.",
+                thousands(RESUBMIT_LIMIT)
             ),
             _ => format!(
-                "With the agent, an ARP reply takes {after} resubmits instead of {}, and more networks no longer bring it nearer to the limit of {}.",
+                "With the agent, an ARP reply takes {after} resubmits instead of {}, \
+                 and more networks no longer bring it nearer to the limit of {}.",
                 thousands(before.lookups),
-                thousands(LIMIT)
+                thousands(RESUBMIT_LIMIT)
             ),
         }
     }
 
     /// The table's lines: what, legacy, steered.
     fn lines(&self) -> Vec<[String; 3]> {
-        let both = |what: &str, of: &dyn Fn(&Mode) -> String| {
-            [what.to_owned(), of(&self.legacy), of(&self.steered)]
+        let row = |what: &str, cell: &dyn Fn(&Mode) -> String| {
+            [what.to_owned(), cell(&self.legacy), cell(&self.steered)]
         };
         let limit = |translation: Translation| {
             if translation.over_limit {
-                format!("more than {} (limit hit)", thousands(LIMIT))
+                format!("more than {} (limit hit)", thousands(RESUBMIT_LIMIT))
             } else {
                 thousands(translation.lookups)
             }
@@ -159,50 +163,50 @@ impl Report {
         let routers = usize::from(self.udns) + 1;
         let pods = together::networks(self.udns).count();
         vec![
-            both("OVS resubmits, unicast ARP reply", &|mode| {
+            row("OVS resubmits, unicast ARP reply", &|mode| {
                 limit(mode.arp_reply)
             }),
-            both("OVS resubmits, unicast NA", &|mode| {
+            row("OVS resubmits, unicast NA", &|mode| {
                 limit(mode.advertisement)
             }),
-            both("copies of one ARP reply that OVN must process", &|mode| {
+            row("copies of one ARP reply that OVN must process", &|mode| {
                 mode.arp_reply.routers_that_learn.to_string()
             }),
-            both("copies of one NA that OVN must process", &|mode| {
+            row("copies of one NA that OVN must process", &|mode| {
                 mode.advertisement.routers_that_learn.to_string()
             }),
-            both("new neighbours known after a frame of each", &|mode| {
+            row("new neighbours known after a frame of each", &|mode| {
                 format!("{} of {FRAMES}", mode.neighbours_known)
             }),
-            both(
+            row(
                 "gateway routers that can send to a new neighbour",
                 &|mode| format!("{} of {routers}", mode.routers_with_binding),
             ),
-            both(
+            row(
                 "ovs-vswitchd CPU per 1,000 ARP frames, new neighbours",
                 &|mode| format!("{:.1} s", mode.vswitchd_cpu_seconds_per_1000_frames),
             ),
-            both("replies to one who-has of the node's address", &|mode| {
+            row("replies to one who-has of the node's address", &|mode| {
                 mode.replies_to_who_has.to_string()
             }),
-            both("first IPv4 ping of the last UDN's pod", &|mode| {
+            row("first IPv4 ping of the last UDN's pod", &|mode| {
                 milliseconds(mode.ping_ipv4.round_trip_ms)
             }),
-            both("first IPv6 ping of the last UDN's pod", &|mode| {
+            row("first IPv6 ping of the last UDN's pod", &|mode| {
                 milliseconds(mode.ping_ipv6.round_trip_ms)
             }),
-            both(
+            row(
                 &format!("{pods} pods × {EACH} connections at once: wait for a retry"),
                 &|mode| format!("{} of {}", mode.together.retried, mode.together.connections),
             ),
-            both("  their median time", &|mode| {
+            row("  their median time", &|mode| {
                 milliseconds(mode.together.median_ms)
             }),
-            both(
+            row(
                 "  ARP requests on the wire, for 3 new neighbours",
                 &|mode| mode.together.requests.to_string(),
             ),
-            both(
+            row(
                 "outage after a host silently gets another MAC",
                 &|mode| match mode.stale_mac_seconds {
                     Some(seconds) => format!("{seconds:.1} s"),
@@ -274,7 +278,7 @@ mod tests {
     fn mode(learn: usize, lookups: usize, ping: Option<f64>) -> Mode {
         let translation = Translation {
             lookups,
-            over_limit: lookups > LIMIT,
+            over_limit: lookups > RESUBMIT_LIMIT,
             routers_that_learn: learn,
         };
         let ping = FirstPing {

@@ -15,12 +15,12 @@ pub const UDNS: u16 = 7;
 pub const EACH: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What came of the connections to some new neighbours.
+/// The results of the connections to some new neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Together {
-    /// All of them.
+    /// The number of connections.
     pub connections: usize,
-    /// Those that waited for TCP's retry, or got no answer.
+    /// The connections that waited for TCP's retry, or got no answer.
     pub retried: usize,
     /// The median time until the neighbour's answer, ms; `None` if most got none.
     pub median_ms: Option<f64>,
@@ -28,7 +28,7 @@ pub struct Together {
     pub requests: usize,
 }
 
-/// The networks whose pods connect on a node with so many UDNs.
+/// The networks whose pods connect on a node with this number of UDNs.
 pub fn networks(udns: u16) -> impl Iterator<Item = Network> {
     (1..=udns.min(UDNS)).map(Network)
 }
@@ -57,7 +57,7 @@ pub fn connect(lab: &Lab, host: Ipv4Addr) -> Result<Vec<Option<Duration>>> {
     Ok(times)
 }
 
-/// The same for one host after the other.
+/// Runs [`connect`] for each host, and summarises the results.
 pub(super) fn measure(lab: &Lab, hosts: &[Ipv4Addr]) -> Result<Together> {
     let capture = lab.capture_outside()?;
     let mut times = Vec::new();

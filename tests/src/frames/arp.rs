@@ -15,7 +15,7 @@ pub const REQUEST: u16 = 1;
 /// Operation: reply.
 pub const REPLY: u16 = 2;
 
-/// One ARP packet. The four sizes may lie about the body, which is always that of Ethernet and IPv4.
+/// One ARP packet. The type and length fields need not match the body, which is always that of Ethernet and IPv4.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arp {
     /// 1 is Ethernet.
@@ -39,7 +39,7 @@ pub struct Arp {
 }
 
 impl Arp {
-    /// Any operation between two hosts.
+    /// Builds a packet with any opcode.
     #[must_use]
     pub const fn new(
         operation: u16,
@@ -59,31 +59,31 @@ impl Arp {
         }
     }
 
-    /// Who has `wanted`? The target hardware address is zero.
+    /// Builds a request for `wanted`, with a zero target hardware address.
     #[must_use]
     pub const fn request(from_mac: Mac, from_ip: Ipv4Addr, wanted: Ipv4Addr) -> Self {
         Self::new(REQUEST, (from_mac, from_ip), (ZERO_MAC, wanted))
     }
 
-    /// `from_ip` is at `from_mac`.
+    /// Builds a reply: `from_ip` is at `from_mac`.
     #[must_use]
     pub const fn reply(from_mac: Mac, from_ip: Ipv4Addr, to_mac: Mac, to_ip: Ipv4Addr) -> Self {
         Self::new(REPLY, (from_mac, from_ip), (to_mac, to_ip))
     }
 
-    /// Does any host use `wanted`? (RFC 5227, 2.1.1)
+    /// Builds an ARP probe for `wanted` (RFC 5227, 2.1.1).
     #[must_use]
     pub const fn probe(from_mac: Mac, wanted: Ipv4Addr) -> Self {
         Self::request(from_mac, Ipv4Addr::UNSPECIFIED, wanted)
     }
 
-    /// `ip` is mine. (RFC 5227, 2.3)
+    /// Builds a gratuitous ARP request for `ip` (RFC 5227, 2.3).
     #[must_use]
     pub const fn announcement(mac: Mac, ip: Ipv4Addr) -> Self {
         Self::request(mac, ip, ip)
     }
 
-    /// The 28 bytes.
+    /// Encodes the packet.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 28] {
         let mut bytes = ArpEthIpv4Packet {
@@ -101,7 +101,7 @@ impl Arp {
         bytes
     }
 
-    /// In a frame from the sender's hardware address.
+    /// Wraps the packet in a frame from the sender's hardware address.
     #[must_use]
     pub fn frame(&self, destination: Mac) -> EthernetFrame {
         EthernetFrame {

@@ -1,4 +1,4 @@
-//! Ethernet: addresses, VLAN tags, and the two ways in which a frame says what it carries.
+//! Ethernet frames: addresses, VLAN tags, and Ethernet II or LLC/SNAP framing.
 
 use std::net::Ipv6Addr;
 
@@ -55,7 +55,7 @@ impl Tag {
         }
     }
 
-    /// The same tag with a priority (0..=7).
+    /// Sets the priority (0..=7).
     #[must_use]
     pub const fn with_priority(mut self, priority: u8) -> Self {
         self.tci = (self.tci & 0x1fff) | ((priority as u16) << 13);
@@ -63,7 +63,7 @@ impl Tag {
     }
 }
 
-/// How a frame says what it carries.
+/// How a frame encodes the type of its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Framing {
     /// Ethernet II: a type of at least 0x0600. Anything may be written here.
@@ -75,7 +75,7 @@ pub enum Framing {
 /// The headers of an 802.3 frame that carries a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Snap {
-    /// The length field; `None` is the true one.
+    /// The length field; `None` uses the actual length.
     pub length: Option<u16>,
     /// Destination and source service access point (0xaa for SNAP).
     pub access_points: [u8; 2],
@@ -83,12 +83,12 @@ pub struct Snap {
     pub control: u8,
     /// Organization; zero says that `ethertype` is an Ethernet type.
     pub organization: [u8; 3],
-    /// What it carries.
+    /// The payload's EtherType.
     pub ethertype: u16,
 }
 
 impl Snap {
-    /// What RFC 1042 requires.
+    /// Builds the headers that RFC 1042 requires.
     #[must_use]
     pub const fn new(ethertype: u16) -> Self {
         Self {
@@ -112,19 +112,19 @@ pub struct EthernetFrame {
     pub tags: Vec<Tag>,
     /// Type, or length and LLC.
     pub framing: Framing,
-    /// What follows.
+    /// The bytes after the headers.
     pub payload: Vec<u8>,
 }
 
 impl EthernetFrame {
-    /// The same frame with one more tag, outermost.
+    /// Adds an outermost VLAN tag.
     #[must_use]
     pub fn tagged(mut self, tag: Tag) -> Self {
         self.tags.insert(0, tag);
         self
     }
 
-    /// The same frame as 802.3 with LLC and SNAP (RFC 1042).
+    /// Converts the frame to 802.3 with LLC and SNAP (RFC 1042).
     #[must_use]
     pub fn in_snap(mut self) -> Self {
         if let Framing::Type(ethertype) = self.framing {

@@ -86,18 +86,18 @@ pub struct Ipv6 {
     pub destination: Ipv6Addr,
     /// Hop limit.
     pub hop_limit: u8,
-    /// The payload length field; `None` is the true one.
+    /// The payload length field; `None` uses the actual length.
     pub payload_length: Option<u16>,
     /// Extension headers, in order.
     pub extensions: Vec<Extension>,
-    /// The number of what follows the extension headers.
+    /// The upper-layer protocol number.
     pub protocol: u8,
-    /// What follows them.
+    /// The upper-layer payload.
     pub payload: Vec<u8>,
 }
 
 impl Ipv6 {
-    /// The same packet with one more extension header, innermost.
+    /// Appends an extension header.
     #[must_use]
     pub fn with(mut self, extension: Extension) -> Self {
         self.extensions.push(extension);
@@ -139,7 +139,7 @@ impl Ipv6 {
         bytes
     }
 
-    /// In a frame.
+    /// Wraps the packet in an Ethernet frame.
     #[must_use]
     pub fn frame(&self, source: Mac, destination: Mac) -> EthernetFrame {
         EthernetFrame {

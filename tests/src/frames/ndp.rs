@@ -76,7 +76,7 @@ pub struct Ndp {
 }
 
 impl Ndp {
-    /// Who has `target`?
+    /// Builds a Neighbor Solicitation for `target`.
     #[must_use]
     pub fn solicitation(target: Ipv6Addr, source: Mac) -> Self {
         Self {
@@ -87,7 +87,7 @@ impl Ndp {
         }
     }
 
-    /// `target` is at `mac` (override flag set).
+    /// Builds a Neighbor Advertisement with the override flag: `target` is at `mac`.
     #[must_use]
     pub fn advertisement(target: Ipv6Addr, solicited: bool, mac: Mac) -> Self {
         let flags = if solicited { 0x60 } else { 0x20 };
@@ -99,7 +99,7 @@ impl Ndp {
         }
     }
 
-    /// Is there a router?
+    /// Builds a Router Solicitation.
     #[must_use]
     pub fn router_solicitation(source: Mac) -> Self {
         Self {
@@ -110,7 +110,7 @@ impl Ndp {
         }
     }
 
-    /// A router: hop limit 64, lifetime 1800 s.
+    /// Builds a Router Advertisement with hop limit 64 and lifetime 1800 s.
     #[must_use]
     pub fn router_advertisement(source: Mac) -> Self {
         Self {
@@ -121,7 +121,7 @@ impl Ndp {
         }
     }
 
-    /// `destination` is better reached through `target`.
+    /// Builds a Redirect: `destination` is better reached through `target`.
     #[must_use]
     pub fn redirect(target: Ipv6Addr, destination: Ipv6Addr, mac: Mac) -> Self {
         Self {
@@ -158,7 +158,7 @@ impl Ndp {
         bytes
     }
 
-    /// In a packet with a hop limit of 255.
+    /// Wraps the message in an IPv6 packet with a hop limit of 255.
     #[must_use]
     pub fn packet(&self, source: Ipv6Addr, destination: Ipv6Addr) -> Ipv6 {
         Ipv6 {

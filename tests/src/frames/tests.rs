@@ -70,7 +70,7 @@ fn tags_are_written_outermost_first() {
 }
 
 #[test]
-fn a_snap_frame_says_its_length() {
+fn a_snap_frame_has_a_length_field() {
     let frame = Arp::announcement(HOST_MAC, HOST_IP)
         .frame(BROADCAST)
         .in_snap()

@@ -10,7 +10,7 @@ use crate::frames::{Arp, HOST_IP, NODE_IP, ethernet::ETHERTYPE_ARP};
 pub(super) fn body() -> impl Strategy<Value = Body> {
     (packet(), length()).prop_map(|(arp, length)| {
         let mut bytes = arp.to_bytes().to_vec();
-        // Ethernet's least payload is 46 bytes; a body may also be short.
+        // Ethernet's minimum payload is 46 bytes; a body may also be short.
         bytes.resize(length.unwrap_or(bytes.len()), 0);
         Body {
             ethertype: ETHERTYPE_ARP,

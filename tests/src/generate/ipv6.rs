@@ -138,7 +138,7 @@ fn option() -> impl Strategy<Value = NdpOption> {
     })
 }
 
-/// Where the message ends early: within the header, or within the fixed part.
+/// Generates a length that truncates the message within its header or its fixed part, or `None`.
 fn length() -> impl Strategy<Value = Option<usize>> {
     prop_oneof![
         10 => Just(None),

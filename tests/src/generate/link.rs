@@ -1,4 +1,4 @@
-//! Addresses, tags, types.
+//! Strategies for link-layer headers: MACs, VLAN tags and EtherTypes.
 
 use neighsteer_common::OuterTag;
 use proptest::{collection::vec, prelude::*};
@@ -12,7 +12,7 @@ use crate::frames::{
 /// The VLAN ID that policies match.
 pub(super) const VLAN: u16 = 5;
 
-/// What a frame's payload calls for.
+/// A payload and its EtherType.
 #[derive(Clone, Debug)]
 pub(super) struct Body {
     pub(super) ethertype: u16,
@@ -26,12 +26,12 @@ pub(super) struct Header {
     source: Mac,
     tags: Vec<Tag>,
     snap: Option<Snap>,
-    /// In place of the payload's own type.
+    /// Overrides the payload's own EtherType.
     ethertype: Option<u16>,
 }
 
 impl Header {
-    pub(super) fn around(self, body: Body) -> EthernetFrame {
+    pub(super) fn with_body(self, body: Body) -> EthernetFrame {
         let ethertype = self.ethertype.unwrap_or(body.ethertype);
         EthernetFrame {
             destination: self.destination,

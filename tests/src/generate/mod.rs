@@ -1,8 +1,8 @@
 //! Frames and policies for property tests, biased to what hosts rarely send.
 //!
-//! Addresses and VLAN IDs come from small sets, so that they meet; every field of a header is right
-//! most of the time, so that the odd one is seen alone; in the end some frames are cut short, have
-//! bits flipped, or are noise from the start.
+//! Addresses and VLAN IDs come from small sets, so that frames and policies often match. Each header
+//! field is usually valid, so that an invalid one is tested in isolation. Some frames are then
+//! truncated or have bits flipped, and a few are random bytes.
 
 mod arp;
 mod ipv6;
@@ -15,12 +15,12 @@ use proptest::{collection::vec, prelude::*, sample::Index};
 
 use crate::frames::{BRIDGE_MAC, EthernetFrame, HOST_IP, HOST_IP6, Mac, NODE_IP, NODE_IP6, hex};
 
-/// What one call of the classifier gets.
+/// The input of one call of the classifier.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Case {
     /// The frame, less the outer tag.
     pub frame: Vec<u8>,
-    /// A tag beside the frame.
+    /// The outer VLAN tag, if the kernel has moved it into the metadata.
     pub outer_tag: Option<OuterTag>,
     /// What the classifier knows of the bridge.
     pub policy: Policy,
@@ -55,7 +55,7 @@ impl Case {
     }
 }
 
-/// A frame, a policy, and, one time in four, a tag beside the frame.
+/// Generates a frame and a policy. One case in four has an outer tag in the metadata.
 pub fn case() -> impl Strategy<Value = Case> {
     (frame().boxed(), link::outer_tag().boxed(), policy().boxed()).prop_map(
         |(frame, outer_tag, policy)| Case {
@@ -66,7 +66,7 @@ pub fn case() -> impl Strategy<Value = Case> {
     )
 }
 
-/// The bridge's MAC address mostly, no gateway VLAN or one that the frames use.
+/// Generates a policy, usually with [`BRIDGE_MAC`] and either no gateway VLAN or the frames' VLAN.
 pub fn policy() -> impl Strategy<Value = Policy> {
     let bridge_mac = prop_oneof![
         9 => Just(BRIDGE_MAC.0),
@@ -86,7 +86,7 @@ pub fn policy() -> impl Strategy<Value = Policy> {
     )
 }
 
-/// None, or those that the frames use.
+/// Generates a subset of the addresses that the frames use.
 fn node_addresses() -> impl Strategy<Value = NodeAddresses> {
     let addresses: [IpAddr; 4] = [
         NODE_IP.into(),
@@ -98,19 +98,19 @@ fn node_addresses() -> impl Strategy<Value = NodeAddresses> {
         .prop_map(NodeAddresses::from_iter)
 }
 
-/// The bytes of a frame, at most some 3,000: the kernel's test run takes no more in one page.
+/// Generates a frame of up to about 3,000 bytes, which fits the one page of `BPF_PROG_TEST_RUN`.
 pub fn frame() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
-        30 => (structured().boxed(), spoilage().boxed()).prop_map(|(frame, spoilage)| {
+        30 => (structured().boxed(), corruption().boxed()).prop_map(|(frame, corruption)| {
             let mut bytes = frame.to_bytes();
             bytes.truncate(3_000);
-            spoilage.apply(bytes)
+            corruption.apply(bytes)
         }),
         1 => vec(any::<u8>(), 0..128),
     ]
 }
 
-/// A frame whose layers are in order, whatever they say.
+/// Generates a frame whose layers are in order, though their fields may be invalid.
 fn structured() -> impl Strategy<Value = EthernetFrame> {
     let body = prop_oneof![
         4 => arp::body().boxed(),
@@ -118,28 +118,28 @@ fn structured() -> impl Strategy<Value = EthernetFrame> {
         1 => (any::<u16>(), vec(any::<u8>(), 0..64))
             .prop_map(|(ethertype, bytes)| link::Body { ethertype, bytes }),
     ];
-    (link::header().boxed(), body).prop_map(|(header, body)| header.around(body))
+    (link::header().boxed(), body).prop_map(|(header, body)| header.with_body(body))
 }
 
-/// What happens to a frame on its way.
+/// Damage that is applied to an encoded frame.
 #[derive(Clone, Debug)]
-enum Spoilage {
+enum Corruption {
     None,
     Cut(Index),
     Flip(Vec<Index>),
     Pad(usize),
 }
 
-fn spoilage() -> impl Strategy<Value = Spoilage> {
+fn corruption() -> impl Strategy<Value = Corruption> {
     prop_oneof![
-        14 => Just(Spoilage::None),
-        3 => any::<Index>().prop_map(Spoilage::Cut),
-        4 => vec(any::<Index>(), 1..4).prop_map(Spoilage::Flip),
-        2 => (1..64usize).prop_map(Spoilage::Pad),
+        14 => Just(Corruption::None),
+        3 => any::<Index>().prop_map(Corruption::Cut),
+        4 => vec(any::<Index>(), 1..4).prop_map(Corruption::Flip),
+        2 => (1..64usize).prop_map(Corruption::Pad),
     ]
 }
 
-impl Spoilage {
+impl Corruption {
     fn apply(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         match self {
             Self::None => {}

@@ -14,16 +14,17 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// The controllers that a kubelet needs to start.
 const CONTROLLERS: [&str; 4] = ["cpu", "cpuset", "memory", "pids"];
 /// How long the kernel may take to empty a cgroup whose processes were killed.
-const EMPTY: Duration = Duration::from_secs(60);
+const EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where the cgroups of this name go: one for each hierarchy.
+/// Returns the path for a cgroup of this name in each hierarchy.
 pub(super) fn paths(name: &str) -> Result<Vec<PathBuf>> {
-    let own = fs::read_to_string("/proc/self/cgroup").context("cannot read /proc/self/cgroup")?;
+    let own_cgroups =
+        fs::read_to_string("/proc/self/cgroup").context("cannot read /proc/self/cgroup")?;
     // Only cgroup v2 has this file. To enable a controller there would change the machine.
     if let Ok(enabled) = fs::read_to_string(Path::new(ROOT).join("cgroup.subtree_control")) {
         ensure_controllers(&enabled)?;
     }
-    Ok(parents(&own)
+    Ok(parents(&own_cgroups)
         .iter()
         .map(|parent| parent.join(name))
         .collect())
@@ -42,18 +43,24 @@ fn ensure_controllers(enabled: &str) -> Result<()> {
 
 /// The cgroups below which a machine's are made. With cgroup v1 they are this process's cgroups, so that its limits hold. With
 /// v2 the parent is the root: no other cgroup can have both processes and children with controllers.
-fn parents(own: &str) -> Vec<PathBuf> {
-    let v1 = own.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let folder = controllers.trim_start_matches("name=");
-        (!folder.is_empty()).then(|| {
-            Path::new(ROOT)
-                .join(folder)
-                .join(path.trim_start_matches('/'))
-        })
-    });
-    let v1: Vec<_> = v1.collect();
+fn parents(own_cgroups: &str) -> Vec<PathBuf> {
+    let v1: Vec<_> = own_cgroups.lines().filter_map(v1_path).collect();
     if v1.is_empty() { vec![ROOT.into()] } else { v1 }
+}
+
+/// Parses a line of `/proc/self/cgroup`, and returns `None` for the v2 hierarchy.
+fn v1_path(line: &str) -> Option<PathBuf> {
+    let (_id, rest) = line.split_once(':')?;
+    let (controllers, path) = rest.split_once(':')?;
+    let folder = controllers.trim_start_matches("name=");
+    if folder.is_empty() {
+        return None;
+    }
+    Some(
+        Path::new(ROOT)
+            .join(folder)
+            .join(path.trim_start_matches('/')),
+    )
 }
 
 pub(super) fn create(cgroup: &Path) -> Result<()> {
@@ -73,12 +80,14 @@ pub(super) fn create(cgroup: &Path) -> Result<()> {
 /// Removes a cgroup with all below it, if it exists.
 pub(super) fn remove(cgroup: &Path) -> Result<()> {
     let what = format_args!("the cgroup {} to be empty", cgroup.display());
-    Ok(wait_until_clean(EMPTY, what, || {
-        match remove_tree(cgroup) {
+    Ok(wait_until_clean(
+        EMPTY_TIMEOUT,
+        what,
+        || match remove_tree(cgroup) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !cgroup.exists() => Ok(()),
             removed => removed,
-        }
-    })?)
+        },
+    )?)
 }
 
 /// Removes the folders of a cgroup. Its files cannot be removed, and need not be.
@@ -98,9 +107,12 @@ mod tests {
 
     #[test]
     fn with_cgroup_v1_a_machine_stays_below_this_process_in_each_hierarchy() {
-        let own = "9:name=systemd:/\n4:memory:/jobs/a:b\n2:cpu,cpuacct:/\n0::/\n";
+        let own_cgroups = "9:name=systemd:/\n4:memory:/jobs/a:b\n2:cpu,cpuacct:/\n0::/\n";
         let wanted = ["systemd", "memory/jobs/a:b", "cpu,cpuacct"];
-        assert_eq!(parents(own), wanted.map(|path| Path::new(ROOT).join(path)));
+        assert_eq!(
+            parents(own_cgroups),
+            wanted.map(|path| Path::new(ROOT).join(path))
+        );
     }
 
     #[test]

@@ -43,23 +43,23 @@ impl Cluster {
         machine::start_control(&first.lab, &switches.control, &mut record)?;
         let user = User::new(folder, switches.control.clone());
         let logs = folder.join("logs");
-        let see = || format!("the logs are in {}", logs.display());
+        let log_hint = || format!("the logs are in {}", logs.display());
         user.until("kubectl get serviceaccount default")
-            .with_context(see)?;
+            .with_context(log_hint)?;
 
         progress.step("starting containerd and the kubelets");
         for node in &mut nodes {
             node.machine = machine::start_node(node, &mut record)?;
         }
         for node in &nodes {
-            node.join(&user).with_context(see)?;
+            node.join(&user).with_context(log_hint)?;
         }
         let cluster = Self {
             nodes,
             switches,
             user,
         };
-        cluster.create_objects().with_context(see)?;
+        cluster.create_objects().with_context(log_hint)?;
         Ok(cluster)
     }
 

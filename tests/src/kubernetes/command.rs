@@ -19,11 +19,11 @@ pub struct Options {
     /// The folder with `bin`, `images` and, for `test`, the sources of the releases
     folder: PathBuf,
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ClusterCommand {
     Up(Shape),
     Test {
         #[command(flatten)]
@@ -41,15 +41,17 @@ enum Verb {
 }
 
 impl Options {
-    /// Runs the verb, and prints its error if it fails.
+    /// Runs the subcommand, and prints its error if it fails.
     #[must_use]
     pub fn run(&self) -> ExitCode {
         let folder = &self.folder;
-        let result = match &self.verb {
-            Verb::Up(shape) => up(folder, shape),
-            Verb::Test { shape, keep, step } => test(folder, shape, step, *keep),
-            Verb::Shell { command } => shell(folder, command),
-            Verb::Down => Record::remove(folder).map(|()| eprintln!("the cluster is down")),
+        let result = match &self.subcommand {
+            ClusterCommand::Up(shape) => up(folder, shape),
+            ClusterCommand::Test { shape, keep, step } => test(folder, shape, step, *keep),
+            ClusterCommand::Shell { command } => shell(folder, command),
+            ClusterCommand::Down => {
+                Record::remove(folder).map(|()| eprintln!("the cluster is down"))
+            }
         };
         match result {
             Ok(()) => ExitCode::SUCCESS,

@@ -19,9 +19,10 @@ const CNI: &str = include_str!("cni.sh");
 /// Writes the credentials and settings, and removes the logs and the home folder of the last cluster.
 pub(super) fn write(folder: &Path, nodes: &[Node]) -> Result<()> {
     for name in ["cni", "home", "logs"] {
-        let below = folder.join(name);
-        let _ = fs::remove_dir_all(&below);
-        fs::create_dir(&below).with_context(|| format!("cannot create {}", below.display()))?;
+        let subfolder = folder.join(name);
+        let _ = fs::remove_dir_all(&subfolder);
+        fs::create_dir(&subfolder)
+            .with_context(|| format!("cannot create {}", subfolder.display()))?;
     }
     let write = |name: &str, mode: u32, text: &str| {
         let file = folder.join(name);

@@ -41,7 +41,10 @@ fn start(
 ) -> Result<u32> {
     let groups = cgroups::paths(&format!("neighsteer-{}-{name}", lab.state().id))?;
     record.add_cgroups(&groups)?;
-    groups.iter().try_for_each(|group| cgroups::create(group))?;
+    for group in &groups {
+        cgroups::create(group)?;
+    }
+
     let mut command = network.command("unshare");
     command.args([
         "--mount",

@@ -56,7 +56,7 @@ impl Node {
         PathBuf::from(format!("/proc/{}/root", self.machine)).join(path)
     }
 
-    /// All that an agent could leave on the node, a line for each thing.
+    /// Lists everything that an agent could leave on the node, one line per item.
     pub(super) fn inventory(&self) -> Result<BTreeSet<String>> {
         let lab = &self.lab;
         let mut lines: BTreeSet<_> = lab.flows(BRIDGE)?.into_iter().collect();
@@ -92,7 +92,7 @@ impl Node {
                 .lines()
                 .map(str::to_owned),
         );
-        // The state file outlives `cleanup`, but may list nothing that is still to be taken back.
+        // The state file outlives `cleanup`, but may list nothing that still needs to be removed.
         let state = fs::read(self.file("run/neighsteer/state.json"));
         if let Ok(state) = state {
             let state: Value = serde_json::from_slice(&state).context("state.json is not JSON")?;

@@ -86,10 +86,9 @@ impl Record {
     pub(super) fn remove(folder: &Path) -> Result<()> {
         let record = Self::read(folder)?;
         remove_labs(|lab| record.labs.contains(&lab.id))?;
-        record
-            .cgroups
-            .iter()
-            .try_for_each(|group| cgroups::remove(group))?;
+        for group in &record.cgroups {
+            cgroups::remove(group)?;
+        }
         let file = folder.join(FILE);
         fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))
     }

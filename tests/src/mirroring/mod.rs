@@ -1,4 +1,4 @@
-//! The agent's mirror on a database of one's own: no OVN, no switch, no agent process.
+//! The agent's mirror on a private database: no OVN, no switch, no agent process.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,7 @@ pub fn follower_port(number: usize) -> String {
     format!("rtoe-GR_net{number}_node")
 }
 
-/// The mirrors with their connection, and the loop that an agent's driver is to them.
+/// The mirrors, their database connection, and an event loop like that of the agent's driver.
 #[derive(Debug)]
 pub struct Mirroring {
     /// The mirrors.
@@ -49,12 +49,12 @@ pub struct Mirroring {
     driver: JoinHandle<()>,
 }
 
-/// What a turn was about.
+/// The event that one turn of the loop has handled.
 #[derive(Debug)]
 pub enum Turn {
     /// Monitored rows changed.
     Changes(Batch),
-    /// The connection stands, and these rows are not what they were.
+    /// The client has connected; the batch has the rows that changed meanwhile.
     Synced(Batch),
     /// The connection is lost.
     Disconnected(Arc<SessionError>),
@@ -63,7 +63,7 @@ pub enum Turn {
         Vec<RowOperation>,
         Result<Vec<OperationResult>, TransactError>,
     ),
-    /// The lock came or went, or time has passed.
+    /// The lock was acquired or lost, or a timer has fired.
     Other,
 }
 
@@ -77,7 +77,7 @@ impl Mirroring {
     /// Connects, and mirrors this group in the default mode once its rows are known; with a lock, only while it is held.
     ///
     /// # Errors
-    /// If the server does not answer, or the lock's name is none.
+    /// If the server does not answer, or the lock's name is invalid.
     pub async fn start(
         lock: Option<&str>,
         remotes: Vec<Remote>,
@@ -86,13 +86,13 @@ impl Mirroring {
         settings: Settings,
         adjust: impl FnOnce(Options) -> Options,
     ) -> anyhow::Result<Self> {
-        let none = MonitorCondition::AnyOf(Vec::new());
+        let no_rows = MonitorCondition::AnyOf(Vec::new());
         let first = remotes.first().context("a remote is needed")?.clone();
-        // As the agent has it.
+        // Use a dedicated writer, as the agent does.
         let options = adjust(Options {
             dedicated_writer: true,
             remotes,
-            ..southbound::options(first, none)
+            ..southbound::options(first, no_rows)
         });
         let (client, mut monitor, driver) = Client::connect(options);
         let driver = tokio::spawn(driver.run());
@@ -136,17 +136,17 @@ impl Mirroring {
         self.report_at = Instant::now() + Duration::from_millis(100);
     }
 
-    /// Gives the group another composition.
+    /// Replaces the group's members.
     pub fn regroup(&mut self, group: &BridgeGroup) {
         self.followers = group
             .followers
             .iter()
             .map(|router| Arc::clone(&router.external_port))
             .collect();
-        self.mirrors.regroup(wanted(group));
+        self.mirrors.regroup(members_by_bridge(group));
     }
 
-    /// One turn of the agent's loop. Cancel-safe.
+    /// Runs one turn of the agent's loop. Cancel-safe.
     ///
     /// # Errors
     /// If the client has ended.
@@ -224,14 +224,14 @@ fn is_new_neighbour(change: &Change) -> bool {
     change.old.is_none() && port.as_deref() == Some(SOURCE)
 }
 
-/// A group as the driver hands it to the mirrors, with no nodes.
-fn wanted(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
+/// Converts a group to the form that the driver passes to the mirrors, without nodes.
+fn members_by_bridge(group: &BridgeGroup) -> BTreeMap<Arc<str>, GroupMembers> {
     let members = GroupMembers::of(group, Arc::default());
     [(Arc::clone(&group.bridge), members)].into()
 }
 
-/// The source on the first datapath, a follower on each of the others, whose rows live for
-/// `age` seconds.
+/// Builds a group with the source on the first datapath, and a follower on each of the others.
+/// `age` is the age threshold in seconds.
 ///
 /// # Errors
 /// If there is no datapath.

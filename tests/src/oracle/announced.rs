@@ -7,14 +7,14 @@ use neighsteer_common::{Kind, Policy};
 
 use super::ipv6;
 
-/// An address that a frame announces, and the Ethernet addresses at which it says that is.
+/// An announced IP address, and the MACs that the frame gives for it.
 pub(super) struct Announced {
     address: IpAddr,
     macs: Vec<Vec<u8>>,
 }
 
 impl Announced {
-    /// The sender of ARP that has an operation of its own (RFC 826; RFC 5227, 1.1).
+    /// Reads the sender of an ARP request, reply or announcement (RFC 826; RFC 5227, 1.1).
     pub(super) fn by_arp(kind: Kind, body: &[u8]) -> Option<Self> {
         if !matches!(
             kind,
@@ -30,7 +30,7 @@ impl Announced {
         })
     }
 
-    /// The target of an advertisement: at the frame's source, and where its first option says.
+    /// Reads the target of an NA. Its MACs are the frame's source, and the first option if that is a target link-layer address.
     pub(super) fn by_advertisement(kind: Kind, message: &[u8], source: [u8; 6]) -> Option<Self> {
         if kind != Kind::NeighborAdvertisement {
             return None;
@@ -47,14 +47,14 @@ impl Announced {
 
     /// Whether a frame announces an address of the node with another MAC than the node's, on the policy's
     /// network.
-    pub(super) fn is_of_node_elsewhere(&self, vlan_id: Option<u16>, policy: &Policy) -> bool {
-        let known = match self.address {
+    pub(super) fn claims_node_address(&self, vlan_id: Option<u16>, policy: &Policy) -> bool {
+        let is_node_address = match self.address {
             IpAddr::V4(address) => address == policy.node_addresses.ipv4(),
             IpAddr::V6(address) => policy.node_addresses.ipv6().contains(&address),
         };
-        // A priority tag is of no VLAN.
+        // A priority tag (VLAN ID 0) belongs to no VLAN.
         let vlan_id = vlan_id.filter(|id| *id != 0 || policy.gateway_vlan.is_some());
-        known
+        is_node_address
             && !self.address.is_unspecified()
             && vlan_id == policy.gateway_vlan
             && self.macs.iter().any(|mac| *mac != policy.bridge_mac)

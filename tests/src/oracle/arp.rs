@@ -1,16 +1,16 @@
-//! ARP.
+//! The oracle's parser for ARP.
 
 use etherparse::ArpPacketSlice;
 use neighsteer_common::{Kind, Notes};
 
-/// Any frame of the type is ARP to the flows, whatever its body. What the body says counts only
-/// if it is that of Ethernet and IPv4, as for Open vSwitch.
+/// Classifies an ARP body. Flows match any frame with ARP's EtherType, but Open vSwitch reads the
+/// fields only if they are for Ethernet and IPv4.
 pub(super) fn read(body: &[u8], source: [u8; 6]) -> (Kind, Notes) {
     let mut notes = Notes::default();
     if body.len() < 28 {
         notes |= Notes::TRUNCATED;
     }
-    // Type and lengths stand in the first six bytes, even if the rest is missing.
+    // Type and lengths are in the first six bytes, even if the rest is missing.
     let odd = body
         .get(..6)
         .is_some_and(|sizes| sizes != [0, 1, 8, 0, 6, 4]);

@@ -11,48 +11,47 @@ use super::datapath::Datapath;
 
 const NOT_NDP: Kind = Kind::NotNeighbour;
 
-/// What the packet is, and the message if it is NDP.
+/// Classifies a packet, and also returns its message if it is NDP.
 pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     if packet.len() < 40 {
         return (NOT_NDP, Notes::TRUNCATED, &[]);
     }
-    // etherparse refuses another version, at which neither datapath looks.
+    // etherparse rejects other IP versions, but neither datapath checks that field.
     let mut header_bytes = packet[..40].to_vec();
     header_bytes[0] = 0x60 | (header_bytes[0] & 0x0f);
     let Ok(header) = Ipv6HeaderSlice::from_slice(&header_bytes) else {
         return (NOT_NDP, Notes::TRUNCATED, &[]);
     };
 
-    let promised = usize::from(header.payload_length());
+    let declared_len = usize::from(header.payload_length());
     let payload = &packet[40..];
     let payload = match datapath {
         // The kernel does not look at the length.
         Datapath::Kernel => payload,
         // Userspace refuses a length beyond the frame, and reads no padding.
-        Datapath::Userspace => match payload.get(..promised) {
+        Datapath::Userspace => match payload.get(..declared_len) {
             Some(payload) => payload,
             None => return (NOT_NDP, Notes::default(), &[]),
         },
     };
-    // Where the payload ends by its own account.
-    let promised = promised.min(payload.len());
+    // The payload length from the header, limited to the bytes that are present.
+    let declared_len = declared_len.min(payload.len());
     let mut headers = 0;
     match walk(header.next_header().0, payload, datapath, &mut headers) {
         Ok(message) => {
-            let before = payload.len() - message.len();
-            let promised = promised.saturating_sub(before);
-            let (kind, notes) = ndp(message, promised, header.hop_limit());
+            let extensions_len = payload.len() - message.len();
+            let declared_len = declared_len.saturating_sub(extensions_len);
+            let (kind, notes) = ndp(message, declared_len, header.hop_limit());
             (kind, notes, message)
         }
-        Err(Ended::At(notes)) => (NOT_NDP, notes, &[]),
-        Err(Ended::AtFragment(behind)) => {
+        Err(WalkEnd::NoIcmp(notes)) => (NOT_NDP, notes, &[]),
+        Err(WalkEnd::AtFragment(icmp)) => {
             let mut notes = Notes::FRAGMENTED;
-            // RFC 6980 is about the five messages, by the type that the first fragment shows.
-            let shown = behind.and_then(|message| {
-                let is_promised = payload.len() - message.len() < promised;
-                message.first().filter(|_| is_promised)
-            });
-            if matches!(shown, Some(133..=137)) {
+            // RFC 6980 covers the five NDP messages. The first fragment has the ICMPv6 type.
+            if let Some(message) = icmp
+                && payload.len() - message.len() < declared_len
+                && matches!(message.first(), Some(133..=137))
+            {
                 notes |= Notes::FRAGMENTED_NDP;
             }
             (NOT_NDP, notes, &[])
@@ -60,11 +59,11 @@ pub(super) fn read(packet: &[u8], datapath: Datapath) -> (Kind, Notes, &[u8]) {
     }
 }
 
-/// Where a walk ended before it came to ICMPv6 that a flow sees.
-enum Ended<'a> {
-    /// With these notes.
-    At(Notes),
-    /// At a fragment header; a first fragment's ICMPv6 behind it, as far as it is there.
+/// Why the header walk ended without an ICMPv6 message that a flow can match.
+enum WalkEnd<'a> {
+    /// At another protocol, a truncated header or the header limit, with notes for the verdict.
+    NoIcmp(Notes),
+    /// At a fragment header. A first fragment may have the start of an ICMPv6 message.
     AtFragment(Option<&'a [u8]>),
 }
 
@@ -74,13 +73,14 @@ fn walk<'a>(
     payload: &'a [u8],
     datapath: Datapath,
     headers: &mut usize,
-) -> Result<&'a [u8], Ended<'a>> {
+) -> Result<&'a [u8], WalkEnd<'a>> {
     let mut next = first;
     let mut rest = payload;
     loop {
+        // 0: hop-by-hop, 43: routing, 44: fragment, 51: AH, 60: destination options; 58: ICMPv6.
         let is_extension = matches!(next, 0 | 43 | 44 | 51 | 60);
         if is_extension && *headers == MAX_EXTENSION_HEADERS && datapath == Datapath::Kernel {
-            return Err(Ended::At(Notes::TOO_MANY_EXTENSION_HEADERS));
+            return Err(WalkEnd::NoIcmp(Notes::TOO_MANY_EXTENSION_HEADERS));
         }
         *headers += 1;
         let length = match next {
@@ -91,7 +91,7 @@ fn walk<'a>(
                     header.slice().len()
                 }
                 Err(_) => {
-                    next = cut(rest)?;
+                    next = next_header_of_truncated(rest)?;
                     rest.len()
                 }
             },
@@ -107,32 +107,36 @@ fn walk<'a>(
                     8
                 }
                 (Err(_), _) => {
-                    next = cut(rest)?;
+                    next = next_header_of_truncated(rest)?;
                     rest.len()
                 }
             },
             44 => {
-                cut(rest)?;
+                next_header_of_truncated(rest)?;
                 // Offset, both reserved bits and "more": all zero in an atomic fragment.
                 let atomic = rest.get(2..4) == Some(&[0, 0]);
                 let Ok(header) = Ipv6FragmentHeaderSlice::from_slice(rest) else {
-                    return Err(Ended::AtFragment(None));
+                    return Err(WalkEnd::AtFragment(None));
                 };
                 if datapath == Datapath::Kernel || !atomic {
-                    return Err(Ended::AtFragment(behind(&header, rest, datapath, headers)));
+                    return Err(WalkEnd::AtFragment(icmp_after_fragment(
+                        &header, rest, datapath, headers,
+                    )));
                 }
                 next = header.next_header().0;
                 8
             }
-            _ => return Err(Ended::At(Notes::default())),
+            _ => return Err(WalkEnd::NoIcmp(Notes::default())),
         };
-        rest = rest.get(length..).ok_or(Ended::At(Notes::TRUNCATED))?;
+        rest = rest
+            .get(length..)
+            .ok_or(WalkEnd::NoIcmp(Notes::TRUNCATED))?;
     }
 }
 
-/// The ICMPv6 part behind a fragment header, and more of them: of a first fragment, which has the
-/// headers that say so (RFC 7112).
-fn behind<'a>(
+/// Finds the ICMPv6 part after a fragment header. Only a first fragment has the header chain
+/// (RFC 7112).
+fn icmp_after_fragment<'a>(
     header: &Ipv6FragmentHeaderSlice<'_>,
     fragment: &'a [u8],
     datapath: Datapath,
@@ -144,22 +148,22 @@ fn behind<'a>(
     let rest = fragment.get(8..)?;
     match walk(header.next_header().0, rest, datapath, headers) {
         Ok(message) => Some(message),
-        Err(Ended::AtFragment(behind)) => behind,
-        Err(Ended::At(_)) => None,
+        Err(WalkEnd::AtFragment(icmp)) => icmp,
+        Err(WalkEnd::NoIcmp(_)) => None,
     }
 }
 
-/// The next header of an extension header that the frame cuts short. Two bytes of it are enough for
-/// the kernel's walk to go on, to what is then found missing.
-fn cut<'a>(rest: &[u8]) -> Result<u8, Ended<'a>> {
+/// Reads the next-header field of a truncated extension header. The kernel needs only two bytes to
+/// continue its walk, and notices the truncation at the following header.
+fn next_header_of_truncated<'a>(rest: &[u8]) -> Result<u8, WalkEnd<'a>> {
     match rest {
         [next, _, ..] => Ok(*next),
-        _ => Err(Ended::At(Notes::TRUNCATED)),
+        _ => Err(WalkEnd::NoIcmp(Notes::TRUNCATED)),
     }
 }
 
-/// The message; `promised` of its bytes are so by the IPv6 payload length too.
-fn ndp(message: &[u8], promised: usize, hop_limit: u8) -> (Kind, Notes) {
+/// Classifies an ICMPv6 message. `declared_len` is its length according to the IPv6 header.
+fn ndp(message: &[u8], declared_len: usize, hop_limit: u8) -> (Kind, Notes) {
     // Fewer than 8 bytes are not ICMPv6 to a flow.
     let Ok(icmp) = Icmpv6Slice::from_slice(message) else {
         return (NOT_NDP, Notes::TRUNCATED);
@@ -174,7 +178,7 @@ fn ndp(message: &[u8], promised: usize, hop_limit: u8) -> (Kind, Notes) {
         _ => return (NOT_NDP, Notes::default()),
     };
     let mut notes = Notes::default();
-    if message.len().min(promised) < fixed {
+    if message.len().min(declared_len) < fixed {
         notes |= Notes::TOO_SHORT;
     }
     if icmp.code_u8() != 0 {
@@ -183,7 +187,7 @@ fn ndp(message: &[u8], promised: usize, hop_limit: u8) -> (Kind, Notes) {
     if hop_limit != 255 {
         notes |= Notes::HOP_LIMIT_NOT_255;
     }
-    // RFC 4861, 7.1.1 and 7.1.2; of a whole message alone.
+    // RFC 4861, 7.1.1 and 7.1.2. Only a complete message has a target.
     let has_target = matches!(
         kind,
         Kind::NeighborSolicitation | Kind::NeighborAdvertisement

@@ -5,7 +5,7 @@ use neighsteer_common::{Notes, OuterTag};
 
 use super::datapath::Datapath;
 
-/// A frame down to what it carries.
+/// The parsed link-layer headers of a frame, and its payload.
 pub(super) struct Link<'a> {
     pub(super) destination: [u8; 6],
     pub(super) source: [u8; 6],
@@ -13,12 +13,12 @@ pub(super) struct Link<'a> {
     pub(super) vlan_id: Option<u16>,
     pub(super) ethertype: u16,
     pub(super) payload: &'a [u8],
-    /// For a frame that turns out to carry nothing of interest.
+    /// The notes to report if the payload is neither ARP nor IPv6.
     pub(super) notes: Notes,
 }
 
-/// Open vSwitch reads two tags, one in the metadata counted in, of these two types only.
-const TAGS: usize = 2;
+/// Open vSwitch reads at most two tags, including one in the metadata, and only with these TPIDs.
+const MAX_TAGS: usize = 2;
 const TPIDS: [u16; 2] = [0x8100, 0x88a8];
 
 pub(super) fn read(
@@ -32,7 +32,7 @@ pub(super) fn read(
     let mut vlan_ids: Vec<u16> = outer_tag.iter().map(|tag| tag.tci & 0x0fff).collect();
     let mut notes = Notes::default();
 
-    while vlan_ids.len() < TAGS && TPIDS.contains(&ethertype) {
+    while vlan_ids.len() < MAX_TAGS && TPIDS.contains(&ethertype) {
         let Ok(tag) = SingleVlanHeaderSlice::from_slice(payload) else {
             // Tag without a type behind it: the TPID stays the frame's type.
             notes |= Notes::TRUNCATED;
@@ -43,7 +43,7 @@ pub(super) fn read(
         payload = payload.get(4..).unwrap_or_default();
     }
 
-    // etherparse knows no LLC in Ethernet frames: RFC 1042 by hand. The kernel does not look at the
+    // etherparse does not parse LLC/SNAP (RFC 1042), so it is done here. The kernel does not look at the
     // control byte.
     if ethertype < 0x0600 {
         ethertype = match payload.split_first_chunk::<8>() {
@@ -55,7 +55,7 @@ pub(super) fn read(
             }
             _ => 0,
         };
-        // A length again: not a type.
+        // A value below 0x0600 is a length, not an EtherType.
         if ethertype < 0x0600 {
             ethertype = 0;
         }

@@ -1,4 +1,4 @@
-//! What a frame's verdict should be, worked out a second time and in another way.
+//! An independent implementation of the classifier, which gives the expected verdict of a frame.
 //!
 //! Headers are taken apart by etherparse's slices. If Open vSwitch departs from the standards that
 //! etherparse follows, the rule is spelled out here, from what `ofproto/trace` showed (OVS 3.1) and what the
@@ -23,12 +23,12 @@ struct Reading {
     destination: Vec<u8>,
     /// VLAN ID of the outermost tag.
     vlan_id: Option<u16>,
-    /// The address that it announces, and where.
+    /// The address that the frame announces, with its MACs.
     announced: Option<Announced>,
 }
 
 impl Reading {
-    const fn nothing(notes: Notes) -> Self {
+    const fn unreadable(notes: Notes) -> Self {
         Self {
             kind: Kind::NotNeighbour,
             notes,
@@ -44,7 +44,7 @@ impl Reading {
 pub fn verdict(frame: &[u8], outer_tag: Option<OuterTag>, policy: Option<&Policy>) -> Verdict {
     let mut reading = read(frame, outer_tag, Datapath::Kernel);
     if let (Some(announced), Some(policy)) = (&reading.announced, policy)
-        && announced.is_of_node_elsewhere(reading.vlan_id, policy)
+        && announced.claims_node_address(reading.vlan_id, policy)
     {
         reading.notes |= Notes::NODE_ADDRESS_ANNOUNCED;
     }
@@ -69,7 +69,7 @@ pub fn decision(
 fn read(frame: &[u8], outer_tag: Option<OuterTag>, datapath: Datapath) -> Reading {
     let link = match link::read(frame, outer_tag, datapath) {
         Ok(link) => link,
-        Err(notes) => return Reading::nothing(notes),
+        Err(notes) => return Reading::unreadable(notes),
     };
     let mut announced = None;
     let (kind, mut notes) = match link.ethertype {

@@ -25,7 +25,7 @@ type Themed = (RGBColor, &'static str);
 const BACKGROUND: Themed = (RGBColor(0xff, 0xff, 0xff), "#0d1117");
 const TEXT: Themed = (RGBColor(0x1f, 0x23, 0x28), "#e6edf3");
 const GRID: Themed = (RGBColor(0xd1, 0xd9, 0xe0), "#30363d");
-/// Distinct for the colour-blind too. Each has a marker of its own.
+/// The series' colours, which are colour-blind safe. Each series also has its own marker.
 const SERIES: [Themed; 5] = [
     (RGBColor(0xb9, 0x4a, 0x00), "#ff9a4d"),
     (RGBColor(0x9a, 0x3f, 0x78), "#e79acb"),
@@ -53,7 +53,7 @@ fn font(size: u32) -> TextStyle<'static> {
     ("sans-serif", size).into_font().color(&TEXT.0)
 }
 
-/// One picture with two charts in a row. It has its own background, so that it is legible on any page.
+/// Draws one picture with two charts in a row. It has its own background, so that it is legible on any page.
 pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
     let rows = tables.len().div_ceil(2);
     let columns = tables.len().min(2);
@@ -91,7 +91,7 @@ pub(super) fn svg(tables: &[Table<'_>]) -> anyhow::Result<String> {
     Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
-/// The title, and below it the legend in two columns.
+/// Draws the title, and below it the legend in two columns.
 fn header(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     area.draw_text(&table.title(), &font(17), (12, 10))?;
     let left = text_anchor::Pos::new(text_anchor::HPos::Left, text_anchor::VPos::Center);
@@ -122,14 +122,15 @@ fn log_ticks(values: impl Iterator<Item = f64> + Clone) -> Vec<f64> {
     } else {
         &[1.0, 2.0, 5.0]
     };
-    let all = (-6..12).flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)));
-    let all: Vec<_> = all.into_iter().collect();
+    let all: Vec<_> = (-6..12)
+        .flat_map(|power| steps.iter().map(move |step| step * 10_f64.powi(power)))
+        .collect();
     let first = all.iter().rposition(|tick| *tick <= min).unwrap_or(0);
     let count = all[first..].iter().take_while(|tick| **tick < max).count();
     all.into_iter().skip(first).take(count.max(1) + 1).collect()
 }
 
-/// Medians as lines and ranges as vertical strokes, on logarithmic axes. A cross at the top means never.
+/// Draws medians as lines and ranges as vertical strokes, on logarithmic axes. A cross at the top means never.
 fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let size = |x: &super::X| f64::from(x.size().unwrap_or(1).max(1));
     let sizes: Vec<_> = table.columns.iter().map(|x| size(x)).collect();
@@ -183,7 +184,7 @@ fn lines(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Medians as bars from zero, in one group for each column.
+/// Draws medians as bars from zero, in one group for each column.
 fn bars(area: &Area<'_>, table: &Table<'_>) -> anyhow::Result<()> {
     let medians = table.figures.iter().filter_map(|figure| figure.median);
     let max = medians.fold(0.0, f64::max);

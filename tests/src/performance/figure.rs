@@ -76,7 +76,7 @@ impl From<&str> for X {
 }
 
 impl Figure {
-    /// A figure of all rounds.
+    /// Summarises the samples of all rounds.
     #[must_use]
     pub fn new(
         scenario: &str,
@@ -100,19 +100,19 @@ impl Figure {
         }
     }
 
-    /// The same with a remark.
+    /// Sets the remark.
     #[must_use]
     pub fn note(self, note: Option<String>) -> Self {
         Self { note, ..self }
     }
 }
 
-/// No measurement here is precise to more than four digits.
+/// Rounds to four significant digits, because no measurement here is more precise.
 pub(super) fn rounded(value: f64) -> f64 {
     format!("{value:.3e}").parse().unwrap_or(value)
 }
 
-/// A number with thousands separators and three digits; without decimals from 100 on.
+/// Formats a number with thousands separators and three digits; without decimals from 100 on.
 pub(super) fn number(value: f64) -> String {
     let digits = match value.abs() {
         100.0.. => 0,

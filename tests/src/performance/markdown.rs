@@ -57,7 +57,7 @@ th,td{padding:.2rem 1rem .2rem 0;border-bottom:1px solid #8886;text-align:left}
 /// Which tables a report has.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Edition {
-    /// Those of [`MANUAL`].
+    /// Only the tables in [`MANUAL`].
     Manual,
     Complete,
 }
@@ -86,7 +86,7 @@ pub(super) fn documents(run: &Run) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(documents)
 }
 
-/// One page that needs no other file.
+/// Renders one page that needs no other file.
 pub(super) fn html(run: &Run) -> anyhow::Result<String> {
     let text = report(run, Edition::Complete, |_, svg| {
         format!("<div>{}</div>", svg.trim_end())
@@ -96,7 +96,7 @@ pub(super) fn html(run: &Run) -> anyhow::Result<String> {
     Ok(page + "</html>\n")
 }
 
-/// `picture` returns the Markdown that shows a scenario's SVG.
+/// Renders the report as Markdown. `picture` returns the Markdown that shows a scenario's SVG.
 fn report(
     run: &Run,
     edition: Edition,
@@ -184,7 +184,7 @@ fn write_version(text: &mut String, run: &Run) -> std::fmt::Result {
     writeln!(text, "\n")
 }
 
-/// The default settings beside the alternatives, at the largest size of each chart.
+/// Writes a table that compares the default settings with the alternatives, at the largest size of each chart.
 fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
     let all: Vec<_> = SCENARIOS
         .iter()
@@ -201,15 +201,17 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
             Some(escape(value.as_deref().unwrap_or("never")))
         };
         let ours = cell(variant::DEFAULT)?;
-        let without = cell(variant::LEGACY).or_else(|| cell(variant::OVN_ALONE));
-        let [without, reference] =
-            [without, cell(variant::REFERENCE)].map(|cell| cell.unwrap_or_else(|| "–".to_owned()));
+        let dash = || "–".to_owned();
+        let without = cell(variant::LEGACY)
+            .or_else(|| cell(variant::OVN_ALONE))
+            .unwrap_or_else(dash);
+        let reference = cell(variant::REFERENCE).unwrap_or_else(dash);
         Some(format!(
             "| {title} | {} | {ours} | {without} | {reference} |\n",
             size.size()?
         ))
     });
-    let rows: String = rows.into_iter().collect();
+    let rows: String = rows.collect();
     if rows.is_empty() {
         return Ok(());
     }
@@ -220,7 +222,8 @@ fn write_summary(text: &mut String, run: &Run) -> std::fmt::Result {
     )?;
     writeln!(
         text,
-        "A dash means not measured. The reference mirror is a model of OVN-Kubernetes' own design. Without an agent, the single ping comes from the default network.\n"
+        "A dash means not measured. The reference mirror is a model of OVN-Kubernetes' own design. \
+         Without an agent, the single ping comes from the default network.\n"
     )
 }
 
@@ -233,16 +236,21 @@ fn write_table(text: &mut String, table: &Table<'_>) -> std::fmt::Result {
             writeln!(text, "|{}", " --- |".repeat(row.len()))?;
         }
     }
-    let mut notes = table.notes();
-    notes.try_for_each(|note| writeln!(text, "\n{}", escape(&note)))
+    for note in table.notes() {
+        writeln!(text, "\n{}", escape(&note))?;
+    }
+    Ok(())
 }
 
-/// Text on one line, without any meaning in Markdown or HTML.
+/// Joins text into one line, and escapes Markdown and HTML syntax.
 fn escape(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let escaped = line.chars().flat_map(|letter| {
-        let backslash = "\\`*_[]<>|&#".contains(letter).then_some('\\');
-        backslash.into_iter().chain([letter])
-    });
-    escaped.collect()
+    let mut escaped = String::new();
+    for letter in line.chars() {
+        if "\\`*_[]<>|&#".contains(letter) {
+            escaped.push('\\');
+        }
+        escaped.push(letter);
+    }
+    escaped
 }

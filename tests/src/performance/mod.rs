@@ -42,7 +42,7 @@ impl Run {
         Ok(run.with_ratios())
     }
 
-    /// The same, with each figure's ratio to the baseline of its chart.
+    /// Fills in each figure's ratio to the baseline of its chart.
     #[must_use]
     pub fn with_ratios(mut self) -> Self {
         let ratio = |figure: &Figure| {

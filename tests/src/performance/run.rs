@@ -15,11 +15,11 @@ pub const DATA: &str = "run.json";
 /// One run, with all that it measured.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// What it ran on.
+    /// The machine that was used.
     pub machine: Machine,
     /// Whether it used fewer sizes and rounds.
     pub quick: bool,
-    /// How long it took, s.
+    /// The duration in seconds.
     pub seconds: u64,
     /// What was measured.
     pub figures: Vec<Figure>,
@@ -30,7 +30,7 @@ pub struct Run {
     pub earlier: BTreeMap<String, Machine>,
 }
 
-/// What a run ran on.
+/// The hardware and software of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
     /// The day, as 2026-12-31.
@@ -71,7 +71,7 @@ impl Machine {
     }
 }
 
-/// The bridge of a run that names none.
+/// The default of [`Machine::ovnkube`] for runs without that field.
 fn master() -> String {
     "master".to_owned()
 }
@@ -83,6 +83,6 @@ pub struct Failure {
     pub section: String,
     /// At which size, or which part of it.
     pub what: String,
-    /// Why.
+    /// The error message.
     pub error: String,
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 pub struct Scenario {
     /// Its name on the command line and in links.
     pub name: &'static str,
-    /// The names of former benches that now select it.
+    /// Other names that select the scenario.
     aliases: &'static [&'static str],
     /// Its heading.
     pub title: &'static str,
@@ -24,9 +24,9 @@ pub struct Scenario {
 pub struct Chart {
     /// The key of its figures.
     pub name: &'static str,
-    /// What it shows.
+    /// The chart's heading.
     pub title: &'static str,
-    /// What its x axis has.
+    /// The label of the x axis.
     pub x: &'static str,
     /// Bars from zero; otherwise lines on logarithmic axes.
     pub is_bars: bool,
@@ -262,7 +262,7 @@ pub const SCENARIOS: &[Scenario] = &[
                does not follow.",
         charts: &[
             lines("failover", "Failover: until a pod sends to the new MAC", UDNS),
-            // Of runs that were made before `failover` replaced it.
+            // Only older runs have this chart, instead of `failover`.
             lines("gateway", "Failover: until the last router has the flow", UDNS),
         ],
     },

@@ -41,12 +41,13 @@ pub(super) fn tables<'a>(run: &'a Run, scenario: &'static Scenario) -> Vec<Table
 }
 
 fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
-    items.fold(Vec::new(), |mut seen, item| {
+    let mut seen = Vec::new();
+    for item in items {
         if !seen.contains(&item) {
             seen.push(item);
         }
-        seen
-    })
+    }
+    seen
 }
 
 impl Table<'_> {
@@ -65,13 +66,9 @@ impl Table<'_> {
 
     /// The header, and one row for each variant.
     pub(super) fn rows(&self) -> Vec<Vec<String>> {
-        let header = self.columns.iter().map(ToString::to_string);
-        let mut rows = vec![
-            [self.chart.x.to_owned()]
-                .into_iter()
-                .chain(header)
-                .collect::<Vec<_>>(),
-        ];
+        let mut header = vec![self.chart.x.to_owned()];
+        header.extend(self.columns.iter().map(ToString::to_string));
+        let mut rows = vec![header];
         for variant in &self.variants {
             let cells = self.columns.iter().map(|x| cell(self.get(variant, x)));
             rows.push([(*variant).to_owned()].into_iter().chain(cells).collect());
@@ -87,7 +84,7 @@ impl Table<'_> {
     }
 }
 
-/// `median (min–max) ratio×`.
+/// Formats a cell as `median (min–max) ratio×`.
 fn cell(figure: Option<&Figure>) -> String {
     let Some(figure) = figure else {
         return "–".to_owned();

@@ -18,7 +18,7 @@ pub const LINUX: &str = "Linux";
 pub const ALL: &str = "neighsteer (all)";
 /// The agent with `--mirror asked`.
 pub const ASKED: &str = "neighsteer (asked)";
-/// The same, while up to five UDNs ping at once: a label of earlier runs.
+/// [`ASKED`] while up to five UDNs ping at once: a label of earlier runs.
 pub const ASKED_TOGETHER: &str = "asked, several UDNs at once";
 /// The agent with `--no-redirect`.
 pub const ROWS_ALONE: &str = "neighsteer (rows alone)";
@@ -42,7 +42,7 @@ pub(super) const BASELINES: [&str; 8] = [
     LEGACY, OVN_ALONE, REFERENCE, EMPTY, NO_PROGRAM, NO_ROWS, PLAIN_LAB, OVSDB_TOOL,
 ];
 
-/// The first of these that a chart has is its baseline. A failover is compared with rows alone, because legacy does
+/// Lists the candidates for a chart's baseline; the first one with figures is used. A failover is compared with rows alone, because legacy does
 /// not always follow it on a large node.
 pub(super) fn baselines(chart: &str) -> impl Iterator<Item = &'static str> {
     let first = match chart {

@@ -1,4 +1,4 @@
-//! How the agent of a twin lab starts and leaves.
+//! Starts, stops and disturbs the agent of a twin lab.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -18,11 +18,11 @@ use crate::rig::Holder;
 /// The other node's name.
 const PEER: &str = "ovn-worker2.lab";
 const STEERING_COOKIE: &str = "cookie=0x6e65696768737472";
-/// By when a dead agent's steering flows must have expired.
+/// The maximum time until a dead agent's steering flows expire.
 const MAX_EXPIRY: Duration = Duration::from_secs(30);
 /// How long that usually takes. Every lab waits this long, so that the rows of both twins have the same age.
 const USUAL_EXPIRY: Duration = Duration::from_secs(4);
-/// By when a continued agent has renewed its leases and its status.
+/// The time that an agent needs after SIGCONT to renew its leases and its status.
 const STATUS_AGE: Duration = Duration::from_secs(1);
 
 impl Node {
@@ -80,8 +80,8 @@ impl Node {
     }
 
     /// Runs a command of neighsteer, which must succeed.
-    pub(super) fn run(&self, verb: &str) -> Result<()> {
-        let mut command = self.lab.neighsteer(&[verb])?;
+    pub(super) fn run(&self, subcommand: &str) -> Result<()> {
+        let mut command = self.lab.neighsteer(&[subcommand])?;
         lab::run(command.envs(self.lab.shell_environment()))?;
         Ok(())
     }
@@ -132,10 +132,11 @@ impl Node {
         if self.mode != Mode::Observe {
             command.arg(format!("--mirror={}", self.mode));
         }
+
         let numbering = self.wire.state().numbering;
         let ipv4 = numbering.ipv4(Address::Peer4);
         let ipv6 = numbering.ipv6(Address::Peer6);
-        if let Some(host) = Address::Peer4.first_owner().filter(|_| has_peer) {
+        if has_peer && let Some(host) = Address::Peer4.first_owner() {
             let manifest = node_manifest(PEER, "chassis-2", host.mac(), ipv4, ipv6);
             self.manifests.write(PEER, &manifest)?;
             command.arg("--nodes").arg(self.manifests.directory());
@@ -143,21 +144,25 @@ impl Node {
         }
         bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
         let has_fabric = self.wire.state().hosts.has_fabric();
-        let first = !mem::replace(&mut self.touched, true);
+        let is_first_start = !mem::replace(&mut self.needs_cleanup, true);
         // Static bindings wait for a confirmed MAC, which the tunnels of a real node give at once.
-        let gets_rows = steers && has_peer && first && !has_fabric;
-        let owner = Address::Peer4.first_owner().filter(|_| gets_rows);
-        let confirmed = owner.map(Host::mac);
-        if let Some(mac) = confirmed {
+        let gets_rows = steers && has_peer && is_first_start && !has_fabric;
+        let confirmed_mac = if gets_rows {
+            Address::Peer4.first_owner().map(Host::mac)
+        } else {
+            None
+        };
+        if let Some(mac) = confirmed_mac {
             self.lab
                 .host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
         }
+
         self.agent = Some(self.lab.start_agent(command)?);
         self.wait_for_agent(steers, |lab, status| {
             if steers && has_peer && has_fabric {
                 // The Node's MAC is of no use there, so the agent need not write a row.
                 ensure!(status["nodes"]["static_rows"]["synced"] == true, "{status}");
-            } else if let Some(mac) = confirmed {
+            } else if let Some(mac) = confirmed_mac {
                 let rows = lab.static_bindings()?;
                 let learnt = lab.mac_bindings(ipv4.into())?;
                 ensure!(
@@ -168,7 +173,8 @@ impl Node {
             }
             Ok(())
         })?;
-        if confirmed.is_some() {
+
+        if confirmed_mac.is_some() {
             // A permanent entry would not follow the node's moves.
             let delete = |ip: IpAddr| format!("neigh del {ip} dev {BRIDGE}\n");
             self.lab

@@ -19,15 +19,15 @@ use super::shrink::shrink;
 use super::summary::{Finding, Outcome, Summary};
 use crate::lab::{OvnVersion, Release};
 
-/// A difference counts if it shows again in so many …
+/// The number of reruns that must repeat a difference to confirm it.
 const CONFIRMATIONS: usize = 2;
-/// … of at most so many reruns. A race of the agent shows often, and noise seldom twice at one step.
+/// The maximum number of reruns. A race in the agent repeats often, but noise rarely hits one step twice.
 const RERUNS: usize = 3;
 
 /// A history and what it is called in reports.
 #[derive(Debug, Clone)]
 pub struct Case {
-    /// Such as `seed 7`.
+    /// The name, such as `seed 7`.
     pub name: String,
     /// What is played.
     pub history: History,
@@ -43,7 +43,7 @@ impl Case {
         }
     }
 
-    /// The same on a healthy network.
+    /// Returns this case with its faults removed.
     #[must_use]
     pub fn without_faults(&self) -> Self {
         Self {
@@ -60,7 +60,7 @@ pub struct Campaign {
     pub version: OvnVersion,
     /// The external bridge of all labs.
     pub ovnkube: Release,
-    /// Each has a lab of its own, and all are compared with one lab without the agent.
+    /// The modes to test. Each has a lab of its own, and all are compared with one lab without the agent.
     pub modes: Vec<Mode>,
     /// How many histories are played at once.
     pub jobs: usize,
@@ -86,7 +86,7 @@ impl Campaign {
             while !failed.load(Ordering::Relaxed)
                 && let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed))
             {
-                self.provide(&mut nodes, &modes, case)?;
+                self.ensure_labs(&mut nodes, &modes, case)?;
                 let judged = self.examine(&mut nodes, case);
                 for outcome in judged.with_context(|| format!("{}: {}", case.name, case.history))? {
                     report(&outcome);
@@ -96,7 +96,7 @@ impl Campaign {
             }
             Ok(())
         };
-        at_once(0..self.jobs.min(cases.len()), |_| {
+        in_parallel(0..self.jobs.min(cases.len()), |_| {
             work().inspect_err(|_| failed.store(true, Ordering::Relaxed))
         })?;
         let outcomes = outcomes.into_inner();
@@ -105,7 +105,7 @@ impl Campaign {
         })
     }
 
-    /// Holds the diagnoses of one mode against each case. A false one counts if a rerun has it at the same step.
+    /// Checks the diagnoses of one mode in each case. A false diagnosis counts if a rerun repeats it at the same step.
     ///
     /// # Errors
     /// As [`Campaign::run`].
@@ -117,11 +117,11 @@ impl Campaign {
     ) -> Result<Diagnoses> {
         let next = AtomicUsize::new(0);
         let cases = by_size(cases);
-        let sums = at_once(0..self.jobs.min(cases.len()), |_| {
+        let sums = in_parallel(0..self.jobs.min(cases.len()), |_| {
             let mut nodes = Vec::new();
             let mut sum = Diagnoses::default();
             while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                self.provide(&mut nodes, &[mode], case)?;
+                self.ensure_labs(&mut nodes, &[mode], case)?;
                 let node = nodes.first_mut().context("no lab")?;
                 let mut play = || {
                     diagnose(node, &case.history)
@@ -141,31 +141,33 @@ impl Campaign {
             Ok(sum)
         })?;
         let mut all = Diagnoses::default();
-        sums.into_iter().for_each(|sum| all += sum);
+        for sum in sums {
+            all += sum;
+        }
         Ok(all)
     }
 
     /// Starts a lab for each mode, unless those that are up have the case's size.
-    fn provide(&self, nodes: &mut Vec<Node>, modes: &[Mode], case: &Case) -> Result<()> {
+    fn ensure_labs(&self, nodes: &mut Vec<Node>, modes: &[Mode], case: &Case) -> Result<()> {
         let size = case.history.size();
         if nodes.first().is_none_or(|node| node.size() != size) {
             nodes.clear();
-            *nodes = at_once(modes, |mode| {
+            *nodes = in_parallel(modes, |mode| {
                 Node::with_size(self.version, self.ovnkube, *mode, size)
             })?;
         }
         Ok(())
     }
 
-    /// The first of the nodes has no agent.
+    /// Plays a case on all nodes, and compares each with the first node, which has no agent.
     fn examine(&self, nodes: &mut [Node], case: &Case) -> Result<Vec<Outcome>> {
         let history = &case.history;
-        let records = at_once(nodes.iter_mut(), |node| node.play(history))?;
-        let (plain, nodes) = nodes.split_first_mut().context("no lab")?;
+        let records = in_parallel(nodes.iter_mut(), |node| node.play(history))?;
+        let (baseline, nodes) = nodes.split_first_mut().context("no lab")?;
         let (without, records) = records.split_first().context("no record")?;
         let mut outcomes = Vec::new();
         for ((node, with), mode) in nodes.iter_mut().zip(records).zip(&self.modes) {
-            let mut twins = Twins([&mut *plain, node]);
+            let mut twins = Twins([&mut *baseline, node]);
             let first = twins.compare(history, without, with)?;
             let (finding, unconfirmed_plays) = match twins.confirm(&first)? {
                 Reruns::Confirmed(difference, play) => {
@@ -195,7 +197,7 @@ impl Campaign {
     }
 }
 
-/// A history as it went on two labs.
+/// The results of one history on both labs.
 #[derive(Clone)]
 struct Play {
     history: History,
@@ -229,23 +231,27 @@ impl Play {
         }
     }
 
-    /// This play's difference like `suspect`, if it shows against each of the `plain` records too.
-    fn shows(&self, suspect: &Difference, plain: &[Record]) -> Option<Difference> {
+    /// Returns this play's difference that matches `suspect`, if it also appears against all `baselines`.
+    fn shows(&self, suspect: &Difference, baselines: &[Record]) -> Option<Difference> {
         let against = |without| {
             let mut differences = judge(&self.history, without, &self.with)
                 .differences
                 .into_iter();
             differences.find(|difference| difference.is_like(suspect))
         };
-        against(&self.without).filter(|_| plain.iter().all(|without| against(without).is_some()))
+        if baselines.iter().all(|without| against(without).is_some()) {
+            against(&self.without)
+        } else {
+            None
+        }
     }
 }
 
-/// What reruns have made of a play's differences.
+/// Whether reruns have confirmed a difference.
 enum Reruns {
-    /// The first that showed again often enough, and the last play that showed it.
+    /// The first difference that repeated often enough, and the last play that showed it.
     Confirmed(Difference, Box<Play>),
-    /// None did. So many plays, with the first, showed one against every play without the agent.
+    /// No difference was confirmed. Holds the number of plays, including the first, that were worse than every play without the agent.
     Unconfirmed(usize),
 }
 
@@ -254,7 +260,7 @@ struct Twins<'a>([&'a mut Node; 2]);
 
 impl Twins<'_> {
     fn play(&mut self, history: &History) -> Result<Play> {
-        let records = at_once(&mut self.0, |node| node.play(history))?;
+        let records = in_parallel(&mut self.0, |node| node.play(history))?;
         self.compare(history, &records[0], &records[1])
     }
 
@@ -274,34 +280,34 @@ impl Twins<'_> {
     /// play without it.
     fn confirm(&mut self, first: &Play) -> Result<Reruns> {
         let mut suspects: Vec<_> = first.verdict.differences.iter().collect();
-        let mut plain = vec![first.without.clone()];
+        let mut baselines = vec![first.without.clone()];
         let mut reruns = Vec::<Play>::new();
-        for left in (0..RERUNS).rev() {
+        for reruns_left in (0..RERUNS).rev() {
             let Some(last) = suspects.iter().map(|suspect| suspect.step).max() else {
                 break;
             };
             let play = self.play(&first.history.keeping(|index, _| index <= last))?;
-            plain.push(play.without.clone());
+            baselines.push(play.without.clone());
             reruns.push(play);
             let shown = |suspect| {
                 reruns
                     .iter()
-                    .filter_map(|rerun| rerun.shows(suspect, &plain))
+                    .filter_map(|rerun| rerun.shows(suspect, &baselines))
                     .count()
             };
             for suspect in &suspects {
                 if shown(suspect) >= CONFIRMATIONS
                     && let Some(play) = reruns.last()
-                    && let Some(difference) = play.shows(suspect, &plain)
+                    && let Some(difference) = play.shows(suspect, &baselines)
                 {
                     return Ok(Reruns::Confirmed(difference, Box::new(play.clone())));
                 }
             }
-            suspects.retain(|suspect| shown(suspect) + left >= CONFIRMATIONS);
+            suspects.retain(|suspect| shown(suspect) + reruns_left >= CONFIRMATIONS);
         }
         let plays = iter::once(first).chain(&reruns).filter(|play| {
             let mut suspects = first.verdict.differences.iter();
-            suspects.any(|suspect| play.shows(suspect, &plain).is_some())
+            suspects.any(|suspect| play.shows(suspect, &baselines).is_some())
         });
         Ok(Reruns::Unconfirmed(plays.count()))
     }
@@ -316,15 +322,23 @@ impl Twins<'_> {
             if start.elapsed() >= time {
                 return None;
             }
-            let play = self.play(candidate);
-            let play = play.map_err(|error| shortest = Err(error)).ok()?;
-            let mut differences = play.verdict.differences.iter();
-            let same = differences
-                .find(|difference| (difference.kind, difference.address) == (kind, address));
-            let same = same
-                .cloned()
-                .map(|difference| shortest = Ok((difference, play)));
-            Some(same.is_some())
+            let play = match self.play(candidate) {
+                Ok(play) => play,
+                Err(error) => {
+                    shortest = Err(error);
+                    return None;
+                }
+            };
+            let same = play
+                .verdict
+                .differences
+                .iter()
+                .find(|difference| difference.kind == kind && difference.address == address);
+            let Some(difference) = same.cloned() else {
+                return Some(false);
+            };
+            shortest = Ok((difference, play));
+            Some(true)
         });
         let (difference, play) = shortest?;
         Ok(Finding {
@@ -335,7 +349,7 @@ impl Twins<'_> {
     }
 }
 
-/// Cases of one size follow each other, so that they share labs.
+/// Sorts cases by size, so that consecutive cases can share labs.
 fn by_size(cases: &[Case]) -> Vec<&Case> {
     let mut cases: Vec<_> = cases.iter().collect();
     cases.sort_by_key(|case| case.history.size());
@@ -343,7 +357,7 @@ fn by_size(cases: &[Case]) -> Vec<&Case> {
 }
 
 /// Runs a closure for each item in a thread of its own.
-fn at_once<I: Send, T: Send>(
+fn in_parallel<I: Send, T: Send>(
     items: impl IntoIterator<Item = I>,
     work: impl Fn(I) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {

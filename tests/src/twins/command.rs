@@ -119,11 +119,11 @@ impl Options {
             case.history.crowd = false;
         }
         let mut has_found = false;
-        for (&version, &mode) in self
+        let setups = self
             .ovn
             .iter()
-            .flat_map(|version| self.mirror.iter().map(move |mode| (version, mode)))
-        {
+            .flat_map(|version| self.mirror.iter().map(move |mode| (version, mode)));
+        for (&version, &mode) in setups {
             let campaign = Campaign {
                 version,
                 ovnkube: self.ovnkube,
@@ -142,7 +142,10 @@ impl Options {
                 if !found.false_ones.is_empty() {
                     let history = &case.history;
                     let command = command(self.ovnkube);
-                    println!("  {command} --diagnoses --ovn {version} --mirror {mode} --replay '{history}'");
+                    println!(
+                        "  {command} --diagnoses --ovn {version} --mirror {mode} \
+                         --replay '{history}'"
+                    );
                 }
             })?;
             println!("OVN {version}, {mode}, {} histories: {sum}", cases.len());

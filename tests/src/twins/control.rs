@@ -12,9 +12,9 @@ use super::record::Record;
 /// How the control differs from the history: followers, by the index of a step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Control {
-    /// These needed no request while the source's row was wrong. Their pods send nothing.
+    /// Followers that needed no request while the source's row was wrong. Their pods send nothing.
     pub(super) silent: BTreeMap<usize, Networks>,
-    /// These had no row and sent a request that a proxy answered. Their rows are deleted first.
+    /// Followers that had no row and sent a request that a proxy answered. Their rows are deleted first.
     pub(super) resolving: BTreeMap<usize, Networks>,
 }
 

@@ -1,4 +1,4 @@
-//! Holds `why` and the incidents against what pods really reach, and against the faults of a history.
+//! Checks `why` and the incidents against what pods really reach, and against the faults of a history.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -16,13 +16,13 @@ use crate::lab::Network;
 /// How soon a lasting loss must be an incident.
 const INCIDENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an incident may take to appear after the last step.
-const LAST_LOOK: u8 = 5;
+const FINAL_WAIT_SECONDS: u8 = 5;
 /// Replacements of the flows a second, throughout each history.
 const CHURN: u8 = 8;
 /// How often a control is played at most. Which of two replies a router keeps is a race, so a loss may show in only half of
 /// the plays.
-const CONTROLS: usize = 6;
-const ALL: [Fault; 4] = [
+const MAX_CONTROLS: usize = 6;
+const ALL_FAULTS: [Fault; 4] = [
     Fault::NoOwner,
     Fault::TwoOwners,
     Fault::OldMac,
@@ -40,7 +40,7 @@ pub struct Diagnoses {
     pub losses_without_why: usize,
     /// Each statement that was false or missing, with its step's index.
     pub false_ones: Vec<(usize, String)>,
-    /// False ones that a rerun did not show.
+    /// False statements that a rerun did not show.
     pub unconfirmed: Vec<(usize, String)>,
 }
 
@@ -63,7 +63,8 @@ impl fmt::Display for Diagnoses {
         let count = self.false_ones.len();
         write!(
             f,
-            "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; losses also without why: {}; false: {count}, and {} not confirmed",
+            "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; \
+             losses also without why: {}; false: {count}, and {} not confirmed",
             self.losses_without_why,
             self.unconfirmed.len()
         )
@@ -90,7 +91,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     let (mut result, harms) = play(node, history, None)?;
     for mut harm in harms {
         // Routers refresh their rows by broadcast, and so learn a proxy's MAC without `why` too.
-        for _ in 0..CONTROLS {
+        for _ in 0..MAX_CONTROLS {
             let (_, losses) = play(node, history, Some(&harm))?;
             for loss in losses.iter().filter(|loss| loss.index == harm.index) {
                 harm.networks = &harm.networks - &loss.networks;
@@ -111,7 +112,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
     Ok(result)
 }
 
-/// With `control`, that step waits instead of running `why`.
+/// Plays a history once. With `control`, that harm's step waits instead of running `why`.
 fn play(
     node: &mut Node,
     history: &History,
@@ -131,7 +132,7 @@ fn play(
         result: Diagnoses::default(),
     };
     play.step(&Step::Churn(CHURN))?;
-    let end = [Step::Wait(LAST_LOOK), Step::Agent(AgentStep::Stop)];
+    let end = [Step::Wait(FINAL_WAIT_SECONDS), Step::Agent(AgentStep::Stop)];
     for (index, step) in history.steps.iter().chain(&end).enumerate() {
         play.index = index;
         play.faults.note(step);
@@ -170,23 +171,24 @@ struct Play<'a> {
 }
 
 impl Play<'_> {
-    /// Returns the networks that got no reply.
+    /// Plays a step, and returns the networks that got no reply.
     fn step(&mut self, step: &Step) -> Result<Networks> {
         let has_peer = self.addresses.iter().any(|address| address.is_peer());
         let seen = self.node.step(step, has_peer)?;
-        let networks = seen.echoes.keys().copied();
+        let lost: Networks = seen
+            .echoes
+            .keys()
+            .copied()
+            .filter(|network| seen.all_replied(*network).is_none())
+            .collect();
+        let has_reply = lost.len() < seen.echoes.len();
+
         if matches!(step, Step::Agent(AgentStep::Cleanup)) {
             self.answered.clear();
-        } else if self.node.has_agent()
-            && networks
-                .clone()
-                .any(|network| seen.all_replied(network).is_some())
-        {
+        } else if self.node.has_agent() && has_reply {
             self.answered.extend(step.address());
         }
-        Ok(networks
-            .filter(|network| seen.all_replied(*network).is_none())
-            .collect())
+        Ok(lost)
     }
 
     /// Whether the fan-out has exceeded OVN's meter: a fault that no step injects. With few networks, that takes two
@@ -199,7 +201,7 @@ impl Play<'_> {
             && self.node.fan_out_drops()? > self.drops_before)
     }
 
-    fn is_false(&mut self, text: String) {
+    fn report_false(&mut self, text: String) {
         self.result.false_ones.push((self.index, text));
     }
 
@@ -228,25 +230,28 @@ impl Play<'_> {
         if pings_first {
             self.check_unharmed(address, &lost_after - &lost, time)?;
         }
+
         let is_lost = lost_after.contains(&network);
         *self
             .result
             .answers
             .get_mut(code)
             .context("an exit code above 2")? += 1;
-        let is_true = match code {
+        let is_correct = match code {
             0 => !is_lost,
             1 => {
+                let is_repaired = names_two_replies(&answer) && self.faults.owners(address) < 2;
+                let names_real_fault =
+                    self.faults.has(address, named_faults(&answer)) && !is_repaired;
                 is_lost
                     || lost.contains(&network)
-                    || self.faults.has(address, named_faults(&answer))
-                        && !(names_two_replies(&answer) && self.faults.owners(address) < 2)
-                    || names_rate_limit(&answer) && self.is_rate_limited()?
+                    || names_real_fault
+                    || (names_rate_limit(&answer) && self.is_rate_limited()?)
             }
             _ => true,
         };
-        if !is_true {
-            self.is_false(format!(
+        if !is_correct {
+            self.report_false(format!(
                 "why ends with {code} for network {network}, whose ping says otherwise: {answer}"
             ));
         }
@@ -283,7 +288,10 @@ impl Play<'_> {
                 {
                     break;
                 }
-                self.is_false(format!("no incident names {address} (has an owner: {has_owner}), which networks {lost:?} do not reach: {incidents}"));
+                self.report_false(format!(
+                    "no incident names {address} (has an owner: {has_owner}), \
+                     which networks {lost:?} do not reach: {incidents}"
+                ));
                 break;
             }
             lost = self.step(&Step::Talk(address, lost, 1))?;
@@ -291,7 +299,7 @@ impl Play<'_> {
         Ok(first)
     }
 
-    /// These networks got a reply before `why`, and none right after it. Their loss must not last.
+    /// Pings again from networks that lost their replies right after `why`, and records a lasting loss.
     fn check_unharmed(
         &mut self,
         address: Address,
@@ -324,7 +332,10 @@ impl Play<'_> {
                 .step(&Step::Ping(address, [network].into(), 1))?
                 .is_empty()
         {
-            self.is_false(format!("why --passive ends with 0 for network {network}, whose loss is an incident: {answer}"));
+            self.report_false(format!(
+                "why --passive ends with 0 for network {network}, \
+                 whose loss is an incident: {answer}"
+            ));
         }
         Ok(())
     }
@@ -335,17 +346,15 @@ impl Play<'_> {
             return Ok(());
         }
         let (incidents, _) = self.node.json(&["incidents", "--all"])?;
-        let all = ["open", "over"].map(|key| {
-            incidents[key]
+        let mut all = Vec::new();
+        for key in ["open", "over"] {
+            let listed = incidents[key]
                 .as_array()
-                .with_context(|| format!("{incidents}"))
-        });
-        for incident in all
-            .into_iter()
-            .collect::<Result<Vec<_>>>()?
-            .into_iter()
-            .flatten()
-        {
+                .with_context(|| format!("{incidents}"))?;
+            all.extend(listed);
+        }
+
+        for incident in all {
             if incident["cause"] == "rate-limit" && self.is_rate_limited()? {
                 continue;
             }
@@ -353,9 +362,9 @@ impl Play<'_> {
             let mut faulty = self
                 .addresses
                 .iter()
-                .filter(|address| self.faults.has(**address, &ALL));
+                .filter(|address| self.faults.has(**address, &ALL_FAULTS));
             if !faulty.any(|address| incident["subject"] == numbering.ip(*address).to_string()) {
-                self.is_false(format!("an incident without a fault: {incident}"));
+                self.report_false(format!("an incident without a fault: {incident}"));
             }
         }
         Ok(())
@@ -383,7 +392,7 @@ fn named_faults(answer: &Value) -> &'static [Fault] {
     match wrong_step(answer).and_then(|step| step["part"].as_str()) {
         Some("wire") => &[Fault::NoOwner, Fault::TwoOwners, Fault::UselessReplies],
         Some("binding") => &[Fault::OldMac],
-        Some("incident") => &ALL,
+        Some("incident") => &ALL_FAULTS,
         _ => &[],
     }
 }

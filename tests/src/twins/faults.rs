@@ -11,11 +11,11 @@ const ORDINARY_MOVES: u8 = 2;
 /// What can be wrong with an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// No host has it while pods send to it.
+    /// Pods send to the address, but no host owns it.
     NoOwner,
-    /// Two hosts have or claim it, or it changes hands again and again.
+    /// Two hosts own or claim the address, or it keeps moving.
     TwoOwners,
-    /// It has another MAC than routers were last given, or than its Node object has.
+    /// The address's MAC differs from the last one that the routers got, or from its Node object.
     OldMac,
     /// Its owner's replies lack the MAC.
     UselessReplies,
@@ -34,7 +34,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Takes note of the next step.
+    /// Records the faults that a step injects.
     pub(super) fn note(&mut self, step: &Step) {
         if let Step::Send(address, _, Form::Announcement) = step
             && self.agent != Agent::Dead
@@ -52,33 +52,34 @@ impl Faults {
                     *self.moves.entry(address).or_default() += 1;
                 }
                 let moves = *self.moves.entry(address).or_default();
-                self.inject(moves > ORDINARY_MOVES, address, Fault::TwoOwners);
-                self.inject(address.is_peer(), address, Fault::OldMac);
-                self.inject(
-                    owner.reply == Reply::BareReplies,
-                    address,
-                    Fault::UselessReplies,
-                );
+                if moves > ORDINARY_MOVES {
+                    self.inject(address, Fault::TwoOwners);
+                }
+                if address.is_peer() {
+                    self.inject(address, Fault::OldMac);
+                }
+                if owner.reply == Reply::BareReplies {
+                    self.inject(address, Fault::UselessReplies);
+                }
             }
             Step::Share(address, owner) if is_pair(&self.hosts, address, owner) => {}
             Step::Share(address, _)
             | Step::Dispute(address, ..)
             | Step::Stray(address, ..)
             | Step::Proxy(address, _) => {
-                self.inject(true, address, Fault::TwoOwners);
-                self.inject(true, address, Fault::OldMac);
+                self.inject(address, Fault::TwoOwners);
+                self.inject(address, Fault::OldMac);
             }
-            Step::Leave(address, _) => self.inject(true, address, Fault::NoOwner),
+            Step::Leave(address, _) => self.inject(address, Fault::NoOwner),
             Step::Ping(address, ..) | Step::Talk(address, ..) => {
-                self.inject(
-                    self.hosts.owners(address).is_empty(),
-                    address,
-                    Fault::NoOwner,
-                );
+                if self.is_vacant(address) {
+                    self.inject(address, Fault::NoOwner);
+                }
             }
             Step::Connect(address, ..) => {
-                let is_vacant = self.is_vacant(address) && !address.is_service();
-                self.inject(is_vacant, address, Fault::NoOwner);
+                if self.is_vacant(address) && !address.is_service() {
+                    self.inject(address, Fault::NoOwner);
+                }
             }
             Step::ReplaceFlows
             | Step::Churn(_)
@@ -93,8 +94,8 @@ impl Faults {
         self.hosts.apply(step);
     }
 
-    fn inject(&mut self, is_so: bool, address: Address, fault: Fault) {
-        self.injected.extend(is_so.then_some((address, fault)));
+    fn inject(&mut self, address: Address, fault: Fault) {
+        self.injected.insert((address, fault));
     }
 
     /// How many hosts have an address now.
@@ -123,7 +124,7 @@ fn is_pair(hosts: &Hosts, address: Address, new: Owner) -> bool {
 }
 
 impl History {
-    /// The same history on a healthy network: hosts come, pods send, rows age, the agent restarts, and an address fails
+    /// Returns this history on a healthy network: hosts appear, pods send, rows age, the agent restarts, and an address fails
     /// over to a new host that announces it. Firewalls, shared load, pairs of switches, services and drained nodes stay.
     #[must_use]
     pub fn without_faults(&self) -> Self {
@@ -178,7 +179,9 @@ impl History {
                 }
                 _ => continue,
             };
-            kept.iter().for_each(|step| hosts.apply(step));
+            for step in &kept {
+                hosts.apply(step);
+            }
             steps.extend(kept);
         }
         Self { steps, ..*self }
@@ -190,15 +193,18 @@ mod tests {
     use super::*;
     use crate::twins::generate;
 
-    fn of(history: &History) -> BTreeSet<(Address, Fault)> {
+    fn injected_faults(history: &History) -> BTreeSet<(Address, Fault)> {
         let mut faults = Faults::default();
-        history.steps.iter().for_each(|step| faults.note(step));
+        for step in &history.steps {
+            faults.note(step);
+        }
         faults.injected
     }
 
     #[test]
     fn a_failover_is_a_fault_only_if_it_is_not_announced_at_once() {
-        let moved = |end: &str| of(&format!("move a4 h1; move a4 h2; {end}").parse().unwrap());
+        let moved =
+            |end: &str| injected_faults(&format!("move a4 h1; move a4 h2; {end}").parse().unwrap());
         assert_eq!(moved("send a4 h2 announcement; ping a4 1"), [].into());
         assert_eq!(moved("ping a4 1"), [(Address::A4, Fault::OldMac)].into());
     }
@@ -208,12 +214,12 @@ mod tests {
         let histories = || (0..200).map(generate);
         assert!(
             histories()
-                .filter(|history| !of(history).is_empty())
+                .filter(|history| !injected_faults(history).is_empty())
                 .count()
                 > 100
         );
         for history in histories().map(|history| history.without_faults()) {
-            assert_eq!(of(&history), [].into(), "{history}");
+            assert_eq!(injected_faults(&history), [].into(), "{history}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A history for each seed.
+//! Generates a random history from a seed.
 
 use clap::ValueEnum as _;
 use fastrand::Rng;
@@ -35,7 +35,7 @@ const LEAVING: [AgentStep; 9] = [
     AgentStep::Cleanup,
 ];
 
-/// The history of a seed: some episodes on one or two addresses, so that they build on each other.
+/// Generates the history of a seed: some episodes on one or two addresses, so that they build on each other.
 #[must_use]
 pub fn generate(seed: u64) -> History {
     let mut rng = Rng::with_seed(seed);
@@ -47,7 +47,7 @@ pub fn generate(seed: u64) -> History {
     let crowd = kind == 5;
     let fabric = rng.u8(..12) == 0;
     let udns = if is_large { MAX_UDNS } else { USUAL_UDNS };
-    let mut writer = Writer {
+    let mut generator = Generator {
         rng,
         hosts: Hosts::default(),
         steps: Vec::new(),
@@ -55,42 +55,45 @@ pub fn generate(seed: u64) -> History {
         crowd,
         udns,
     };
-    let mut addresses: Vec<_> = (0..writer.rng.u8(1..=2))
-        .map(|_| writer.address())
+    let mut addresses: Vec<_> = (0..generator.rng.u8(1..=2))
+        .map(|_| generator.address())
         .collect();
-    if fabric && writer.percent(60) {
-        addresses[0] = writer.one_of(&[Address::Peer4, Address::Peer6]);
+    if fabric && generator.chance(60) {
+        addresses[0] = generator.one_of(&[Address::Peer4, Address::Peer6]);
     }
-    if writer.percent(70) {
-        writer.start();
+    if generator.chance(70) {
+        generator.start();
     }
+
     let is_slow = timers || is_large || has_block || crowd;
-    for nth in 0..writer.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
-        let address = writer.one_of(&addresses);
-        writer.episode(address);
+    for nth in 0..generator.rng.u8(if is_slow { 4..=5 } else { 6..=10 }) {
+        let address = generator.one_of(&addresses);
+        generator.episode(address);
         if timers && nth % 2 == 1 {
-            writer.pass_time(address);
+            generator.pass_time(address);
         }
-        if writer.percent(40) {
-            writer.start();
+        if generator.chance(40) {
+            generator.start();
         }
     }
-    writer.start();
+
+    generator.start();
     if crowd {
-        writer.resolve_node();
+        generator.resolve_node();
     }
     if has_block {
-        writer.move_block();
+        generator.move_block();
     }
-    writer.look_like_a_fault(&addresses);
+    generator.add_fault_lookalike(&addresses);
     for address in addresses {
-        writer.ping_from(address, (0..=udns).collect());
+        generator.ping_from(address, (0..=udns).collect());
     }
-    if writer.percent(50) {
-        writer.leave_for_good();
+    if generator.chance(50) {
+        generator.leave_for_good();
     }
+
     // A block is announced repeatedly on purpose.
-    writer
+    generator
         .steps
         .dedup_by(|step, last| step == last && !step.address().is_some_and(Address::is_block));
     History {
@@ -102,11 +105,11 @@ pub fn generate(seed: u64) -> History {
         udns,
         fabric,
         crowd,
-        steps: writer.steps,
+        steps: generator.steps,
     }
 }
 
-struct Writer {
+struct Generator {
     rng: Rng,
     hosts: Hosts,
     steps: Vec<Step>,
@@ -115,7 +118,7 @@ struct Writer {
     udns: u8,
 }
 
-impl Writer {
+impl Generator {
     fn push(&mut self, step: Step) {
         if let Step::Agent(step) = step {
             self.agent = self.agent.after(step);
@@ -124,12 +127,12 @@ impl Writer {
         self.steps.push(step);
     }
 
-    fn percent(&mut self, percent: u8) -> bool {
+    fn chance(&mut self, percent: u8) -> bool {
         self.rng.u8(..100) < percent
     }
 
     fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        // Not `usize`, whose numbers depend on the machine's word.
+        // Draw a `u32`, so that the sequence does not depend on the machine's word size.
         choices[self.rng.u32(..choices.len() as u32) as usize]
     }
 
@@ -143,7 +146,7 @@ impl Writer {
     }
 
     fn networks(&mut self) -> Networks {
-        if self.percent(50) {
+        if self.chance(50) {
             return [self.rng.u8(..=self.udns)].into();
         }
         let bits = self.rng.u32(1..2 << self.udns);
@@ -170,12 +173,12 @@ impl Writer {
         if address.is_peer() {
             return owner;
         }
-        if self.percent(25) {
+        if self.chance(25) {
             owner.mac = self.one_of(&[MacKind::VirtualMac, MacKind::MulticastMac]);
         }
-        if self.percent(25) {
+        if self.chance(25) {
             owner.reply = Reply::BroadcastReplies;
-            if address.is_ipv6() && self.percent(50) {
+            if address.is_ipv6() && self.chance(50) {
                 owner.reply = Reply::BareReplies;
             }
         }
@@ -193,7 +196,7 @@ impl Writer {
     }
 
     fn ping(&mut self, address: Address) {
-        let networks = if self.udns > USUAL_UDNS && self.percent(50) {
+        let networks = if self.udns > USUAL_UDNS && self.chance(50) {
             (1..=self.one_of(&[6, 7, 12, MAX_UDNS])).collect()
         } else {
             self.networks()
@@ -202,10 +205,10 @@ impl Writer {
     }
 
     fn ping_from(&mut self, address: Address, networks: Networks) {
-        let fitting =
-            (1..=BUFFERED).rfind(|each| usize::from(*each) * networks.len() <= MAX_TOGETHER);
-        let most = fitting.unwrap_or(1);
-        let each = self.one_of(&[1, 1, most.min(2), most]);
+        let max_each = (1..=BUFFERED)
+            .rfind(|each| usize::from(*each) * networks.len() <= MAX_TOGETHER)
+            .unwrap_or(1);
+        let each = self.one_of(&[1, 1, max_each.min(2), max_each]);
         self.push(Step::Ping(address, networks, each));
     }
 
@@ -213,7 +216,7 @@ impl Writer {
     fn move_block(&mut self) {
         let block = self.one_of(&[Address::Block4, Address::Block6]);
         let mut networks = self.networks();
-        if self.percent(50) {
+        if self.chance(50) {
             networks.insert(0);
         }
         self.push(Step::Move(block, Owner::plain(Host(3))));
@@ -227,7 +230,7 @@ impl Writer {
     }
 
     /// Healthy behaviour that resembles a fault. It avoids the `used` addresses, whose faults would excuse an incident.
-    fn look_like_a_fault(&mut self, used: &[Address]) {
+    fn add_fault_lookalike(&mut self, used: &[Address]) {
         use Address::{A4, A6, B4, B6, Gateway4, Gateway6, Peer4, Peer6, Service4, Service6};
         let unused = |addresses: &[Address]| {
             addresses
@@ -241,17 +244,17 @@ impl Writer {
         let network = self.rng.u8(..=self.udns);
         match (self.rng.u8(..6), unused(&[Peer4, Peer6]).as_slice()) {
             (0 | 1, _) => {
-                self.settle_in(address, Owner::plain(first));
+                self.assign_and_ping(address, Owner::plain(first));
                 self.push(Step::Connect(address, [network].into(), CONNECT_SECONDS));
                 self.ping(address);
             }
             (2, _) => {
-                self.settle_in(address, Owner::plain(first));
+                self.assign_and_ping(address, Owner::plain(first));
                 self.push(Step::Balance(address, Host(4)));
                 self.resolve_repeatedly(address);
             }
             (3, _) => {
-                self.settle_in(address, Owner::switch(Host(3)));
+                self.assign_and_ping(address, Owner::switch(Host(3)));
                 self.push(Step::Share(address, Owner::switch(Host(4))));
                 self.resolve_repeatedly(address);
             }
@@ -272,8 +275,8 @@ impl Writer {
         }
     }
 
-    /// A host has an address, and pods reach it.
-    fn settle_in(&mut self, address: Address, owner: Owner) {
+    /// Gives an address to `owner`, and pings it.
+    fn assign_and_ping(&mut self, address: Address, owner: Owner) {
         if self.hosts.owners(address) != [owner] {
             self.push(Step::Move(address, owner));
             self.push(Step::Send(address, owner.host, Form::Announcement));
@@ -367,6 +370,7 @@ impl Writer {
         }
     }
 
+    /// Adds a random episode. The width of each range below is that episode's weight.
     fn episode(&mut self, address: Address) {
         let Some(owner) = self.hosts.owners(address).first().copied() else {
             return self.arrive(address);
@@ -395,7 +399,7 @@ impl Writer {
             }
             84..87 => {
                 self.push(Step::Leave(address, owner.host));
-                if self.percent(40) {
+                if self.chance(40) {
                     self.ping(address);
                 }
             }
@@ -444,15 +448,15 @@ impl Writer {
 
     fn arrive(&mut self, address: Address) {
         // A packet that OVN buffers for a host that is not there yet.
-        if self.percent(8) {
+        if self.chance(8) {
             self.ping(address);
         }
         let owner = self.new_owner(address);
         self.push(Step::Move(address, owner));
-        if self.percent(40) {
+        if self.chance(40) {
             self.send(address, owner.host);
         }
-        if self.percent(75) {
+        if self.chance(75) {
             self.ping(address);
         }
     }
@@ -460,18 +464,18 @@ impl Writer {
     fn fail_over(&mut self, address: Address) {
         let owner = self.new_owner(address);
         self.push(Step::Move(address, owner));
-        if self.percent(92) {
+        if self.chance(92) {
             self.send(address, owner.host);
         }
-        if self.percent(75) {
+        if self.chance(75) {
             self.ping(address);
         }
     }
 
     fn age(&mut self, address: Address) {
-        // The rows of all but the networks that went on talking.
+        // Expire the rows of all networks, except those that keep sending.
         let mut networks: Networks = (0..=self.udns).collect();
-        if self.percent(70) {
+        if self.chance(70) {
             let talking = self.networks();
             networks.retain(|network| !talking.contains(network));
             // Only traffic lets a follower's row outlive the source's, and the agent must see it.
@@ -492,13 +496,13 @@ impl Writer {
     fn share(&mut self, address: Address, first: Owner) {
         let second = self.new_owner(address);
         self.push(Step::Share(address, second));
-        if self.percent(60) {
+        if self.chance(60) {
             self.send(address, second.host);
         }
         self.ping(address);
-        let (goes, stays) = self.one_of(&[(first, second), (second, first)]);
-        self.push(Step::Leave(address, goes.host));
-        self.push(Step::Send(address, stays.host, Form::Announcement));
+        let (leaving, remaining) = self.one_of(&[(first, second), (second, first)]);
+        self.push(Step::Leave(address, leaving.host));
+        self.push(Step::Send(address, remaining.host, Form::Announcement));
         self.ping(address);
     }
 
@@ -511,7 +515,7 @@ impl Writer {
 
     fn end_agent_by(&mut self, step: AgentStep) {
         self.push(Step::Agent(step));
-        if self.percent(25) {
+        if self.chance(25) {
             self.push(Step::ReplaceFlows);
         }
     }
@@ -522,7 +526,7 @@ impl Writer {
         let thresholds = self.one_of(&[1, 1, 2, 3]);
         let seconds = thresholds * SHORT_THRESHOLD + 2;
         let is_owned = !self.hosts.owners(address).is_empty();
-        if is_owned && thresholds < 3 && self.percent(60) {
+        if is_owned && thresholds < 3 && self.chance(60) {
             self.push(Step::Talk(address, networks, seconds));
         } else {
             self.push(Step::Wait(seconds));
@@ -536,7 +540,7 @@ mod tests {
     use crate::twins::text::word;
 
     #[test]
-    fn a_seed_has_one_history_and_another_seed_another() {
+    fn the_seed_determines_the_history() {
         assert_eq!(generate(7), generate(7));
         assert_ne!(generate(7), generate(8));
     }

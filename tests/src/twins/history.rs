@@ -7,11 +7,11 @@ use clap::ValueEnum;
 
 /// The UDNs of most histories. Few enough that OVN's meter lets several fanned-out frames a second pass.
 pub(super) const USUAL_UDNS: u8 = 3;
-/// The most UDNs of a history: the meter still lets one fanned-out frame pass.
+/// The maximum number of UDNs of a history: the meter still lets one fanned-out frame pass.
 pub(super) const MAX_UDNS: u8 = 20;
 /// The packets that OVN buffers for a neighbour.
 pub(super) const BUFFERED: u8 = 4;
-/// The most connections of a pod to one address, as in a database client's pool.
+/// The maximum number of connections of a pod to one address, as in a database client's pool.
 pub(super) const MAX_CONNECTIONS: u8 = 20;
 /// The addresses of a block.
 pub(super) const BLOCK: u16 = 256;
@@ -35,7 +35,7 @@ pub struct History {
     pub(super) threshold: u32,
     /// The networks besides the default one.
     pub(super) udns: u8,
-    /// Whether a fabric stands between the node and the hosts. It replies to every request with its own MAC, and
+    /// Whether a fabric is between the node and the hosts. It replies to every request with its own MAC, and
     /// carries only what is sent to that.
     pub(super) fabric: bool,
     /// Whether the bridge has so many localnet ports that a broadcast exceeds the resubmit limit.
@@ -71,7 +71,7 @@ impl History {
         self.steps.iter().filter_map(Step::address).collect()
     }
 
-    /// The same with only the steps that are wanted, by their index.
+    /// Returns a copy with only the steps that `wanted` accepts.
     pub(super) fn keeping(&self, wanted: impl Fn(usize, &Step) -> bool) -> Self {
         let steps = self.steps.iter().enumerate();
         let kept = steps.filter(|(index, step)| wanted(*index, step));
@@ -89,7 +89,7 @@ pub(super) enum Step {
     Agent(AgentStep),
     /// ovnkube replaces all flows of the bridge.
     ReplaceFlows,
-    /// From now on ovnkube does that so many times a second.
+    /// From now on, ovnkube replaces the flows at this rate per second.
     Churn(u8),
     /// A host becomes the only owner of an address, and sends nothing.
     Move(Address, Owner),
@@ -107,7 +107,7 @@ pub(super) enum Step {
     Stray(Address, Host, Form),
     /// Another host and the owner announce the address in turn for some seconds, the owner last.
     Dispute(Address, Host, u8),
-    /// Pods send an echo request on so many connections each at the same moment, and retry each second as ping(8) does.
+    /// Pods send an echo request on this number of connections each at the same moment, and retry each second as ping(8) does.
     Ping(Address, Networks, u8),
     /// Pods send five echo requests a second for some seconds.
     Talk(Address, Networks, u8),
@@ -119,7 +119,7 @@ pub(super) enum Step {
     Age(Address, Networks),
     /// The routers that have no row get one with the owner's MAC. By requests, OVN's meter would need minutes for a block.
     Learn(Address, Networks),
-    /// From now on other hosts send each other so many broadcast requests a second.
+    /// From now on other hosts send each other this number of broadcast requests a second.
     Noise(u16),
     /// Nothing happens for some seconds.
     Wait(u8),
@@ -178,14 +178,14 @@ pub(super) enum AgentStep {
 /// The agent after some steps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Agent {
-    /// It has not started, or has removed its flows and static bindings.
+    /// The agent has not started, or has removed its flows and static bindings.
     #[default]
     Absent,
     Running,
     Paused,
-    /// It has ended, is frozen or cannot mirror, and its steering flows may still be there.
+    /// The agent has exited, is frozen or cannot mirror, and its steering flows may still be there.
     Dead,
-    /// These flows are gone. Its static bindings stay.
+    /// A dead agent's steering flows have expired. Its static bindings remain.
     Expired,
 }
 
@@ -255,12 +255,12 @@ impl Address {
         matches!(self, Self::Block4 | Self::Block6)
     }
 
-    /// The numbers of its IP addresses.
+    /// Returns the indexes of this address's IPs. Only a block has more than one.
     pub(super) fn members(self) -> Range<u16> {
         0..if self.is_block() { BLOCK } else { 1 }
     }
 
-    /// Those that pods send to: 16 of a block, with the first and the last.
+    /// Returns the members that pods send to: 16 of a block, including the first and the last.
     pub(super) fn used_members(self) -> impl Iterator<Item = u16> {
         self.members().step_by(BLOCK_STRIDE)
     }
@@ -295,7 +295,7 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// With a virtual MAC and ordinary replies, as each switch of a pair has.
+    /// Returns an owner with a virtual MAC and ordinary replies, as each switch of a pair has.
     pub(super) fn switch(host: Host) -> Self {
         Self {
             mac: MacKind::VirtualMac,
@@ -303,7 +303,7 @@ impl Owner {
         }
     }
 
-    /// With the host's own MAC and ordinary replies.
+    /// Returns an owner with the host's own MAC and ordinary replies.
     pub(super) fn plain(host: Host) -> Self {
         Self {
             host,

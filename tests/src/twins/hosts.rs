@@ -17,7 +17,7 @@ impl Host {
 }
 
 impl Owner {
-    /// The MAC that it puts into ARP and NDP for the address.
+    /// The MAC that this owner puts into ARP and NDP for the address.
     pub(super) fn mac_for(self, address: Address) -> Mac {
         let number = address as u8 + 1;
         match self.mac {
@@ -27,7 +27,7 @@ impl Owner {
         }
     }
 
-    /// Whether it takes a frame for the address that goes to this MAC.
+    /// Whether this owner accepts a frame for the address that goes to this MAC.
     pub(super) fn accepts(self, address: Address, destination: Mac) -> bool {
         destination == self.host.mac() || destination == self.mac_for(address)
     }
@@ -51,7 +51,7 @@ impl Default for Hosts {
 }
 
 impl Hosts {
-    /// As they are before a history's first step.
+    /// Returns the hosts' state before a history's first step.
     pub(super) fn before(history: &History) -> Self {
         let addresses = Address::value_variants().iter();
         let owned = addresses
@@ -77,7 +77,7 @@ impl Hosts {
         }
     }
 
-    /// Who replies to a request for an address. A fabric does so for a vacant one too.
+    /// Returns the owners that reply to a request for an address. A fabric does so for a vacant one too.
     pub(super) fn responders(&self, address: Address) -> Vec<Owner> {
         if self.fabric {
             vec![Owner::plain(FABRIC)]
@@ -86,26 +86,25 @@ impl Hosts {
         }
     }
 
-    /// Who replies to a request that is sent to this MAC.
+    /// Returns the owners that reply to a request that is sent to this MAC.
     pub(super) fn take_request(&mut self, address: Address, destination: Mac) -> Vec<Owner> {
         let mut owners = self.responders(address);
         if !destination.is_multicast() {
             owners.retain(|owner| owner.accepts(address, destination));
         } else if let Some(turn) = self.turns.get_mut(&address) {
             *turn += 1;
-            return owners
-                .into_iter()
-                .cycle()
-                .nth(*turn)
-                .into_iter()
-                .collect::<Vec<_>>();
+            let next = owners.into_iter().cycle().nth(*turn);
+            return next.into_iter().collect();
         }
         owners
     }
 
     /// The host that also replies to requests for an address, and takes none of its packets. A fabric hides it.
     pub(super) fn proxy(&self, address: Address) -> Option<Host> {
-        self.proxies.get(&address).copied().filter(|_| !self.fabric)
+        if self.fabric {
+            return None;
+        }
+        self.proxies.get(&address).copied()
     }
 
     /// The visible owner that takes a packet for the address which is sent to this MAC.
@@ -127,8 +126,12 @@ impl Hosts {
                 self.apply(&Step::Share(address, Owner::plain(host)));
                 self.turns.insert(address, 0);
             }
-            Step::Proxy(address, host) => drop(self.proxies.insert(address, host)),
-            Step::Drain(address) => drop(self.owners.remove(&address)),
+            Step::Proxy(address, host) => {
+                self.proxies.insert(address, host);
+            }
+            Step::Drain(address) => {
+                self.owners.remove(&address);
+            }
             Step::Share(address, owner) => {
                 self.apply(&Step::Leave(address, owner.host));
                 self.owners.entry(address).or_default().push(owner);

@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use clap::ValueEnum;
-
+use super::excuse::{Excuse, Limit, Moment};
 use super::history::{
     Address, Agent, AgentStep, BUFFERED, Form, History, Host, MAX_UDNS, MacKind, Owner, SOURCE,
     Step,
@@ -22,96 +21,24 @@ use crate::frames::Mac;
 const MAX_NODE_PROBES: usize = 6 * 9;
 /// The requests of one attempt to heal a silent MAC: three to that MAC, and two to all hosts.
 const MAX_HEALING_PROBES: usize = 5;
-/// By when a running agent has healed a stale MAC that a pod keeps sending to.
+/// The maximum time that a running agent needs to heal a stale MAC that a pod keeps sending to.
 const HEALING: Duration = Duration::from_secs(3);
 /// A MAC that answers is probed at most once in this time.
 const REACHABLE_TIME: Duration = Duration::from_secs(60);
 /// The requests by which the agent checks whether an old MAC still answers.
 const MAX_OLD_MAC_PROBES: usize = 3;
-/// By when the leases of a killed or frozen agent have timed out.
+/// The time until the leases of a killed or frozen agent expire.
 const LEASE: Duration = Duration::from_secs(4);
-/// The same for a dead agent's redirects.
+/// The time until a dead agent's redirects expire.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// The same for its shared lookup.
+/// The time until a dead agent's shared lookup expires.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(40);
-/// By when an agent that has lost its southbound connection or lock has stopped steering.
+/// The time until an agent stops steering after it has lost its southbound connection or lock.
 const GRACE: Duration = Duration::from_secs(8);
 /// The agent probes a node's address at most once in this time.
 const NODE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A difference that is known, and its reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Limit {
-    /// The agent is dead or cannot mirror, and its flows are still there. Until they are gone, followers
-    /// resolve nothing and get no announcements. A redirect keeps its MAC until it times out.
-    AgentDead,
-    /// As [`Self::OnDemand`], because the shared lookup has ended with the agent.
-    AgentLeft,
-    /// An address has moved without a frame that corrects the rows. A follower that would have
-    /// sent a request uses the source's old MAC, by the shared lookup or in a copy, until that is healed.
-    SilentMove,
-    /// An address has silently returned to a MAC that healing had replaced. Without the agent, the stale row works again.
-    MovedBack,
-    /// A node has moved, and no running agent has seen an announcement. Static bindings keep the
-    /// old MAC until a running agent heals it.
-    StaticBinding,
-    /// With `--mirror asked`, a follower resolves a neighbour whose reply the fan-out would have brought it. That takes
-    /// a request, which a proxy may answer, and connections beyond OVN's buffer need a retry.
-    OnDemand,
-    /// Another MAC has claimed a node's address. Static bindings follow only after probes which the old MAC leaves
-    /// unanswered: these are requests, and they take time.
-    NodeProbes,
-    /// A request, or the reply to a follower that resolves on demand, has named another MAC than the rows have. The
-    /// agent probes the old MAC. This explains no loss and no delay.
-    OldMacProbes,
-    /// Nothing has come back from the MAC in use, so the agent has probed that MAC. This explains no loss and no delay.
-    HealingProbes,
-    /// The agent has left rows of different ages for a virtual MAC, whose replies refresh no row. By the fan-out, one
-    /// router's probe then brings back another's expired row, as it does without the agent once ages differ.
-    StaggeredRows,
-}
-
-/// The loss that a limit excuses in one step.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Excuse {
-    pub(super) limit: Limit,
-    /// Echo requests count again from this time after the step's start.
-    pub(super) outage: Duration,
-}
-
-impl Limit {
-    fn lasting(self, outage: Duration) -> Excuse {
-        Excuse {
-            limit: self,
-            outage,
-        }
-    }
-}
-
-/// One network's echoes in one step, on both labs.
-pub(super) struct Moment<'a> {
-    pub(super) address: Address,
-    pub(super) network: u8,
-    pub(super) without: &'a Seen,
-    pub(super) with: &'a Seen,
-}
-
-impl Moment<'_> {
-    /// The time from the step's start to `end`, on the lab with the agent.
-    fn until(&self, end: Duration) -> Duration {
-        end.saturating_sub(self.with.at)
-    }
-
-    fn row_with(&self) -> Option<Mac> {
-        self.with.rows.get(&self.network).copied()
-    }
-
-    fn row_without(&self) -> Option<Mac> {
-        self.without.rows.get(&self.network).copied()
-    }
-}
-
-/// What the limits depend on of the steps so far.
+/// The state after the steps so far, which decides whether a limit applies.
 #[derive(Debug, Default)]
 pub(super) struct Past {
     hosts: Hosts,
@@ -158,7 +85,7 @@ impl Past {
         }
     }
 
-    /// Takes note of a step, before its echoes are judged.
+    /// Records a step, before its echoes are judged.
     pub(super) fn note(&mut self, step: &Step, without: &Seen, with: &Seen) {
         self.hosts.apply(step);
         if matches!(self.agent, Agent::Running | Agent::Dead) {
@@ -168,20 +95,20 @@ impl Past {
             self.uncopied.insert(*address);
         }
         // Behind a fabric an address keeps its MAC, whichever host has it.
-        if self.hosts.has_fabric()
-            && matches!(
-                step,
-                Step::Move(..)
-                    | Step::Share(..)
-                    | Step::Balance(..)
-                    | Step::Leave(..)
-                    | Step::Dispute(..)
-                    | Step::Stray(..)
-                    | Step::Proxy(..)
-            )
-        {
+        let changes_owner = matches!(
+            step,
+            Step::Move(..)
+                | Step::Share(..)
+                | Step::Balance(..)
+                | Step::Leave(..)
+                | Step::Dispute(..)
+                | Step::Stray(..)
+                | Step::Proxy(..)
+        );
+        if self.hosts.has_fabric() && changes_owner {
             return;
         }
+
         if let Step::Move(address, _)
         | Step::Share(address, _)
         | Step::Dispute(address, ..)
@@ -196,6 +123,7 @@ impl Past {
         {
             self.last_claim.insert(address, with.at);
         }
+
         match *step {
             Step::Agent(step) => self.note_agent(step, with.at),
             Step::Stray(address, host, _) | Step::Proxy(address, host) => {
@@ -213,9 +141,9 @@ impl Past {
             Step::Send(address, host, form)
                 if form != Form::Probe && self.hosts.owner(address, host).is_some() =>
             {
-                self.claimed(address, form, with.at);
+                self.note_claim(address, form, with.at);
             }
-            Step::Dispute(address, ..) => self.claimed(address, Form::Announcement, with.at),
+            Step::Dispute(address, ..) => self.note_claim(address, Form::Announcement, with.at),
             Step::Ping(address, ref networks, _) | Step::Talk(address, ref networks, _)
                 if !with.on_demand || address.is_gateway() =>
             {
@@ -234,6 +162,7 @@ impl Past {
             }
             _ => {}
         }
+
         if let Some(address) = step.address() {
             self.note_proxy(address, without, with);
             self.note_healing(address, without);
@@ -297,17 +226,17 @@ impl Past {
         }
     }
 
-    fn claimed(&mut self, address: Address, form: Form, at: Duration) {
+    fn note_claim(&mut self, address: Address, form: Form, at: Duration) {
         // The fan-out brings neither NS nor requests for the node to the UDNs' routers.
-        let for_all = match form {
+        let reaches_all_routers = match form {
             Form::RequestForNode | Form::UnicastRequest | Form::Probe => false,
             Form::RequestForOther => !address.is_ipv6(),
             _ => true,
         };
-        let is_flooded = for_all && at >= self.lease_end;
+        let is_flooded = reaches_all_routers && at >= self.lease_end;
         if self.agent == Agent::Dead && !is_flooded {
             self.unsteered.insert(address);
-        } else if for_all {
+        } else if reaches_all_routers {
             self.unsteered.remove(&address);
             self.copied.remove(&address);
             if self.agent == Agent::Running {
@@ -318,9 +247,13 @@ impl Past {
 
     /// The MAC that a router sends to on the lab with the agent, static bindings aside.
     fn mac_in_use(&self, with: &Seen, network: u8) -> Option<Mac> {
-        let has_lookup = with.shared_lookup && !matches!(self.agent, Agent::Absent | Agent::Paused);
-        let shared = with.rows.get(&SOURCE).filter(|_| has_lookup);
-        with.rows.get(&network).or(shared).copied()
+        if let Some(mac) = with.rows.get(&network) {
+            return Some(*mac);
+        }
+        if !with.shared_lookup || matches!(self.agent, Agent::Absent | Agent::Paused) {
+            return None;
+        }
+        with.rows.get(&SOURCE).copied()
     }
 
     /// The limit that excuses most of a network's loss.
@@ -436,7 +369,7 @@ impl Past {
         Some(Limit::NodeProbes.lasting(moment.until(end)))
     }
 
-    /// A follower has had to resolve a neighbour for which it has a row without the agent.
+    /// Excuses a follower that has had to resolve a neighbour for which it has a row without the agent.
     fn own_request(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let proxy = self.hosts.proxy(moment.address).map(Host::mac);
         if let Some(limit) = self.proxied.get(&(moment.address, moment.network))
@@ -450,7 +383,7 @@ impl Past {
         is_pool.then(|| limit.lasting(RETRY))
     }
 
-    /// A follower's row or a redirect has kept its MAC through a frame that a dead agent missed.
+    /// Excuses a follower's row or a redirect that has kept its MAC through a frame that a dead agent missed.
     fn missed_frame(&self, moment: &Moment<'_>) -> Option<Excuse> {
         if !self.unsteered.contains(&moment.address) {
             return None;
@@ -479,7 +412,7 @@ impl Past {
         (is_shared && is_unchecked).then(|| Limit::AgentDead.lasting(outage))
     }
 
-    /// A follower resolves a neighbour through a dead agent's flows.
+    /// Excuses a follower that resolves a neighbour through a dead agent's flows.
     fn no_resolver(&self, moment: &Moment<'_>) -> Option<Excuse> {
         let Moment { network, with, .. } = *moment;
         if self.agent != Agent::Dead

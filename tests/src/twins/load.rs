@@ -1,4 +1,4 @@
-//! How the scheduler treats a lab's processes, to tell a busy machine from a timer.
+//! Scheduler statistics of a lab's processes, to distinguish a busy machine from a timer's delay.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,12 +9,14 @@ use std::time::Duration;
 pub(super) struct Threads(Vec<PathBuf>);
 
 impl Threads {
-    pub(super) fn of(processes: impl IntoIterator<Item = u32>, own: [i32; 2]) -> Self {
-        let folders = processes.into_iter();
-        let folders = folders.filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
+    pub(super) fn new(processes: impl IntoIterator<Item = u32>, own_threads: [i32; 2]) -> Self {
+        let folders = processes
+            .into_iter()
+            .filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok());
         let threads = folders.flatten().flatten().map(|entry| entry.path());
-        let own = own.map(|thread| PathBuf::from(format!("/proc/self/task/{thread}")));
-        Self(threads.chain(own).collect())
+        let own_threads =
+            own_threads.map(|thread| PathBuf::from(format!("/proc/self/task/{thread}")));
+        Self(threads.chain(own_threads).collect())
     }
 
     fn read(&self, file: &str) -> impl Iterator<Item = String> {
@@ -22,14 +24,14 @@ impl Threads {
         threads.filter_map(move |thread| fs::read_to_string(thread.join(file)).ok())
     }
 
-    /// How long they have waited for a processor, in sum; zero on a kernel without scheduler statistics.
+    /// How long the threads have waited for a processor, in sum; zero on a kernel without scheduler statistics.
     pub(super) fn stall(&self) -> Duration {
         let statistics = self.read("schedstat");
         let waits = statistics.filter_map(|text| text.split(' ').nth(1)?.parse::<u64>().ok());
         Duration::from_nanos(waits.sum())
     }
 
-    /// Whether none has work to do, but for the caller.
+    /// Returns whether all threads except the caller are idle.
     pub(super) fn are_idle(&self) -> bool {
         let busy = self.read("stat").filter(|text| {
             let state = text.rsplit_once(") ").map(|(_, rest)| rest);

@@ -1,4 +1,4 @@
-//! When OVN's meters are full again, so that no step depends on how soon it follows the last one.
+//! Estimates when OVN's meters are full again, so that no step depends on how soon it follows the last one.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// Takes note of packet-ins that may have passed the meter.
+    /// Records packet-ins that may have passed the meter.
     pub(super) fn take(&mut self, packets: u32, now: Instant) {
         let refill = self.refill(now) + DEPTH * packets / RATE;
         self.full_at = Some(now + refill.min(DEPTH));

@@ -35,7 +35,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a lab must be at rest before the next step. ovn-controller delays a row that it learns from a broadcast by
 /// up to 50 ms, and the agent holds rows back for 100 ms after a request.
 const QUIET: Duration = Duration::from_millis(130);
-/// The same for a lab whose threads wait for a processor.
+/// The quiet time for a lab whose threads wait for a processor.
 const BUSY_QUIET: Duration = Duration::from_millis(750);
 /// The time between two announcements of a dispute, which OVN's meter lets pass with three UDNs.
 const DISPUTE_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,7 +69,7 @@ pub struct Node {
     pub(super) mode: Mode,
     udns: u8,
     crowd: bool,
-    /// What the steps so far have made of the agent, also on a lab that runs none.
+    /// The agent's state after the steps so far. It is also tracked on a lab without an agent.
     pub(super) phase: Agent,
     /// Whether an agent of this history has run beside the fan-out.
     pub(super) has_observed: bool,
@@ -80,7 +80,7 @@ pub struct Node {
     pub(super) lock_holder: Option<Holder>,
     started: Instant,
     /// Whether an agent has run since the last `cleanup`.
-    pub(super) touched: bool,
+    pub(super) needs_cleanup: bool,
     /// Whether an agent of this history has steered.
     pub(super) has_steered: bool,
     /// The addresses of the history's service.
@@ -90,7 +90,7 @@ pub struct Node {
     pub(super) manifests: Manifests,
     pods: Pods,
     pub(super) wire: Wire,
-    // Last, so that it ends after what uses it.
+    // The last field, so that it is dropped after the fields that use it.
     pub(super) lab: Lab,
 }
 
@@ -122,6 +122,7 @@ impl Node {
             let key = format!("net/{family}/neigh/{BRIDGE}/delay_first_probe_time");
             lab.node_netns().sysctl(&key, "86400")?;
         }
+
         let mut node = Self {
             mode,
             udns,
@@ -133,7 +134,7 @@ impl Node {
             agent: None,
             lock_holder: None,
             started: Instant::now(),
-            touched: false,
+            needs_cleanup: false,
             has_steered: false,
             service: Vec::new(),
             resolving: Bucket::default(),
@@ -142,6 +143,7 @@ impl Node {
             wire: Wire::attach(&lab)?,
             lab,
         };
+
         // Two labs in which nothing works would agree. This also lets the pods resolve their routers.
         for address in [Address::Gateway4, Address::Gateway6] {
             let step = Step::Ping(address, (0..=udns).collect(), 1);
@@ -185,7 +187,7 @@ impl Node {
         self.agent.is_some()
     }
 
-    /// What a command prints as JSON, or else its error; and its exit code.
+    /// Runs a command, and returns its JSON output (or else its error text) and its exit code.
     pub(super) fn json(&self, arguments: &[&str]) -> Result<(Value, usize)> {
         let mut command = self.lab.neighsteer(arguments)?;
         command.envs(self.lab.shell_environment());
@@ -208,11 +210,14 @@ impl Node {
             .lab
             .ofctl_on("br-int", &["-OOpenFlow15", "meter-stats"], &[])?;
         // Each meter's part begins with its ID.
-        let is_ovns = |meter: &&str| {
+        let is_ovn_meter = |meter: &&str| {
             let id = meter.split(' ').next().and_then(|id| id.parse().ok());
             id.is_some_and(|id| !neighsteer_ovn::shared_lookup::is_meter(id))
         };
-        let lines = text.split("meter:").filter(is_ovns).flat_map(str::lines);
+        let lines = text
+            .split("meter:")
+            .filter(is_ovn_meter)
+            .flat_map(str::lines);
         let bands = lines.filter_map(|line| line.strip_prefix("0: packet_count:"));
         let drops = bands.map(|band| band.split(' ').next().unwrap_or_default().parse::<u64>());
         Ok(drops.sum::<Result<_, _>>()?)
@@ -246,7 +251,7 @@ impl Node {
         self.agent = None;
         self.lock_holder = None;
         self.set_churn(0)?;
-        if mem::take(&mut self.touched) {
+        if mem::take(&mut self.needs_cleanup) {
             self.run("cleanup")?;
             // Flags that a faulty agent leaves must not reach the next history.
             self.lab.clear_no_flood()?;
@@ -259,6 +264,7 @@ impl Node {
         self.service = service.map(|address| numbering.ip(address)).collect();
         self.lab.set_flows_with_service(&self.service)?;
         self.lab.withdraw_node_routes()?;
+
         if mem::replace(&mut self.threshold, threshold) != threshold {
             let key = "mac_binding_age_threshold";
             let mutations = json!([
@@ -272,6 +278,7 @@ impl Node {
             // northd would expire no row until its timer for the former threshold fires.
             self.lab.restart_daemon(Daemon::Northd)?;
         }
+
         self.phase = Agent::Absent;
         self.has_observed = false;
         self.has_steered = false;
@@ -296,17 +303,22 @@ impl Node {
         check_interrupted()?;
         let mut seen = Seen::default();
         let numbering = self.wire.state().numbering;
-        let ips = step.address().into_iter().flat_map(|address| {
-            let members = address.members();
-            members.map(move |nth| numbering.member(address, nth).to_string())
-        });
-        let ips: Vec<_> = ips.into_iter().collect();
+        let ips: Vec<_> = match step.address() {
+            Some(address) => address
+                .members()
+                .map(|nth| numbering.member(address, nth).to_string())
+                .collect(),
+            None => Vec::new(),
+        };
         let ip = ips.last().cloned().unwrap_or_default();
         let rows = self.rows()?;
         for network in 0..=self.udns {
             let key = (Network(network.into()).external_port(), ip.clone());
-            seen.rows.extend(rows.get(&key).map(|mac| (network, *mac)));
+            if let Some(mac) = rows.get(&key) {
+                seen.rows.insert(network, *mac);
+            }
         }
+
         match *step {
             Step::Move(..)
             | Step::Share(..)
@@ -337,7 +349,8 @@ impl Node {
             Step::Send(address, host, form) => self.send(address, host, form)?,
             Step::Stray(address, host, form) => {
                 let sender = self.wire.state().hosts.visible(Owner::plain(host));
-                self.wire.send(&numbering.unasked(address, sender, form))?;
+                self.wire
+                    .send(&numbering.unsolicited(address, sender, form))?;
             }
             Step::Dispute(address, host, seconds) => self.dispute(address, host, seconds)?,
             Step::Noise(rate) => self.wire.state().noise = Noise::at(rate),
@@ -351,6 +364,7 @@ impl Node {
             Step::Learn(address, ref networks) => self.insert_rows(address, networks, &ips)?,
             Step::Wait(seconds) => thread::sleep(Duration::from_secs(seconds.into())),
         }
+
         if seen.echoes.is_empty() {
             seen.at = self.started.elapsed();
         }
@@ -367,7 +381,9 @@ impl Node {
     }
 
     fn set_churn(&mut self, rate: u8) -> Result<()> {
-        self.churn.take().map(Manager::stop).transpose()?;
+        if let Some(manager) = self.churn.take() {
+            manager.stop()?;
+        }
         if rate > 0 {
             self.churn = Some(self.lab.churn(rate.into())?);
         }
@@ -382,13 +398,13 @@ impl Node {
         pace: Pace,
         seen: &mut Seen,
     ) -> Result<()> {
-        if self.touched && address.is_peer() {
+        if self.needs_cleanup && address.is_peer() {
             let ip = self.numbering().ip(address).to_string();
             let rows = self.lab.static_bindings()?;
             let row = rows.iter().find(|row| row.ip == ip);
             seen.static_mac = row.map(|row| row.mac.parse()).transpose()?;
         }
-        seen.redirected = self.touched && !redirects::flows(&self.lab)?.is_empty();
+        seen.redirected = self.needs_cleanup && !redirects::flows(&self.lab)?.is_empty();
         let threads = self.threads();
         let before = threads.stall();
         let destinations = self.numbering().destinations(address);
@@ -458,7 +474,7 @@ impl Node {
             _ => state.hosts.owner(address, host),
         };
         let owner = owner.map(|owner| state.hosts.visible(owner));
-        let frames = owner.map(|owner| state.numbering.unasked(address, owner, form));
+        let frames = owner.map(|owner| state.numbering.unsolicited(address, owner, form));
         drop(state);
         self.wire.send(&frames.unwrap_or_default())
     }
@@ -480,7 +496,7 @@ impl Node {
             }
             let claimant = self.wire.state().hosts.visible(claimant);
             self.wire
-                .send(&numbering.unasked(address, claimant, Form::Announcement))?;
+                .send(&numbering.unsolicited(address, claimant, Form::Announcement))?;
         }
         Ok(())
     }
@@ -496,7 +512,7 @@ impl Node {
         let daemons = Daemon::ALL.into_iter();
         let daemons = daemons.filter_map(|daemon| self.lab.pid(daemon).ok());
         let processes = daemons.chain(self.agent.as_ref().map(AgentProcess::pid));
-        Threads::of(
+        Threads::new(
             processes,
             [nix::unistd::gettid().as_raw(), self.wire.thread_id],
         )
@@ -518,7 +534,7 @@ impl Node {
                 return Ok(());
             }
         }
-        bail!("rows go on changing: {rows:?}")
+        bail!("rows keep changing: {rows:?}")
     }
 }
 

@@ -1,4 +1,4 @@
-//! The frames that the hosts send, and what they make of the node's.
+//! The frames that the hosts send, and their reactions to the node's frames.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -43,7 +43,7 @@ impl Numbering {
         Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, play, last)
     }
 
-    /// What a router resolves; of a block, the first.
+    /// Returns the IP that a router resolves. For a block, that is its first member.
     pub(super) fn ip(self, address: Address) -> IpAddr {
         match address {
             Address::Gateway4 => GATEWAY_IPV4.into(),
@@ -54,7 +54,7 @@ impl Numbering {
         }
     }
 
-    /// The same for one of an address's members.
+    /// Returns the IP of an address's `nth` member.
     pub(super) fn member(self, address: Address, nth: u16) -> IpAddr {
         let play = u16::from(self.0);
         let [_, last] = nth.to_be_bytes();
@@ -65,7 +65,7 @@ impl Numbering {
         }
     }
 
-    /// The address that an IP address is, or is a member of.
+    /// Finds the address or block that an IP belongs to.
     fn address_of(self, ip: IpAddr) -> Option<Address> {
         let nth = match ip {
             IpAddr::V4(ip) => ip.octets()[3],
@@ -75,7 +75,7 @@ impl Numbering {
         addresses.find(|address| self.member(*address, nth.into()) == ip)
     }
 
-    /// All that a pod pings.
+    /// Returns all IPs that a pod pings for an address.
     pub(super) fn destinations(self, address: Address) -> Vec<IpAddr> {
         if address.is_block() {
             address
@@ -87,7 +87,7 @@ impl Numbering {
         }
     }
 
-    /// What a pod pings; of a block, the first.
+    /// Returns the IP that a pod pings. For a block, that is its first member.
     pub(super) fn destination(self, address: Address) -> IpAddr {
         match address {
             Address::Gateway4 => Ipv4Addr::new(192, 0, 2, 1 + self.0).into(),
@@ -96,14 +96,14 @@ impl Numbering {
         }
     }
 
-    /// The frames that an owner sends unasked: one for each member of the address.
-    pub(super) fn unasked(self, address: Address, owner: Owner, form: Form) -> Vec<Vec<u8>> {
+    /// Builds an owner's unsolicited frames, one for each member of the address.
+    pub(super) fn unsolicited(self, address: Address, owner: Owner, form: Form) -> Vec<Vec<u8>> {
         let mac = owner.mac_for(address);
         let frames = address
             .members()
             .map(|nth| match self.member(address, nth) {
-                IpAddr::V4(ip) => unasked_arp(ip, mac, form),
-                IpAddr::V6(ip) => unasked_ndp(ip, mac, owner, form),
+                IpAddr::V4(ip) => unsolicited_arp(ip, mac, form),
+                IpAddr::V6(ip) => unsolicited_ndp(ip, mac, owner, form),
             });
         frames.map(|frame| sent_by(owner, frame)).collect()
     }
@@ -130,19 +130,20 @@ impl Numbering {
         if sender == target {
             return None;
         }
-        let address = self.address_of(target);
-        let replies = address.into_iter().flat_map(|address| {
-            let owners = hosts.take_request(address, to).into_iter();
-            owners.filter_map(move |owner| reply(address, owner, sender, target))
-        });
-        let replies = replies.collect();
-        let late = address.and_then(|address| {
-            let proxy = hosts
-                .proxy(address)
-                .filter(|proxy| to.is_multicast() || to == proxy.mac())?;
-            reply(address, Owner::plain(proxy), sender, target)
-        });
-        Some(Reaction::Request(address, replies, late))
+        let Some(address) = self.address_of(target) else {
+            return Some(Reaction::Request(None, Vec::new(), None));
+        };
+
+        let replies = hosts
+            .take_request(address, to)
+            .into_iter()
+            .filter_map(|owner| reply(address, owner, sender, target))
+            .collect();
+        let proxy_reply = hosts
+            .proxy(address)
+            .filter(|proxy| to.is_multicast() || to == proxy.mac())
+            .and_then(|proxy| reply(address, Owner::plain(proxy), sender, target));
+        Some(Reaction::Request(Some(address), replies, proxy_reply))
     }
 }
 
@@ -154,18 +155,21 @@ pub(super) enum Reaction {
     Echo(Vec<u8>),
 }
 
-/// One of the broadcast requests that hosts send each other which the node has nothing to do with. Every fourth is an NS.
+/// Builds the `nth` broadcast request between hosts that are unrelated to the node. Every fourth is an NS.
 pub(super) fn noise(nth: u32) -> Vec<u8> {
-    let [sender, target] = [nth, nth + 7].map(|index| 1 + (index % NOISY_HOSTS).to_le_bytes()[0]);
+    let host = |index: u32| 1 + (index % NOISY_HOSTS).to_le_bytes()[0];
+    let sender = host(nth);
+    let target = host(nth + 7);
     let mac = Mac([0x02, 0, 0, 0, 0x0b, sender]);
     if !sender.is_multiple_of(4) {
-        let [sender, target] = [sender, target].map(|host| Ipv4Addr::new(172, 18, 9, host));
+        let sender = Ipv4Addr::new(172, 18, 9, sender);
+        let target = Ipv4Addr::new(172, 18, 9, target);
         return Arp::request(mac, sender, target)
             .frame(BROADCAST)
             .to_bytes();
     }
-    let [sender, target] =
-        [sender, target].map(|host| Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 9, host.into()));
+    let sender = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 9, sender.into());
+    let target = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 9, target.into());
     let message = Ndp::solicitation(target, mac);
     ndp_frame(&message, mac, sender, solicited_node(target)).to_bytes()
 }
@@ -175,7 +179,7 @@ fn sent_by(owner: Owner, frame: EthernetFrame) -> Vec<u8> {
     EthernetFrame { source, ..frame }.to_bytes()
 }
 
-fn unasked_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
+fn unsolicited_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
     let reply = Arp::reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
     match form {
         Form::Announcement | Form::NoOverride | Form::NoLinkLayer => {
@@ -191,7 +195,7 @@ fn unasked_arp(ip: Ipv4Addr, mac: Mac, form: Form) -> EthernetFrame {
     }
 }
 
-fn unasked_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFrame {
+fn unsolicited_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFrame {
     let announcement = Ndp::advertisement(ip, false, mac);
     let solicit = |target| (Ndp::solicitation(target, mac), ip, solicited_node(target));
     let (message, from, to) = match form {
@@ -209,9 +213,9 @@ fn unasked_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFram
             };
             (message, ip, ALL_NODES)
         }
-        Form::NoLinkLayer => (bare(announcement), ip, ALL_NODES),
+        Form::NoLinkLayer => (without_options(announcement), ip, ALL_NODES),
         Form::Probe => (
-            bare(Ndp::solicitation(ip, mac)),
+            without_options(Ndp::solicitation(ip, mac)),
             Ipv6Addr::UNSPECIFIED,
             solicited_node(ip),
         ),
@@ -222,7 +226,7 @@ fn unasked_ndp(ip: Ipv6Addr, mac: Mac, owner: Owner, form: Form) -> EthernetFram
     ndp_frame(&message, mac, from, to)
 }
 
-fn bare(mut message: Ndp) -> Ndp {
+fn without_options(mut message: Ndp) -> Ndp {
     message.options.clear();
     message
 }
@@ -269,7 +273,7 @@ fn reply(address: Address, owner: Owner, sender: IpAddr, target: IpAddr) -> Opti
                 Reply::UnicastReplies => (solicited, sender),
                 // RFC 4861, 7.1.2: the solicited flag is invalid in a multicast.
                 Reply::BroadcastReplies => (Ndp::advertisement(ip, false, mac), ALL_NODES),
-                Reply::BareReplies => (bare(solicited), sender),
+                Reply::BareReplies => (without_options(solicited), sender),
             };
             ndp_frame(&message, mac, ip, to)
         }

@@ -29,24 +29,24 @@ pub(super) const TRIES: u32 = 3;
 pub(super) struct Pace {
     interval: Duration,
     count: u32,
-    /// Whether the first reply ends it.
-    once: bool,
+    /// Whether the pod stops after the first reply.
+    stops_at_reply: bool,
 }
 
 impl Pace {
-    /// As ping(8). A faster retry would hide that a router had to repeat its request.
+    /// The pace of ping(8). A faster retry would hide that a router had to repeat its request.
     pub(super) const PING: Self = Self {
         interval: RETRY,
         count: TRIES,
-        once: true,
+        stops_at_reply: true,
     };
 
-    /// Few enough for the meter of 25 packets a second, if no router has a row.
+    /// Sends five requests a second, which stays below the meter's 25 even if no router has a row.
     pub(super) fn talk(seconds: u8) -> Self {
         Self {
             interval: Duration::from_millis(200),
             count: 5 * u32::from(seconds),
-            once: false,
+            stops_at_reply: false,
         }
     }
 }
@@ -62,7 +62,7 @@ struct Connection<'a> {
 impl Connection<'_> {
     fn is_done(&self, pace: Pace) -> bool {
         let answered = |echo: &Echo| echo.answered.is_some();
-        if pace.once {
+        if pace.stops_at_reply {
             self.echoes.iter().any(answered)
         } else {
             self.echoes.len() == pace.count as usize && self.echoes.iter().all(answered)
@@ -73,9 +73,9 @@ impl Connection<'_> {
 /// The pods of a lab.
 #[derive(Debug)]
 pub(super) struct Pods {
-    /// By network, and whether they are for IPv6: one for each connection to an address.
+    /// The sockets by network and family (`true` is IPv6), one for each connection to an address.
     sockets: BTreeMap<(u8, bool), Vec<UdpSocket>>,
-    /// Goes on from step to step: OVN may release a packet that it has buffered much later.
+    /// The next ICMP sequence number. It continues across steps, because OVN may release a buffered packet much later.
     sequence: u16,
 }
 
@@ -131,7 +131,8 @@ impl Pods {
                 }));
             }
         }
-        let first = self.sequence;
+
+        let first_sequence = self.sequence;
         let end = pace.interval * pace.count.saturating_sub(1) + TIMEOUT;
         let start = Instant::now();
         let mut round = 0;
@@ -159,23 +160,26 @@ impl Pods {
                 self.sequence = self.sequence.wrapping_add(1);
                 round += 1;
             }
-            let next = (pace.interval * round).min(end);
-            let next = if round < pace.count { next } else { end };
-            let polled = sockets
+
+            let next = if round < pace.count {
+                (pace.interval * round).min(end)
+            } else {
+                end
+            };
+            let mut polled: Vec<_> = sockets
                 .iter()
-                .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN));
-            wait_for_input(
-                &mut polled.into_iter().collect::<Vec<_>>(),
-                next.saturating_sub(start.elapsed()),
-            )?;
-            for (socket, own) in sockets
+                .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN))
+                .collect();
+            wait_for_input(&mut polled, next.saturating_sub(start.elapsed()))?;
+
+            for (socket, socket_connections) in sockets
                 .iter()
                 .zip(connections.chunks_mut(destinations.len()))
             {
                 let mut reply = [0; 8];
                 while let Ok((_, from)) = socket.recv_from(&mut reply) {
-                    let nth = u16::from_be_bytes([reply[6], reply[7]]).wrapping_sub(first);
-                    let connection = own
+                    let nth = u16::from_be_bytes([reply[6], reply[7]]).wrapping_sub(first_sequence);
+                    let connection = socket_connections
                         .iter_mut()
                         .find(|connection| connection.destination == from.ip());
                     if let Some(echo) = connection
@@ -186,6 +190,7 @@ impl Pods {
                 }
             }
         }
+
         let mut echoes = BTreeMap::<_, Vec<_>>::new();
         for connection in connections {
             echoes
@@ -197,7 +202,7 @@ impl Pods {
     }
 }
 
-/// Not a UDP socket, but the same calls serve it.
+/// Opens an ICMP datagram socket. It is wrapped in a `UdpSocket`, whose system calls work for it too.
 fn ping_socket(ipv6: bool, identifier: u16) -> nix::Result<UdpSocket> {
     let (family, protocol, any) = if ipv6 {
         let any = IpAddr::from(Ipv6Addr::UNSPECIFIED);

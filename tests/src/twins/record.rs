@@ -68,7 +68,11 @@ impl Seen {
     pub(super) fn all_replied(&self, network: u8) -> Option<Duration> {
         let times = self.first_replies(network);
         let is_complete = times.len() == self.connections(network).len();
-        times.last().copied().filter(|_| is_complete)
+        if is_complete {
+            times.last().copied()
+        } else {
+            None
+        }
     }
 
     pub(super) fn requests_for(&self, target: Option<Address>) -> usize {
@@ -93,18 +97,25 @@ impl fmt::Display for Seen {
             let rows: Vec<_> = (0..=last).map(row).collect();
             parts.push(format!("rows {}", rows.join(" ")));
         }
-        parts.extend(self.has_replied.then(|| "reply".to_owned()));
-        parts.extend(self.redirected.then(|| "redirect".to_owned()));
-        parts.extend(self.static_mac.map(|mac| format!("static {mac}")));
+        if self.has_replied {
+            parts.push("reply".to_owned());
+        }
+        if self.redirected {
+            parts.push("redirect".to_owned());
+        }
+        if let Some(mac) = self.static_mac {
+            parts.push(format!("static {mac}"));
+        }
         for &network in self.echoes.keys() {
             let sent = self.echoes_of(network).count();
             let answered = self
                 .echoes_of(network)
                 .filter_map(|echo| echo.answered)
                 .count();
-            let slowest = self.first_replies(network).pop();
-            let slowest = slowest.map(|time| format!(" {} ms", time.as_millis()));
-            let slowest = slowest.unwrap_or_default();
+            let slowest = match self.first_replies(network).last() {
+                Some(time) => format!(" {} ms", time.as_millis()),
+                None => String::new(),
+            };
             parts.push(format!("{network}: {answered}/{sent}{slowest}"));
         }
         let requests: usize = self.requests.values().sum();

@@ -2,7 +2,7 @@
 
 use super::history::{History, Networks, Owner, Step, USUAL_THRESHOLD};
 
-/// Leaves steps out and simplifies the rest, as long as `shows` holds. It returns `None` once time is over.
+/// Leaves steps out and simplifies the rest, as long as `shows` holds. `shows` returns `None` when time is up.
 ///
 /// The last step stays: it is the one that shows the difference.
 pub fn shrink(mut history: History, mut shows: impl FnMut(&History) -> Option<bool>) -> History {
@@ -11,9 +11,9 @@ pub fn shrink(mut history: History, mut shows: impl FnMut(&History) -> Option<bo
 }
 
 fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool>) -> Option<()> {
-    // A play takes seconds, so none is made twice.
+    // A play takes seconds, so no candidate is played twice.
     let mut refused = Vec::new();
-    let mut adopt = |history: &mut History, candidate: History| {
+    let mut try_candidate = |history: &mut History, candidate: History| {
         if candidate == *history || refused.contains(&candidate) {
             return Some(false);
         }
@@ -25,51 +25,60 @@ fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool
         }
         Some(shown)
     };
+
+    // Try without each address, without OVN's timers, and without the fabric.
     for address in history.addresses() {
         let candidate = history.keeping(|_, step| step.address() != Some(address));
         if !candidate.addresses().is_empty() {
-            adopt(history, candidate)?;
+            try_candidate(history, candidate)?;
         }
     }
     let candidate = History {
         threshold: USUAL_THRESHOLD,
         ..history.keeping(|_, step| !matches!(step, Step::Wait(_)))
     };
-    adopt(history, candidate)?;
+    try_candidate(history, candidate)?;
     let candidate = History {
         fabric: false,
         ..history.clone()
     };
-    adopt(history, candidate)?;
+    try_candidate(history, candidate)?;
+
+    // Remove runs of steps, halving their length each round.
     let mut size = (history.steps.len() / 3).max(1);
     loop {
         let before = history.steps.len();
         let mut end = before.saturating_sub(1);
         while end > 0 {
-            let gone = end.saturating_sub(size)..end;
+            let removed = end.saturating_sub(size)..end;
             // Without any agent there is no difference to show.
-            let starts = history.steps.iter();
-            let first = starts
+            let first_agent_step = history
+                .steps
+                .iter()
                 .take_while(|step| !matches!(step, Step::Agent(_)))
                 .count();
-            let only = !history.steps[end..]
+            let no_later_agent_step = !history.steps[end..]
                 .iter()
                 .any(|step| matches!(step, Step::Agent(_)));
-            let kept = |index, _: &Step| !gone.contains(&index) || (only && index == first);
-            adopt(history, history.keeping(kept))?;
-            end = gone.start;
+            let kept = |index, _: &Step| {
+                !removed.contains(&index) || (no_later_agent_step && index == first_agent_step)
+            };
+            try_candidate(history, history.keeping(kept))?;
+            end = removed.start;
         }
         if size == 1 && history.steps.len() == before {
             break;
         }
         size = size.div_ceil(2);
     }
+
+    // Simplify each remaining step.
     for index in 0..history.steps.len() {
         'simpler: loop {
             for step in simpler(&history.steps[index]) {
                 let mut candidate = history.clone();
                 candidate.steps[index] = step;
-                if adopt(history, candidate)? {
+                if try_candidate(history, candidate)? {
                     continue 'simpler;
                 }
             }
@@ -79,14 +88,14 @@ fn reduce(history: &mut History, shows: &mut impl FnMut(&History) -> Option<bool
     Some(())
 }
 
-/// Steps that do less than this one.
+/// Returns simpler variants of a step.
 fn simpler(step: &Step) -> Vec<Step> {
     let fewer = |networks: &Networks| -> Vec<Networks> {
-        let without = |one| {
+        let without = |excluded| {
             networks
                 .iter()
                 .copied()
-                .filter(|network| network != one)
+                .filter(|network| network != excluded)
                 .collect()
         };
         let fewer = networks.iter().map(without);

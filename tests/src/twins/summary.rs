@@ -1,17 +1,17 @@
-//! What came of the histories, as text.
+//! The results of the histories, as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::excuse::Limit;
 use super::history::History;
 use super::judge::Difference;
-use super::limits::Limit;
 use super::node::Mode;
 use super::text::word;
 use crate::lab::{OvnVersion, Release};
 use crate::vm;
 
-/// One play may show an unconfirmed difference, and one more for so many histories.
+/// A campaign tolerates one play with an unconfirmed difference, plus one per this number of histories.
 const HISTORIES_PER_UNCONFIRMED: usize = 20;
 
 /// The command that plays histories where this process runs.
@@ -27,13 +27,13 @@ pub(super) fn command(ovnkube: Release) -> String {
 pub struct Finding {
     /// How the node did worse.
     pub difference: Difference,
-    /// What shows it.
+    /// The history that reproduces the difference.
     pub history: History,
     /// Its steps with what was seen on both labs.
     pub table: String,
 }
 
-/// What came of one history in one mode.
+/// The result of one history in one mode.
 #[derive(Debug, Clone)]
 pub struct Outcome {
     /// The case's name.
@@ -46,7 +46,7 @@ pub struct Outcome {
     pub mode: Mode,
     /// The limits that the first play met.
     pub limits: BTreeSet<Limit>,
-    /// Its steps with echoes that began during a redirect.
+    /// The number of steps with echoes that began during a redirect.
     pub redirected_steps: usize,
     /// The first play's first difference, confirmed or not.
     pub first: Option<Difference>,
@@ -54,7 +54,7 @@ pub struct Outcome {
     pub table: String,
     /// The difference, if it is confirmed.
     pub finding: Option<Finding>,
-    /// If it is not: the plays, with the first, that were worse than every play without the agent.
+    /// For an unconfirmed difference, the number of plays (including the first) that were worse than every play without the agent.
     pub unconfirmed_plays: usize,
     /// Whether the first play's source was compared with a control.
     pub has_control: bool,
@@ -78,12 +78,14 @@ impl fmt::Display for Outcome {
                 self.unconfirmed_plays
             ),
             (None, None) => {
-                let mut limits = self.limits.iter();
                 write!(f, "no difference")?;
                 if self.has_control {
                     write!(f, ", with a control")?;
                 }
-                limits.try_for_each(|limit| write!(f, ", limit {}", word(limit)))
+                for limit in &self.limits {
+                    write!(f, ", limit {}", word(limit))?;
+                }
+                Ok(())
             }
         }
     }
@@ -92,7 +94,7 @@ impl fmt::Display for Outcome {
 /// The outcomes of a campaign.
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
-    /// In the order in which they ended.
+    /// The outcomes, in the order in which they finished.
     pub outcomes: Vec<Outcome>,
 }
 

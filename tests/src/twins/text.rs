@@ -18,7 +18,7 @@ pub(super) fn word(value: &impl ValueEnum) -> String {
         .unwrap_or_default()
 }
 
-/// Such as `0,2,5-9`.
+/// Formats networks as a list such as `0,2,5-9`.
 fn list(networks: &Networks) -> String {
     let numbers: Vec<_> = networks.iter().collect();
     let runs = numbers
@@ -27,7 +27,7 @@ fn list(networks: &Networks) -> String {
             [first, _, .., last] => vec![format!("{first}-{last}")],
             _ => run.iter().map(ToString::to_string).collect(),
         });
-    runs.into_iter().collect::<Vec<_>>().join(",")
+    runs.collect::<Vec<_>>().join(",")
 }
 
 impl fmt::Display for Address {
@@ -93,14 +93,20 @@ impl fmt::Display for Step {
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let threshold = (self.threshold != USUAL_THRESHOLD).then_some(self.threshold);
-        let threshold = threshold.map(|seconds| format!("threshold {seconds}"));
-        let steps = self.steps.iter().map(Step::to_string);
-        let udns = (self.udns != USUAL_UDNS).then(|| format!("udns {}", self.udns));
-        let fabric = self.fabric.then(|| "fabric".to_owned());
-        let crowd = self.crowd.then(|| "crowd".to_owned());
-        let settings = [udns, threshold, fabric, crowd].into_iter().flatten();
-        let lines: Vec<_> = settings.chain(steps).collect();
+        let mut lines = Vec::new();
+        if self.udns != USUAL_UDNS {
+            lines.push(format!("udns {}", self.udns));
+        }
+        if self.threshold != USUAL_THRESHOLD {
+            lines.push(format!("threshold {}", self.threshold));
+        }
+        if self.fabric {
+            lines.push("fabric".to_owned());
+        }
+        if self.crowd {
+            lines.push("crowd".to_owned());
+        }
+        lines.extend(self.steps.iter().map(Step::to_string));
         f.write_str(&lines.join("; "))
     }
 }
@@ -126,7 +132,7 @@ impl History {
             Some("fabric") => self.fabric = true,
             Some("crowd") => self.crowd = true,
             Some("udns") => {
-                ensure!(self.steps.is_empty(), "it must stand before all steps");
+                ensure!(self.steps.is_empty(), "it must come before all steps");
                 self.udns = words.next()?.parse()?;
                 ensure!(
                     (1..=MAX_UDNS).contains(&self.udns),
@@ -245,7 +251,7 @@ mod tests {
             ("ping a4 4", "the networks are 0 to 3"),
             ("ping a4 1-9", "the networks are 0 to 3"),
             ("ping a4 1 x21", "`x21` is none of x1 to x20"),
-            ("udns 20", "it must stand before all steps"),
+            ("udns 20", "it must come before all steps"),
             ("ping c4 1", "`c4` is none of a4, b4"),
             ("leave a4 h9", "`h9` is none of h1 to h4"),
             ("send a4 h1", "a word is missing"),

@@ -26,16 +26,16 @@ use crate::vm;
 /// How long a host takes to reply to a request. Routers that resolve an address together have all sent theirs by then,
 /// so the number of requests does not depend on a race.
 const LATENCY: Duration = Duration::from_millis(10);
-/// The same for a proxy. OVN has applied the owner's reply by then.
+/// How long a proxy takes to reply. OVN has applied the owner's reply by then.
 const PROXY_LATENCY: Duration = Duration::from_millis(60);
-/// How often the thread looks whether it is to end.
-const IDLE: Duration = Duration::from_millis(100);
-/// The same while there is noise, which is sent in between.
-const NOISY: Duration = Duration::from_millis(10);
-/// Between the frames of a block. Faster ones would overflow the socket of the userspace datapath, which drops by chance.
+/// How often the thread checks its stop flag.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The poll interval while noise is on. Noise frames are sent between polls.
+const NOISE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The time between the frames of a block. Faster ones would overflow the socket of the userspace datapath, which drops by chance.
 const FRAME_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What the hosts are, and what they have seen.
+/// The hosts' configuration, and the node's frames that they have seen.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) numbering: Numbering,
@@ -58,7 +58,7 @@ pub(super) struct Noise {
 }
 
 impl Noise {
-    /// So many frames a second from now on.
+    /// Starts noise of `rate` frames a second, or returns `None` for a rate of 0.
     pub(super) fn at(rate: u16) -> Option<Self> {
         (rate > 0).then(|| Self {
             rate,
@@ -182,12 +182,17 @@ impl Shared {
                 self.send(&frame)?;
             }
             let due = self.state().noise.as_mut().map(Noise::due);
-            let idle = if due.is_some() { NOISY } else { IDLE };
-            // No router learns from these, so they take nothing of the meter.
-            due.into_iter()
-                .flatten()
-                .try_for_each(|nth| self.transmit(&noise(nth)))?;
-            let timeout = replies.front().map_or(idle, |(due, _)| *due - now);
+            let poll_interval = if due.is_some() {
+                NOISE_POLL_INTERVAL
+            } else {
+                POLL_INTERVAL
+            };
+            // No router learns from these, so they do not count against the meter.
+            for nth in due.unwrap_or_default() {
+                self.transmit(&noise(nth))?;
+            }
+
+            let timeout = replies.front().map_or(poll_interval, |(due, _)| *due - now);
             wait_for_input(
                 &mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)],
                 timeout,
@@ -199,11 +204,12 @@ impl Shared {
             let mut state = self.state();
             let numbering = state.numbering;
             match numbering.react(&mut state.hosts, &buffer[..length]) {
-                Some(Reaction::Request(target, frames, late)) => {
+                Some(Reaction::Request(target, frames, proxy_reply)) => {
                     *state.requests.entry(target).or_default() += 1;
                     let due = Instant::now() + LATENCY;
                     replies.extend(frames.into_iter().map(|frame| (due, frame)));
-                    replies.extend(late.map(|frame| (Instant::now() + PROXY_LATENCY, frame)));
+                    replies
+                        .extend(proxy_reply.map(|frame| (Instant::now() + PROXY_LATENCY, frame)));
                     replies.make_contiguous().sort_by_key(|(due, _)| *due);
                 }
                 Some(Reaction::Echo(frame)) => {

@@ -35,7 +35,7 @@ fn value(text: &str, name: &str, separator: char) -> String {
     value.trim().trim_matches('"').to_owned()
 }
 
-/// The share of a second in which the processors were not idle, %.
+/// Measures for one second how busy the processors are, in percent.
 fn busy() -> anyhow::Result<f64> {
     let times = || -> anyhow::Result<[f64; 2]> {
         let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;

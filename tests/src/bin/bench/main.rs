@@ -24,7 +24,7 @@ use neighsteer_tests::{
 
 use self::plan::Plan;
 
-/// In the page's folder: the run up to its last step, for `--from` if the suite is killed.
+/// The file in the report's folder that is saved after each step. `--from` can read it if the suite is killed.
 const PARTIAL: &str = "partial.json";
 
 /// Measures neighsteer and a baseline side by side, and prints the figures with their ratios.
@@ -85,7 +85,7 @@ fn main() -> anyhow::Result<ExitCode> {
             reference::run(reference::Args::parse_from(words))?;
             return Ok(ExitCode::SUCCESS);
         }
-        // The report used to be a subcommand.
+        // Accept `report` as an alias of `--report`.
         Some(word) if word == "report" => *word = "--report".into(),
         _ => {}
     }
@@ -99,12 +99,16 @@ fn main() -> anyhow::Result<ExitCode> {
         run.keep(&earlier);
         data = file_text(&run)?;
     }
-    // Before the page, so that a folder that cannot be written does not lose the run.
+    // Print the run before writing the page, so that an unwritable folder does not lose it.
     if args.output == Output::Json {
         println!("{}", serde_json::to_string(&run)?);
     }
     let is_report = args.report || args.docs || args.to.is_some();
-    let page = is_report.then(|| report(&args, &run, &data)).transpose()?;
+    let page = if is_report {
+        Some(report(&args, &run, &data)?)
+    } else {
+        None
+    };
     match (args.output, page) {
         (Output::Text, None) => print!("{}", run.text()),
         (Output::Text, Some(page)) => println!("{}", page.display()),
@@ -120,7 +124,7 @@ fn main() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!run.failures.is_empty())))
 }
 
-/// An earlier run, and its file's text.
+/// Reads an earlier run, and returns it with its JSON text.
 fn read(file: &Path) -> anyhow::Result<(Run, String)> {
     let name = file.display();
     let data = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
@@ -128,7 +132,7 @@ fn read(file: &Path) -> anyhow::Result<(Run, String)> {
     Ok((run, data))
 }
 
-/// A new run, and its file's text.
+/// Measures a new run, and returns it with its JSON text.
 fn measure(args: &Args) -> anyhow::Result<(Run, String)> {
     let names = [&args.names[..], &args.only].concat();
     let mut scenarios = select(&names)?;

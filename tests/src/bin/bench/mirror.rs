@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Its name in figures.
+    /// Returns the mirror's name in figures.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Legacy => variant::LEGACY,
@@ -72,7 +72,7 @@ impl<'a> Mirror<'a> {
         })
     }
 
-    /// Waits until it has written everything.
+    /// Waits until the mirror has written all rows.
     pub(crate) fn settle(&mut self) -> anyhow::Result<()> {
         match self {
             Self::None => Ok(()),
@@ -81,7 +81,7 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    /// The number of rows that it has written.
+    /// Returns the number of rows that the mirror has written.
     pub(crate) fn written(&mut self) -> anyhow::Result<u64> {
         Ok(match self {
             Self::None => 0,

@@ -1,4 +1,4 @@
-//! What several scenarios do with a lab and its agent.
+//! Lab and agent helpers that several scenarios share.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +46,7 @@ pub(crate) fn reset(lab: &Lab, flows: FlowSet) -> anyhow::Result<()> {
     let mut cleanup = lab.neighsteer(&["cleanup", &pins(lab)])?;
     let output = cleanup.args(lab.agent_flags()).output()?;
     anyhow::ensure!(
-        // 1: it has finished, with findings.
+        // Exit code 1 means that the cleanup has finished with findings.
         matches!(output.status.code(), Some(0 | 1)),
         "neighsteer cleanup failed: {}",
         String::from_utf8_lossy(&output.stderr)
@@ -117,15 +117,15 @@ pub(crate) fn spawn_observer(lab: &Lab) -> anyhow::Result<AgentProcess> {
 /// Starts a steering agent with its eBPF program.
 pub(crate) fn spawn_agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     bpffs::ensure(Path::new(DEFAULT_BPFFS))?;
-    let own = [
+    let steering_flags = [
         "--enable-network-segmentation",
         "--disable-udn-arp-ndp-flood",
         &pins(lab),
     ];
-    Ok(lab.agent(own.iter().chain(flags))?)
+    Ok(lab.agent(steering_flags.iter().chain(flags))?)
 }
 
-/// The same, and waits until it has converged.
+/// Starts a steering agent, and waits until it has converged.
 pub(crate) fn agent(lab: &Lab, flags: &[&str]) -> anyhow::Result<AgentProcess> {
     let mut agent = spawn_agent(lab, flags)?;
     agent.wait_for_log("group", TIMEOUT)?;

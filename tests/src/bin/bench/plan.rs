@@ -10,7 +10,7 @@ const SERVICES: u16 = 1_000;
 const MAX_UDNS: u16 = 500;
 /// Followers and other nodes of the scenario `nodes`.
 const NODES: [(u16, u16); 2] = [(50, 50), (200, 200)];
-/// With more, northd 23.03 takes minutes.
+/// Smaller sizes for OVN 23.03, whose northd takes minutes with more rows.
 const NODES_23_03: [(u16, u16); 3] = [(50, 20), (50, 50), (100, 50)];
 
 /// What a run measures.
@@ -20,9 +20,9 @@ pub(crate) struct Plan {
     pub(crate) ovnkube: Release,
     /// Numbers of UDNs, one lab each.
     pub(crate) networks: Vec<u16>,
-    /// The subsets for the scenarios that take minutes at each size.
+    /// The sizes for `gateway`. Like `loads` and `rows`, it is a subset, because each size takes minutes.
     gateway: Vec<u16>,
-    /// Those at which `pings` also measures under load, and `churn` runs.
+    /// The sizes at which `churn` runs, and `pings` also measures under load.
     loads: Vec<u16>,
     rows: Vec<u16>,
     /// The release, followers and other nodes for `nodes`, one lab each.
@@ -41,7 +41,7 @@ pub(crate) struct Plan {
     /// How much faster than on a node rows age in `rows`, and for how long it measures.
     pub(crate) speedup: u32,
     pub(crate) window: Duration,
-    /// For one scenario at one size.
+    /// The timeout for one scenario at one size.
     pub(crate) step_timeout: Duration,
     pub(crate) run_timeout: Duration,
 }

@@ -47,7 +47,7 @@ pub(crate) struct Args {
     age: u32,
 }
 
-/// Its response to each line on its standard input.
+/// The mirror's response to each line on its standard input.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Status {
     /// Rows written so far.
@@ -56,13 +56,13 @@ pub(crate) struct Status {
     is_idle: bool,
 }
 
-/// The process, for as long as this value lives.
+/// The running mirror process, which is killed on drop.
 pub(crate) struct Reference {
     process: Child,
 }
 
 impl Reference {
-    /// Starts it, on a bridge with OVN-Kubernetes' own steering flows.
+    /// Starts the mirror. The bridge must have OVN-Kubernetes' own steering flows.
     pub(crate) fn start(lab: &Lab, age: u32) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("cannot find the bench's own program")?;
         let child = Command::new(program)
@@ -83,10 +83,10 @@ impl Reference {
         self.process.id()
     }
 
-    /// What it has done.
+    /// Requests the mirror's status.
     pub(crate) fn status(&mut self) -> anyhow::Result<Status> {
-        let pipes = (self.process.stdin.as_mut(), self.process.stdout.as_mut());
-        let (input, output) = pipes.0.zip(pipes.1).context("no pipes")?;
+        let input = self.process.stdin.as_mut().context("no pipes")?;
+        let output = self.process.stdout.as_mut().context("no pipes")?;
         input
             .write_all(b"\n")
             .context("the reference mirror has ended")?;
@@ -119,24 +119,24 @@ impl Drop for Reference {
 /// What is known of a neighbour.
 struct Neighbour {
     mac: Arc<str>,
-    /// When its rows were last written; none before.
+    /// When the neighbour's rows were last written; `None` before the first write.
     written: Option<Instant>,
-    /// Whether its rows are of unknown state, and written again.
-    is_unsure: bool,
+    /// Whether the last write failed, so that the rows must be deleted and inserted again.
+    needs_rewrite: bool,
     is_queued: bool,
 }
 
-type Answer = Result<Vec<OperationResult>, TransactError>;
+type TransactResult = Result<Vec<OperationResult>, TransactError>;
 
 /// Writes one neighbour after the other.
 #[derive(Default)]
 struct Worker {
     queue: VecDeque<Arc<str>>,
-    in_flight: Option<(Arc<str>, JoinHandle<Answer>)>,
+    in_flight: Option<(Arc<str>, JoinHandle<TransactResult>)>,
 }
 
 impl Worker {
-    async fn finished(&mut self) -> (Arc<str>, Answer) {
+    async fn finished(&mut self) -> (Arc<str>, TransactResult) {
         let Some((ip, answer)) = &mut self.in_flight else {
             return pending().await;
         };
@@ -194,8 +194,11 @@ async fn mirror(args: Args) -> anyhow::Result<()> {
     let mut scan = tokio::time::interval(mirror.scan_interval());
     let (sender, mut requests) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
-        let lines = std::io::stdin().lines().map_while(Result::ok);
-        lines.take_while(|_| sender.send(()).is_ok()).count()
+        for _line in std::io::stdin().lines().map_while(Result::ok) {
+            if sender.send(()).is_err() {
+                break;
+            }
+        }
     });
     let mut is_synced = false;
     loop {
@@ -258,7 +261,7 @@ impl Mirror {
         }
     }
 
-    /// The source's row of a neighbour is new or changed, or gone: then the others age.
+    /// Handles a change of the source's row. If that row is deleted, the followers' rows are left to expire.
     fn learn(&mut self, change: &Change) {
         let text = |column| {
             let row = change.new.as_ref().or(change.old.as_ref())?;
@@ -271,27 +274,29 @@ impl Mirror {
             self.neighbours.remove(&ip);
             return;
         }
-        let known = self.neighbours.entry(Arc::clone(&ip)).or_insert(Neighbour {
+        let neighbour = self.neighbours.entry(Arc::clone(&ip)).or_insert(Neighbour {
             mac: "".into(),
             written: None,
-            is_unsure: false,
+            needs_rewrite: false,
             is_queued: false,
         });
-        if known.mac != mac {
-            known.mac = mac;
-            if !std::mem::replace(&mut known.is_queued, true) {
+        if neighbour.mac != mac {
+            neighbour.mac = mac;
+            if !std::mem::replace(&mut neighbour.is_queued, true) {
                 self.new.queue.push_back(ip);
             }
         }
     }
 
-    /// Queues what would age before the next scan.
+    /// Queues the neighbours whose rows would expire before the next scan.
     fn scan(&mut self) {
         let next = self.scan_interval();
         let now = Instant::now();
-        for (ip, known) in &mut self.neighbours {
-            let ages = known.written.is_some_and(|at| at + self.age < now + next);
-            if ages && !std::mem::replace(&mut known.is_queued, true) {
+        for (ip, neighbour) in &mut self.neighbours {
+            let expires_soon = neighbour
+                .written
+                .is_some_and(|at| at + self.age < now + next);
+            if expires_soon && !std::mem::replace(&mut neighbour.is_queued, true) {
                 self.refresh.queue.push_back(Arc::clone(ip));
             }
         }
@@ -304,11 +309,11 @@ impl Mirror {
                 let Some(ip) = worker.queue.pop_front() else {
                     break;
                 };
-                let Some(known) = self.neighbours.get_mut(&ip) else {
+                let Some(neighbour) = self.neighbours.get_mut(&ip) else {
                     continue;
                 };
-                known.is_queued = false;
-                let operations = operations(&self.ports, &ip, known);
+                neighbour.is_queued = false;
+                let operations = operations(&self.ports, &ip, neighbour);
                 let client = self.client.clone();
                 let answer = tokio::spawn(async move { client.transact(&operations).await });
                 worker.in_flight = Some((ip, answer));
@@ -316,14 +321,14 @@ impl Mirror {
         }
     }
 
-    fn settle(&mut self, ip: &Arc<str>, answer: Answer) {
-        let Some(known) = self.neighbours.get_mut(ip) else {
+    fn settle(&mut self, ip: &Arc<str>, answer: TransactResult) {
+        let Some(neighbour) = self.neighbours.get_mut(ip) else {
             return;
         };
-        known.is_unsure = answer.is_err();
-        if known.is_unsure {
+        neighbour.needs_rewrite = answer.is_err();
+        if neighbour.needs_rewrite {
             // A router has learnt the neighbour itself.
-            if !std::mem::replace(&mut known.is_queued, true) {
+            if !std::mem::replace(&mut neighbour.is_queued, true) {
                 self.new.queue.push_back(Arc::clone(ip));
             }
             return;
@@ -333,37 +338,41 @@ impl Mirror {
         // The first refreshes are spread over the time that rows live.
         let spread = self.age * 13 / 16 * fastrand::u32(..1_000) / 1_000;
         let first = now.checked_sub(spread).unwrap_or(now);
-        known.written = Some(if known.written.is_none() { first } else { now });
+        neighbour.written = Some(if neighbour.written.is_none() {
+            first
+        } else {
+            now
+        });
     }
 }
 
-/// One neighbour's rows of all followers. Rows are found by port and address, as those sources do.
+/// Builds the writes of one neighbour for all followers. Like OVN-Kubernetes, it finds rows by port and address.
 fn operations(
     ports: &BTreeMap<Arc<str>, Uuid>,
     ip: &Arc<str>,
-    known: &Neighbour,
+    neighbour: &Neighbour,
 ) -> Vec<Operation> {
     let timestamp = now();
     let mut operations = Vec::new();
     for (port, datapath) in ports {
-        let of_port = [
+        let row_key = [
             Clause::equal("logical_port", Arc::clone(port)),
             Clause::equal("ip", Arc::clone(ip)),
         ];
-        if known.written.is_some() && !known.is_unsure {
+        if neighbour.written.is_some() && !neighbour.needs_rewrite {
             let update = Operation::update(MAC_BINDING)
                 .filter(Clause::new("timestamp", Function::Less, timestamp))
-                .set("mac", Arc::clone(&known.mac))
+                .set("mac", Arc::clone(&neighbour.mac))
                 .set("timestamp", timestamp);
-            let update = of_port
+            let update = row_key
                 .into_iter()
                 .fold(update, |update, clause| update.filter(clause));
             operations.push(update.into());
             continue;
         }
-        if known.is_unsure {
+        if neighbour.needs_rewrite {
             let delete = Operation::delete(MAC_BINDING);
-            let delete = of_port
+            let delete = row_key
                 .into_iter()
                 .fold(delete, |delete, clause| delete.filter(clause));
             operations.push(delete.into());
@@ -372,7 +381,7 @@ fn operations(
             .set("logical_port", Arc::clone(port))
             .set("datapath", *datapath)
             .set("ip", Arc::clone(ip))
-            .set("mac", Arc::clone(&known.mac))
+            .set("mac", Arc::clone(&neighbour.mac))
             .set("timestamp", timestamp);
         operations.push(insert.into());
     }

@@ -101,7 +101,7 @@ pub(crate) fn run(
     Ok(runner.run.with_ratios())
 }
 
-/// Whether ^C or SIGTERM has come, which ends every wait.
+/// Returns whether SIGINT or SIGTERM has arrived, which makes every wait fail.
 fn is_interrupted() -> bool {
     let waited = lab::wait_until(Duration::ZERO, "nothing", || Ok::<_, &str>(()));
     matches!(waited, Err(LabError::Interrupted))
@@ -138,7 +138,7 @@ fn steps(plan: &Plan) -> Vec<(&'static str, String, Measure<'_>)> {
     steps.push(("busy", "live datapath flows".to_owned(), measure));
     for &(ovn, followers, others) in &plan.nodes {
         let measure: Measure<'_> = Box::new(move |runner| {
-            // Its daemons would compete with those of the next lab.
+            // Stop the previous lab, whose daemons would compete with the next one.
             runner.lab = None;
             let lab = nodes::lab(ovn, runner.plan.ovnkube, followers)?;
             runner.record_versions(&lab, ovn == runner.plan.ovn)?;

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Runs `neighsteer "$@"` on the bundle `$0` as `nobody`, without a network, `/run`, or the labs' directories.
-const ELSEWHERE: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
+const RUN_ISOLATED: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
     for place in /run /tmp; do mount -t tmpfs laptop $place; done
     cd /tmp
     cat <&3 >neighsteer
@@ -21,7 +21,7 @@ const ELSEWHERE: &str = r#"exec 3<"$(command -v neighsteer)" 4<"$0"
     chmod 755 neighsteer case.tar.gz
     exec setpriv --reuid 65534 --regid 65534 --clear-groups env -i ./neighsteer "$@" --from case.tar.gz"#;
 /// The JSON fields that change from one second to the next, an incident's text among them.
-const MOVING: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
+const VOLATILE_FIELDS: [&str; 5] = ["age_ms", "changed_ms", "figures", "last_ms", "what"];
 
 pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
     let why = format!("why {}/{} {GATEWAY_IPV4} --passive", POD.0, POD.1);
@@ -55,7 +55,8 @@ fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
     let command = format!("{command} --output json");
     let answer = |ran: Ran| ran.ending_with(code)?.json().map(comparable);
     let live = answer(scene.on_node(node, &command)?)?;
-    let line = format!("unshare --mount --net sh -ec '{ELSEWHERE}' ~/case/{name}.tar.gz {command}");
+    let line =
+        format!("unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/case/{name}.tar.gz {command}");
     let recorded = answer(scene.cluster.user.attempt(&line)?)?;
     ensure!(
         live == recorded,
@@ -64,12 +65,13 @@ fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
     Ok(())
 }
 
-/// An answer without what differs by design: times, counts that grow, and why no probe was sent.
+/// Removes the parts that differ by design: times, growing counts, and the reason that no probe was sent.
 fn comparable(answer: Value) -> Value {
     match answer {
         Value::Object(fields) => {
             let is_wire = fields.get("part").is_some_and(|part| part == "wire");
-            let differs = |name: &str| MOVING.contains(&name) || (is_wire && name == "advice");
+            let differs =
+                |name: &str| VOLATILE_FIELDS.contains(&name) || (is_wire && name == "advice");
             let kept = fields.into_iter().filter(|(name, _)| !differs(name));
             kept.map(|(name, value)| (name, comparable(value)))
                 .collect()

@@ -10,7 +10,8 @@ pub(super) const OBSERVE: &str =
     "helm upgrade … --set steer=false --set neighsteer-node.updateStrategy=RollingUpdate";
 pub(super) const UPGRADE: &str = "helm upgrade … --set image.tag=TAG";
 pub(super) const ROLL_BACK: &str = "helm rollback neighsteer --namespace ovn-kubernetes";
-pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";
+pub(super) const MAKE_ROOM: &str = "kubectl --namespace ovn-kubernetes delete pod \
+    --selector k8s-app=neighsteer --field-selector spec.nodeName=NODE,status.phase=Running";
 pub(super) const WAIT: &str =
     "kubectl --namespace ovn-kubernetes rollout status daemonset --selector k8s-app=neighsteer";
 pub(super) const UNINSTALL: &str = "helm uninstall neighsteer --namespace ovn-kubernetes";
@@ -31,7 +32,7 @@ pub(super) const GRANT_VIEWER: [&str; 2] = [
 /// What `…` stands for.
 const RELEASE: &str = "neighsteer deploy/helm/neighsteer --namespace ovn-kubernetes --reuse-values";
 
-/// A command as it is typed.
+/// Fills in the placeholders of a documented command.
 pub(super) fn typed(command: &str) -> String {
     // `rollout status` would wait for ever.
     let timeout = if command == WAIT { " --timeout 6m" } else { "" };

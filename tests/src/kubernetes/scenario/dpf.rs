@@ -1,6 +1,6 @@
 //! The files of deploy/dpf, with the values and the Secret that DPF makes of them.
 //!
-//! One cluster stands for both. The pod's own account gets no rights, so only the Secret's token can read the Nodes.
+//! One cluster serves as both the host cluster and the DPU cluster. The pod's own account gets no rights, so only the Secret's token can read the Nodes.
 
 use std::fs;
 
@@ -73,6 +73,9 @@ pub(super) fn install(scene: &Scene) -> Result<()> {
     user.run(&format!(
         "{KUBECTL} rollout status daemonset neighsteer-renamed-dpu --timeout 6m"
     ))?;
-    user.run(&format!("kubectl delete {ROLES}; {DPF} delete serviceaccount {account}; {KUBECTL} delete secret {secret}"))?;
+    user.run(&format!(
+        "kubectl delete {ROLES}; {DPF} delete serviceaccount {account}; \
+         {KUBECTL} delete secret {secret}"
+    ))?;
     rollout::remove(scene)
 }

@@ -1,7 +1,7 @@
-//! A false alarm that earlier releases raise on a healthy cluster, and that no change of today can take from them.
+//! A false alarm that earlier releases raise on a healthy cluster. The upgrade tests must tolerate it.
 //!
 //! OVN probes a neighbour from a router's masquerade address, which the routers of all nodes share. An earlier agent takes
-//! another node's probe for a change of that address's MAC. Today's agent must raise no alarm at all.
+//! another node's probe for a change of that address's MAC. The current agent must raise no alarm at all.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Faults of the segment and of one node, and what the plugin says of them.
+//! Faults of the segment and of one node, and how the plugin reports them.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -48,8 +48,11 @@ pub(super) fn duplicate_address(scene: &Scene) -> Result<()> {
             let all = format!("on {0} of {0} nodes", nodes.len());
             scene.plugin("incidents")?.printing(&[&all])?;
             let neighbors = scene.plugin(&format!("neighbors {DUPLICATE}"))?;
-            let [a, b] = HOSTS.map(|(_, mac)| mac.to_string());
-            neighbors.ending_with(1)?.printing(&[&a, &b]).map(drop)
+            let macs = HOSTS.map(|(_, mac)| mac.to_string());
+            neighbors
+                .ending_with(1)?
+                .printing(&[&macs[0], &macs[1]])
+                .map(drop)
         })
     })
 }
@@ -91,13 +94,14 @@ pub(super) fn cut_uplink(scene: &Scene) -> Result<()> {
     without_cable(&scene.cluster.switches.segment, &node.name, || {
         // The routers still have their rows, so only the unanswered pings show it.
         until("an incident of that node alone", || {
-            for each in scene.cluster.nodes.iter().chain([node; 3]) {
-                each.lab
+            for sender in scene.cluster.nodes.iter().chain([node; 3]) {
+                sender
+                    .lab
                     .ping(TENANT, GATEWAY_IPV4.into(), Duration::from_secs(1))?;
             }
             let open = open_incidents(scene)?;
-            let is_its_own = |incident: &Value| incident["nodes"] == json!([node.name]);
-            ensure!(open.iter().all(is_its_own), "{open:?}");
+            let is_only_on_node = |incident: &Value| incident["nodes"] == json!([node.name]);
+            ensure!(open.iter().all(is_only_on_node), "{open:?}");
             let texts = ["reported by only 1 of", &format!("on {}:", node.name)];
             scene.plugin("incidents")?.printing(&texts).map(drop)
         })?;

@@ -22,124 +22,124 @@ use crate::{demo::Progress, lab::check_interrupted};
 
 /// What a step's failure means for the next ones.
 #[derive(Clone, Copy, PartialEq)]
-enum Then {
+enum OnFailure {
     Stop,
     Continue,
 }
 
-type Step = (&'static str, fn(&Scene) -> Result<()>, Then);
+type Step = (&'static str, fn(&Scene) -> Result<()>, OnFailure);
 
 const STEPS: [Step; 27] = [
     (
         "audit runs once from the image, and gives a verdict",
         one_off::audit,
-        Then::Continue,
+        OnFailure::Continue,
     ),
     (
         "the chart is installed, and the agents observe",
         rollout::install,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "check finds room on every node",
         rollout::check,
-        Then::Continue,
+        OnFailure::Continue,
     ),
-    ("one node steers", rollout::steer_one, Then::Stop),
-    ("all nodes steer", rollout::steer_all, Then::Stop),
-    ("why finds a pod's node", faults::why, Then::Continue),
+    ("one node steers", rollout::steer_one, OnFailure::Stop),
+    ("all nodes steer", rollout::steer_all, OnFailure::Stop),
+    ("why finds a pod's node", faults::why, OnFailure::Continue),
     (
         "the documented roles are enough, and needed",
         rights::least_roles,
-        Then::Continue,
+        OnFailure::Continue,
     ),
     (
         "a duplicate address is one incident",
         faults::duplicate_address,
-        Then::Continue,
+        OnFailure::Continue,
     ),
     (
         "a cut uplink is reported for that node alone",
         faults::cut_uplink,
-        Then::Continue,
+        OnFailure::Continue,
     ),
     (
         "a node that does not answer is named",
         faults::unreachable_node,
-        Then::Continue,
+        OnFailure::Continue,
     ),
     (
         "a bundle gives the live answers elsewhere",
         bundle::read_elsewhere,
-        Then::Continue,
+        OnFailure::Continue,
     ),
     (
         "a tag that does not exist leaves the agents running",
         upgrades::to_a_missing_tag,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "a failing agent leaves them running",
         upgrades::to_a_failing_agent,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "they come back if a new agent ends after it has taken over",
         upgrades::to_an_agent_that_ends_after_taking_over,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "no connection waits for a retry during an upgrade",
         upgrades::to_another_build,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "an upgrade evicts no pod from a full node",
         full_node::upgrade,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "the agents go back to observing",
         rollout::go_back,
-        Then::Stop,
+        OnFailure::Stop,
     ),
-    ("removal leaves nothing", rollout::remove, Then::Stop),
+    ("removal leaves nothing", rollout::remove, OnFailure::Stop),
     (
         "a minute after a plain uninstall, flows and flags are as before",
         rollout::uninstall,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "0.1.0-alpha.2 steers, and the plugin reads it",
         rollout::install_former,
-        Then::Stop,
+        OnFailure::Stop,
     ),
-    ("it is upgraded", rollout::upgrade, Then::Stop),
-    ("it is rolled back", rollout::roll_back, Then::Stop),
+    ("it is upgraded", rollout::upgrade, OnFailure::Stop),
+    ("it is rolled back", rollout::roll_back, OnFailure::Stop),
     (
         "after another upgrade, removal leaves nothing",
         rollout::upgrade_and_remove,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "0.1.0 is upgraded with the values that it ignored, and rolled back",
         upgrades::from_0_1_0_and_back,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "0.2.0 is upgraded, and rolled back",
         upgrades::from_0_2_0_and_back,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "0.3.0 is upgraded, and rolled back",
         upgrades::from_0_3_0_and_back,
-        Then::Stop,
+        OnFailure::Stop,
     ),
     (
         "with DPF's values, an agent has its host's name and the hosts' credentials",
         dpf::install,
-        Then::Stop,
+        OnFailure::Stop,
     ),
 ];
 
@@ -173,10 +173,10 @@ pub(super) fn play(
     let all = (1_usize..).zip(STEPS);
     let steps: Vec<_> = all.filter(|(number, _)| numbers.contains(number)).collect();
     let mut results = Vec::new();
-    for &(_, (name, step, then)) in &steps {
+    for &(_, (name, step, on_failure)) in &steps {
         progress.step(name);
         let result = step(&scene);
-        let stops = result.is_err() && (stop_at_first || then == Then::Stop);
+        let stops = result.is_err() && (stop_at_first || on_failure == OnFailure::Stop);
         results.push(result);
         if stops || check_interrupted().is_err() {
             break;

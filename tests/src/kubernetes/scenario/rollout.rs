@@ -64,12 +64,13 @@ pub(super) fn go_back(scene: &Scene) -> Result<()> {
 }
 
 pub(super) fn remove(scene: &Scene) -> Result<()> {
-    docs::REMOVE
-        .iter()
-        .try_for_each(|command| scene.follow_docs(command))?;
+    for command in docs::REMOVE {
+        scene.follow_docs(command)?;
+    }
+
     let kinds = "pods,daemonsets,controllerrevisions,configmaps,secrets,serviceaccounts,\
                  roles,rolebindings,clusterroles,clusterrolebindings,priorityclasses";
-    until("the chart's objects to go", || {
+    until("the chart's objects to be removed", || {
         let names = scene.cluster.user.run(&format!(
             "kubectl get {kinds} --all-namespaces --output name"
         ))?;
@@ -89,16 +90,19 @@ pub(super) fn uninstall(scene: &Scene) -> Result<()> {
     scene.follow_docs(&format!("{} --set steer=true", docs::INSTALL))?;
     scene.expect_agents(true, IMAGE)?;
     scene.follow_docs(docs::UNINSTALL)?;
-    wait_until(Duration::from_mins(1), "our flows and flags to go", || {
-        ensure_as_before(scene, |line| {
-            line.contains("actions=") || line.starts_with("no-flood ")
-        })
-    })?;
-    scene
-        .cluster
-        .nodes
-        .iter()
-        .try_for_each(first_pings_arrive)?;
+    wait_until(
+        Duration::from_mins(1),
+        "our flows and flags to be removed",
+        || {
+            ensure_as_before(scene, |line| {
+                line.contains("actions=") || line.starts_with("no-flood ")
+            })
+        },
+    )?;
+    for node in &scene.cluster.nodes {
+        first_pings_arrive(node)?;
+    }
+
     // The next step needs nodes without our programs and meters.
     scene.follow_docs(&format!(
         "{} --set global.neighsteer.remove=true",
@@ -160,7 +164,7 @@ pub(super) fn upgrade_and_remove(scene: &Scene) -> Result<()> {
     remove(scene)
 }
 
-/// The plugin has a line for each node, finds no problem, and says that this many nodes steer.
+/// Waits until the plugin lists every node, finds no problem, and shows `steering` nodes as steering.
 fn expect_fleet(scene: &Scene, steering: usize) -> Result<()> {
     until("the plugin to report a healthy cluster", || {
         let ran = scene.plugin("status")?;
@@ -193,10 +197,10 @@ fn ensure_bridges_are_as_before(scene: &Scene) -> Result<()> {
     })
 }
 
-pub(super) fn ensure_as_before(scene: &Scene, counts: impl Fn(&str) -> bool) -> Result<()> {
+pub(super) fn ensure_as_before(scene: &Scene, is_relevant: impl Fn(&str) -> bool) -> Result<()> {
     for (node, before) in scene.cluster.nodes.iter().zip(&scene.before) {
         let now = node.inventory()?;
-        let added = now.difference(before).filter(|line| counts(line));
+        let added = now.difference(before).filter(|line| is_relevant(line));
         let added = added.map(|line| format!("\n+ {line}"));
         let lost = before.difference(&now).map(|line| format!("\n- {line}"));
         let changes: String = added.chain(lost).collect();

@@ -14,7 +14,7 @@ use crate::{
 
 pub(super) const KUBECTL: &str = "kubectl --namespace ovn-kubernetes";
 
-/// What every step gets.
+/// The context that is passed to every step.
 pub(super) struct Scene<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) folder: &'a Path,
@@ -79,12 +79,12 @@ impl Scene<'_> {
                 && status["datapath"][0]["mode"].is_string()
                 && status["nodes"]["source"]["nodes"]["known"] == self.cluster.nodes.len();
             ensure!(is_right, "{status}");
-            let ours = format!("cookie={COOKIE}");
+            let our_cookie = format!("cookie={COOKIE}");
             let has_flows = node
                 .lab
                 .flows(BRIDGE)?
                 .iter()
-                .any(|flow| flow.contains(&ours));
+                .any(|flow| flow.contains(&our_cookie));
             ensure!(
                 has_flows == steers,
                 "the flows of {BRIDGE} do not fit its status"
@@ -105,8 +105,12 @@ impl Scene<'_> {
         self.follow_docs(docs::WAIT)?;
         for node in &self.cluster.nodes {
             self.expect_agent(node, steer)?;
-            let has = &self.pod(node)?["spec"]["containers"][0]["image"];
-            ensure!(has == image, "{} runs {has}, not {image}", node.name);
+            let actual_image = &self.pod(node)?["spec"]["containers"][0]["image"];
+            ensure!(
+                actual_image == image,
+                "{} runs {actual_image}, not {image}",
+                node.name
+            );
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ pub(super) fn to_another_build(scene: &Scene) -> Result<()> {
 }
 
 pub(super) fn to_a_missing_tag(scene: &Scene) -> Result<()> {
-    // The kubelets ask no registry for it.
+    // Keep the kubelets from pulling the image.
     let upgrade = docs::UPGRADE.replace("TAG", "missing") + " --set image.pullPolicy=Never";
     old_agents_stay(scene, &upgrade, &pod_in(scene, "ErrImageNeverPull"))
 }
@@ -64,7 +64,8 @@ pub(super) fn to_a_failing_agent(scene: &Scene) -> Result<()> {
 
 pub(super) fn to_an_agent_that_ends_after_taking_over(scene: &Scene) -> Result<()> {
     // The kubelet kills each new agent 15 to 20 s after its start.
-    let upgrade = "helm upgrade … --set livenessProbe.httpGet.path=/nowhere --set livenessProbe.failureThreshold=4";
+    let upgrade = "helm upgrade … --set livenessProbe.httpGet.path=/nowhere \
+        --set livenessProbe.failureThreshold=4";
     old_agents_stay(scene, upgrade, &|| {
         let logs = format!("{KUBECTL} logs --selector k8s-app=neighsteer --tail -1");
         let logs = scene.cluster.user.attempt(&logs)?;
@@ -98,7 +99,7 @@ fn old_agents_stay(
     let rollout = format!("{KUBECTL} rollout status daemonset neighsteer --timeout 60s");
     scene.cluster.user.attempt(&rollout)?.ending_with(1)?;
     scene.follow_docs(docs::ROLL_BACK)?;
-    let after = until("the new pod to go", pods)?;
+    let after = until("the new pod to be removed", pods)?;
     ensure!(after == before, "an old pod was replaced");
     scene
         .cluster
@@ -110,10 +111,11 @@ fn old_agents_stay(
 pub(super) fn from_0_1_0_and_back(scene: &Scene) -> Result<()> {
     let image = "neighsteer:0.1.0-5ecc4e67";
     let user = &scene.cluster.user;
-    let ignored = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,commonLabels.team=net,monitorng=1";
+    let ignored = "--set fullnameOverride=other,namespaceOverride=shop,rbac.create=false,\
+        commonLabels.team=net,monitorng=1";
     rollout::install_release(scene, image, ignored)?;
     scene.expect_agents(true, image)?;
-    // Today's chart with the old image, whose agent cannot wait for another.
+    // The current chart with the old image, whose agent cannot wait for another.
     let named = [
         "fullnameOverride",
         "namespaceOverride",
@@ -174,7 +176,7 @@ pub(super) fn from_0_3_0_and_back(scene: &Scene) -> Result<()> {
 /// Waits until the shared lookup's flows are on every node, or on none.
 fn expect_shared_lookup(scene: &Scene, is_wanted: bool) -> Result<()> {
     scene.cluster.nodes.iter().try_for_each(|node| {
-        until("the shared lookup's flows to come or go", || {
+        until("the shared lookup's flows to be added or removed", || {
             let cookie = ["cookie=0x6e6569676c6f6f6b/-1"];
             let flows = node.lab.ofctl_on("br-int", &["dump-flows"], &cookie)?;
             ensure!(flows.contains("actions=") == is_wanted, "{flows}");

@@ -5,12 +5,13 @@ use std::fmt;
 use std::time::Duration;
 
 use super::control::Control;
+use super::excuse::{Excuse, Limit, Moment};
 use super::history::{Address, History, SOURCE, Step};
-use super::limits::{Excuse, Limit, Moment, Past};
+use super::limits::Past;
 use super::pods::{RETRY, TRIES};
 use super::record::{Record, Seen};
 
-/// A delay from which on a pod has waited for a retry or a timer: the shortest of those is half a second.
+/// A longer delay means that a pod has waited for a retry or a timer, which take at least half a second.
 const NOTICEABLE: Duration = Duration::from_millis(400);
 /// How much of a delay a busy machine may explain. The stall is a sum over all threads, and must not hide a retry.
 const MAX_STALL: Duration = Duration::from_millis(400);
@@ -50,10 +51,10 @@ impl fmt::Display for Difference {
     }
 }
 
-/// What two records of a history differ in.
+/// The differences between two records of a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// What no limit explains: for each address the first.
+    /// The first difference for each address that no limit explains.
     pub differences: Vec<Difference>,
     /// The limits that explain the rest.
     pub limits: BTreeSet<Limit>,
@@ -77,16 +78,20 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
         for (target, requests) in &with.requests {
             counts.entry(*target).or_default().with += requests;
         }
+
         past.note(step, without, with);
         for (address, probes) in past.node_probes(step, with) {
             let count = counts.entry(Some(address)).or_default();
             *count.explained.entry(Limit::NodeProbes).or_default() += probes;
         }
-        for address in past.staggered().filter(|_| history.has_timers()) {
-            let count = counts.entry(Some(address)).or_default();
-            *count.explained.entry(Limit::StaggeredRows).or_default() +=
-                with.requests_for(Some(address));
+        if history.has_timers() {
+            for address in past.staggered() {
+                let count = counts.entry(Some(address)).or_default();
+                *count.explained.entry(Limit::StaggeredRows).or_default() +=
+                    with.requests_for(Some(address));
+            }
         }
+
         let Some(address) = step.address() else {
             continue;
         };
@@ -106,6 +111,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             past.old_mac_probes(step, address, with);
         *count.explained.entry(Limit::HealingProbes).or_default() +=
             past.healing_probes(step, address, with);
+
         // The source comes last, because its control depends on the followers.
         for &network in with.echoes.keys().rev() {
             let moment = Moment {
@@ -119,6 +125,7 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             } else if past.explains_request_to_proxy(&moment).is_some() {
                 control.resolving.entry(index).or_default().insert(network);
             }
+
             let is_enough = |excuse: &Excuse| worse(step, &moment, excuse.outage).is_none();
             let worse = worse_than_all(step, &moment);
             let limit = match &worse {
@@ -133,7 +140,9 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
                 let sent = with.echoes_of(network).count();
                 let requests = sent.min(with.requests_for(Some(address)));
                 *count.explained.entry(limit).or_default() += requests;
-                verdict.limits.extend(worse.is_some().then_some(limit));
+                if worse.is_some() {
+                    verdict.limits.insert(limit);
+                }
             } else if let Some(text) = worse {
                 needs_control |= network == SOURCE && control.affects(history, index);
                 verdict.add(Difference {
@@ -145,10 +154,13 @@ pub fn judge(history: &History, without: &Record, with: &Record) -> Verdict {
             }
         }
     }
+
     for (address, count) in counts {
-        verdict.count(history, address, &count);
+        verdict.check_requests(history, address, &count);
     }
-    verdict.control = needs_control.then_some(control);
+    if needs_control {
+        verdict.control = Some(control);
+    }
     verdict
 }
 
@@ -162,7 +174,7 @@ struct Requests {
 }
 
 impl Verdict {
-    /// Later differences of an address mostly follow from the first.
+    /// Keeps only the first difference of an address, because later ones mostly follow from it.
     fn add(&mut self, difference: Difference) {
         let mut known = self.differences.iter();
         if !known.any(|other| other.address == difference.address) {
@@ -170,18 +182,18 @@ impl Verdict {
         }
     }
 
-    fn count(&mut self, history: &History, address: Option<Address>, count: &Requests) {
+    fn check_requests(&mut self, history: &History, address: Option<Address>, count: &Requests) {
         // The number of OVN's probes depends on the phase of its timers, which the labs do not share.
         let tolerance = if history.has_timers() {
             count.without / 2 + 4
         } else {
             0
         };
-        let more = count.with.saturating_sub(count.without + tolerance);
-        if more == 0 {
+        let excess = count.with.saturating_sub(count.without + tolerance);
+        if excess == 0 {
             return;
         }
-        if more <= count.explained.values().sum() {
+        if excess <= count.explained.values().sum() {
             let used = count.explained.iter().filter(|(_, most)| **most > 0);
             self.limits.extend(used.map(|(limit, _)| *limit));
         } else {
@@ -208,7 +220,7 @@ fn worse_than_all(step: &Step, moment: &Moment<'_>) -> Option<String> {
     worse(step, moment, Duration::ZERO)
 }
 
-/// How a network's echoes did worse than an `outage` at the step's start explains, if they did.
+/// Describes how a network's echoes did worse with the agent, ignoring an `outage` at the step's start.
 fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
     let without = moment.without;
     let with = moment.with;
@@ -222,10 +234,15 @@ fn worse(step: &Step, moment: &Moment<'_>, outage: Duration) -> Option<String> {
             missed.count()
         };
         let usual = missed(without, NOTICEABLE);
-        let now = missed(with, noticeable);
-        return (now > usual + TALK_TOLERANCE)
-            .then(|| format!("had {now} echoes lost or late, and {usual} without the agent"));
+        let actual = missed(with, noticeable);
+        if actual <= usual + TALK_TOLERANCE {
+            return None;
+        }
+        return Some(format!(
+            "had {actual} echoes lost or late, and {usual} without the agent"
+        ));
     }
+
     let mut tries = (0..TRIES).map(|nth| RETRY * nth);
     let first_try = tries.find(|sent| *sent >= outage)?;
     // Which of a pod's connections the meter drops is chance, so the fastest are compared, then the second fastest.

@@ -4,7 +4,7 @@ use crate::twins::record::Echo;
 
 const NEVER: Option<u64> = None;
 
-/// A history with what both labs saw; nothing, until a test says so.
+/// A history with the records of both labs, which are empty until a test fills them in.
 struct Twins {
     history: History,
     without: Record,
@@ -12,7 +12,7 @@ struct Twins {
 }
 
 impl Twins {
-    fn of(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let history: History = text.parse().unwrap();
         let mut at = Duration::ZERO;
         let steps = history.steps.iter().map(|step| {
@@ -42,7 +42,7 @@ impl Twins {
         self
     }
 
-    /// One more echo request of network 1, and the milliseconds until its reply.
+    /// Adds one more echo request of network 1, and the milliseconds until its reply.
     fn echo(self, replies: [Option<u64>; 2]) -> Self {
         self.last(replies, |seen, reply| {
             let connections = seen.echoes.entry(1).or_insert_with(|| vec![Vec::new()]);
@@ -53,13 +53,13 @@ impl Twins {
         })
     }
 
-    /// One more connection of network 1, with an echo request.
+    /// Adds one more connection of network 1, with an echo request.
     fn connection(self, replies: [Option<u64>; 2]) -> Self {
         let open = |seen: &mut Seen, ()| seen.echoes.entry(1).or_default().push(Vec::new());
         self.last([(); 2], open).echo(replies)
     }
 
-    /// The hosts that the rows of networks 0 and 1 lead to; 0 is no row.
+    /// Sets the hosts that the rows of networks 0 and 1 lead to; 0 is no row.
     fn rows(self, hosts: [[u8; 2]; 2]) -> Self {
         self.last(hosts, |seen, hosts| {
             let rows = (0..).zip(hosts).filter(|(_, host)| *host > 0);
@@ -95,7 +95,7 @@ impl Twins {
         })
     }
 
-    /// The last step begins so many seconds after the others.
+    /// Sets the start time of the last step.
     fn after(self, seconds: u64) -> Self {
         self.last([Duration::from_secs(seconds); 2], |seen, at| seen.at = at)
     }
@@ -125,12 +125,12 @@ fn limited(limit: Limit) -> (Vec<Kind>, Vec<Limit>) {
 }
 
 fn ping() -> Twins {
-    Twins::of("agent start; move a4 h1; ping a4 1")
+    Twins::parse("agent start; move a4 h1; ping a4 1")
 }
 
 /// Network 1 loses its echoes to the row of host 1, which it does not without the agent.
 fn stale(text: &str) -> Twins {
-    let twins = Twins::of(text).echo([Some(5), NEVER]);
+    let twins = Twins::parse(text).echo([Some(5), NEVER]);
     twins.rows([[2, 2], [2, 1]])
 }
 
@@ -163,7 +163,7 @@ fn every_connection_of_a_pod_counts_but_not_which_of_them_waits() {
 
 #[test]
 fn behind_a_fabric_no_limit_of_nodes_explains_a_loss() {
-    let twins = Twins::of("fabric; agent start; move peer4 h3; ping peer4 1");
+    let twins = Twins::parse("fabric; agent start; move peer4 h3; ping peer4 1");
     assert_eq!(twins.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
 }
 
@@ -176,7 +176,7 @@ fn a_busy_machine_explains_a_delay_but_never_a_retry() {
 
 #[test]
 fn a_conversation_may_lose_two_echoes_more_but_not_three() {
-    let talk = Twins::of("agent start; move a4 h1; talk a4 1 1").echo([Some(5), Some(5)]);
+    let talk = Twins::parse("agent start; move a4 h1; talk a4 1 1").echo([Some(5), Some(5)]);
     let talk = talk.echo([Some(5), NEVER]).echo([Some(5), Some(900)]);
     assert_eq!(talk.verdict(), SAME);
     assert_eq!(talk.echo([Some(5), NEVER]).verdict(), differs(Kind::Reach));
@@ -186,7 +186,7 @@ fn a_conversation_may_lose_two_echoes_more_but_not_three() {
 fn one_request_more_is_a_difference_unless_ovn_probes_rows_on_a_timer() {
     assert_eq!(ping().requests([1, 2]).verdict(), differs(Kind::Requests));
     assert_eq!(ping().requests([2, 1]).verdict(), SAME);
-    let idle = |requests| Twins::of("threshold 5; agent start; wait 7").requests(requests);
+    let idle = |requests| Twins::parse("threshold 5; agent start; wait 7").requests(requests);
     assert_eq!(idle([10, 14]).verdict(), SAME);
     assert_eq!(idle([10, 40]).verdict(), differs(Kind::Requests));
 }
@@ -217,7 +217,7 @@ fn only_a_request_with_another_mac_explains_three_probes() {
         ("h1 unicast-request", 1, differs(Kind::Requests)),
         ("h2 announcement", 1, differs(Kind::Requests)),
     ] {
-        let twins = Twins::of(&format!("agent start; stray a4 {frame}")).rows([[1, 1]; 2]);
+        let twins = Twins::parse(&format!("agent start; stray a4 {frame}")).rows([[1, 1]; 2]);
         assert_eq!(twins.requests([0, requests]).verdict(), wanted, "{frame}");
     }
 }
@@ -253,7 +253,7 @@ fn a_failover_while_the_agent_is_dead_is_judged_again_once_it_is_back() {
 #[test]
 fn without_a_running_agent_a_follower_must_still_resolve_alone() {
     let verdict = |owner| {
-        let twins = Twins::of(&format!(
+        let twins = Twins::parse(&format!(
             "agent start; agent kill; move a4 {owner}; ping a4 1"
         ));
         twins
@@ -369,7 +369,7 @@ fn only_after_the_agent_has_left_may_a_pool_without_a_row_need_one_retry() {
         ("agent stop", 1005, differs(Kind::Reach)),
         ("wait 1", 1005, differs(Kind::Reach)),
     ] {
-        let twins = Twins::of(&format!("agent start; move a4 h1; {then}; ping a4 1 x5"));
+        let twins = Twins::parse(&format!("agent start; move a4 h1; {then}; ping a4 1 x5"));
         let twins = (0..4).fold(twins, |twins, _| twins.connection([Some(5); 2]));
         let twins = twins.connection([Some(5), Some(reply)]).shared_lookup();
         assert_eq!(twins.rows([[1, 1], [1, 0]]).verdict(), wanted, "{then}");
@@ -378,7 +378,7 @@ fn only_after_the_agent_has_left_may_a_pool_without_a_row_need_one_retry() {
 
 #[test]
 fn after_a_dispute_no_follower_may_need_a_retry() {
-    let twins = Twins::of("agent start; move a4 h2; dispute a4 h1 1; ping a4 1");
+    let twins = Twins::parse("agent start; move a4 h2; dispute a4 h1 1; ping a4 1");
     let twins = twins.echo([Some(5), Some(1005)]).rows([[2, 2], [2, 1]]);
     assert_eq!(twins.verdict(), differs(Kind::Reach));
 }
@@ -386,7 +386,7 @@ fn after_a_dispute_no_follower_may_need_a_retry() {
 #[test]
 fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
     let verdict = |seconds, reply| {
-        let twins = Twins::of("agent start; move a4 h1; agent kill; ping a4 1");
+        let twins = Twins::parse("agent start; move a4 h1; agent kill; ping a4 1");
         twins.after(seconds).echo([Some(5), reply]).verdict()
     };
     assert_eq!(verdict(0, NEVER), limited(Limit::AgentDead));
@@ -399,7 +399,7 @@ fn a_killed_agents_lease_explains_a_loss_only_while_it_lasts() {
 fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
     let verdict = |reply| {
         let text = "agent start; move peer4 h3; send peer4 h3 announcement; ping peer4 1";
-        Twins::of(text)
+        Twins::parse(text)
             .static_binding(2)
             .echo([Some(5), reply])
             .verdict()
@@ -411,7 +411,7 @@ fn the_probes_of_a_node_explain_a_retry_but_no_loss() {
 #[test]
 fn a_redirect_explains_a_loss_only_if_the_agent_is_dead_and_the_address_has_moved_since() {
     let verdict = |steps: &str| {
-        let twins = Twins::of(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
+        let twins = Twins::parse(&format!("agent start; move a4 h1; {steps}; ping a4 1"));
         let twins = twins.echo([Some(5), NEVER]).rows([[2, 2]; 2]);
         twins
             .last([false, true], |seen, redirected| {
@@ -449,7 +449,7 @@ fn a_missed_failover_is_excused_only_while_the_lease_of_a_dead_agent_lasts() {
     ] {
         let text =
             format!("agent start; agent {leave}; move a4 h2; send a4 h2 announcement; ping a4 1");
-        let twins = Twins::of(&text)
+        let twins = Twins::parse(&text)
             .rows([[2, 2], [2, 1]])
             .echo([Some(1), NEVER]);
         let verdict = judge(&twins.history, &twins.without, &twins.with);
@@ -464,7 +464,7 @@ fn a_request_that_the_node_answers_only_without_the_agent_is_a_difference() {
         ([true, true], SAME),
         ([false, false], SAME),
     ] {
-        let twins = Twins::of("agent start; send gateway4 h1 request-for-node");
+        let twins = Twins::parse("agent start; send gateway4 h1 request-for-node");
         assert_eq!(
             twins
                 .last(replies, |seen, reply| seen.has_replied = reply)

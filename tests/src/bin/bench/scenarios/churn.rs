@@ -16,7 +16,7 @@ use crate::{
 
 /// Replacements a second, if the machine is fast enough.
 const RATE: u32 = 10;
-/// For each mirror in each round. A ping that meets a replacement takes much longer, so a median needs many.
+/// The pings for each mirror and round. A ping during a replacement takes much longer, so a median needs many.
 const PINGS: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -36,15 +36,13 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             round(lab, *kind, samples)?;
         }
     }
-    for (
-        kind,
-        Samples {
+
+    for (kind, samples) in variants {
+        let Samples {
             times_ms,
             lost,
             rates,
-        },
-    ) in variants
-    {
+        } = samples;
         let figure =
             |chart, unit, values| Figure::new(chart, kind.name(), lab.state().udns, unit, values);
         let note = (lost > 0).then(|| format!("{lost} of {} lost", times_ms.len() + lost));

@@ -25,20 +25,23 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             ["logical_port", "ip"],
         ))
         .table(TableRequest::new("Datapath_Binding", ["external_ids"]));
-    let mut tool = Vec::new();
-    let mut reader = Vec::new();
+    let mut tool_ms = Vec::new();
+    let mut reader_ms = Vec::new();
     for _ in 0..plan.rounds {
         let mut query = lab.tool("ovsdb-tool");
         query.arg("query").arg(copy.path());
         query.arg(json!(["OVN_Southbound", select]).to_string());
         let start = Instant::now();
         ensure!(query.output()?.status.success(), "{query:?} failed");
-        tool.push(start.elapsed().as_secs_f64() * 1e3);
+        tool_ms.push(start.elapsed().as_secs_f64() * 1e3);
         let start = Instant::now();
         DatabaseFile::open(copy.reopen()?)?.read(&request)?;
-        reader.push(start.elapsed().as_secs_f64() * 1e3);
+        reader_ms.push(start.elapsed().as_secs_f64() * 1e3);
     }
-    for (variant, samples) in [(variant::OVSDB_TOOL, tool), ("neighsteer's reader", reader)] {
+    for (variant, samples) in [
+        (variant::OVSDB_TOOL, tool_ms),
+        ("neighsteer's reader", reader_ms),
+    ] {
         let figure = Figure::new("file-read", variant, lab.state().udns, "ms", samples);
         let size =
             (variant == variant::OVSDB_TOOL).then(|| format!("the file has {} kB", bytes / 1_000));

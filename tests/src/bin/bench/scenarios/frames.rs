@@ -16,7 +16,7 @@ use crate::{
 };
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
-/// For the agent to add its flow for the service.
+/// How long the agent may take to add its flow for the service.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
@@ -55,7 +55,7 @@ fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// An ARP request for the address of a UDN's service, which costs more than the default network's: the source gets it.
+/// Traces an ARP request for a UDN's service. It costs more than one for the default network's, because the source gets it too.
 fn service_request(lab: &Lab, is_steered: bool) -> anyhow::Result<Trace> {
     let flow = lab.service_flow(Network(1), SERVICE.into(), None)?;
     lab.ofctl_on(BRIDGE, &["add-flow"], &[flow.trim_end()])?;

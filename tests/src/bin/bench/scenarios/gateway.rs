@@ -33,13 +33,13 @@ use crate::{
 
 /// An address behind the gateway.
 const DESTINATION: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
-/// Between two datagrams of the pod, and so the resolution.
+/// The time between two datagrams of the pod, which is the resolution of the measurement.
 const SEND_INTERVAL: Duration = Duration::from_millis(1);
 /// For how long the pod's packets flow before an announcement.
 const WARM_UP: Duration = Duration::from_millis(300);
 /// A pod whose packets do not have the new MAC by then counts as cut off.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// For the pod's first packet, and for all routers to have a row.
+/// The timeout for the pod's first packet, and for all routers to have a row.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// An agent delays a neighbour's fourth move within a minute, so each round starts a new one.
 const MOVES_PER_ROUND: usize = 3;
@@ -65,26 +65,28 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
     Ok(lab.clear_mac_bindings()?)
 }
 
-/// It has no median if most moves were not followed.
+/// Builds a variant's figure. It has no median if the pod did not follow most failovers.
 fn figure(variant: &str, udns: u16, samples: &Samples) -> Figure {
-    let times = samples
+    let mut times: Vec<_> = samples
         .iter()
         .flatten()
-        .map(|time| time.as_secs_f64() * 1e3);
-    let mut times: Vec<_> = times.into_iter().collect();
+        .map(|time| time.as_secs_f64() * 1e3)
+        .collect();
     let rounds = samples.len();
     let late = samples.len() - times.len();
     if late > times.len() {
         times.clear();
     }
-    let seconds = TIMEOUT.as_secs();
-    let note =
-        format!("no packet had the new MAC after {seconds} s in {late} of {rounds} failovers");
-    let figure = Figure::new("failover", variant, udns, "ms", times);
-    Figure {
-        rounds,
-        ..figure.note((late > 0).then_some(note))
+
+    let mut figure = Figure::new("failover", variant, udns, "ms", times);
+    figure.rounds = rounds;
+    if late > 0 {
+        let seconds = TIMEOUT.as_secs();
+        figure.note = Some(format!(
+            "no packet had the new MAC after {seconds} s in {late} of {rounds} failovers"
+        ));
     }
+    figure
 }
 
 fn round(lab: &Lab, kind: Kind) -> anyhow::Result<Samples> {
@@ -121,7 +123,7 @@ fn random_mac() -> Mac {
     Mac([0x02, 0xee, a, b, c, d])
 }
 
-/// The gateway announces nothing by itself. It answers OVN's probes with this MAC.
+/// Sets the MAC with which the gateway answers OVN's probes. No gratuitous ARP is sent.
 fn set_gateway_mac(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     let mut ip = lab.external_netns().command("ip");
     ip.args([
@@ -138,7 +140,7 @@ fn set_gateway_mac(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The last UDN's pod sends datagrams through the gateway.
+/// Sends datagrams from the last UDN's pod through the gateway.
 fn stream(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     let pod = lab.pod_netns(Network(lab.state().udns));
     let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0"))??;
@@ -148,7 +150,7 @@ fn stream(lab: &Lab, stop: &Receiver<()>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The time from the announcement to the first packet with the new MAC that no packet with another one follows.
+/// Announces a new MAC, and measures the time until the pod's packets switch to it for good.
 fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> {
     let (wire, _) = lab
         .external_netns()
@@ -166,7 +168,7 @@ fn fail_over(lab: &Lab, old: Mac, new: Mac) -> anyhow::Result<Option<Duration>> 
     Ok(steady_since(&wire, new, hold, TIMEOUT)?.map(|since| since - start))
 }
 
-/// Since when the pod's packets go to this MAC, once they have done so for `hold`.
+/// Waits until the pod's packets have gone to `mac` for `hold`, and returns when they began to.
 fn steady_since(
     wire: &OwnedFd,
     mac: Mac,
@@ -226,7 +228,7 @@ fn wait_for_rows(lab: &Lab, mac: Mac) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each failover is measured by itself, not as a move during the last one's redirect.
+/// Waits for the previous redirect to end, so that it does not affect the next failover.
 fn wait_for_no_redirect(lab: &Lab) -> anyhow::Result<()> {
     wait_until(SETUP_TIMEOUT, "the last redirect to end", || {
         let flows = lab.ofctl_on(BRIDGE, &["--no-stats", "dump-flows"], &[REDIRECTS]);

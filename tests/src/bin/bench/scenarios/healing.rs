@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let udns = lab.state().udns;
     let mut hosts = 1..=u8::MAX;
-    let mut add = |variant: &str, client: &Namespace, rounds: usize| {
+    let mut measure_outages = |variant: &str, client: &Namespace, rounds: usize| {
         say(variant);
         let mut seconds = Vec::new();
         for host in hosts.by_ref().take(rounds) {
@@ -27,16 +27,18 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
             seconds.extend(outage.map(|time| time.as_secs_f64()));
         }
         let late = rounds - seconds.len();
-        let note = format!(
-            "still cut off after {} s in {late} of {rounds} rounds",
-            LIMIT.as_secs()
-        );
-        let figure = Figure::new("stale-mac", variant, udns, "s", seconds);
-        figures.push(figure.note(Some(note).filter(|_| late > 0)));
+        let mut figure = Figure::new("stale-mac", variant, udns, "s", seconds);
+        if late > 0 {
+            figure.note = Some(format!(
+                "still cut off after {} s in {late} of {rounds} rounds",
+                LIMIT.as_secs()
+            ));
+        }
+        figures.push(figure);
         anyhow::Ok(())
     };
     let default_pod = lab.pod_netns(Network::DEFAULT);
-    add(variant::OVN_ALONE, &default_pod, 1)?;
+    measure_outages(variant::OVN_ALONE, &default_pod, 1)?;
 
     let mut agent = lab.agent(["--heal", &format!("--bpffs={}", lab.pins().display())])?;
     wait_until(TIMEOUT, "healing", || {
@@ -44,15 +46,15 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
         anyhow::ensure!(status["healing"][BRIDGE]["state"] == "active", "{status}");
         Ok(())
     })?;
-    add(variant::HEALING_ALONE, &default_pod, 3)?;
+    measure_outages(variant::HEALING_ALONE, &default_pod, 3)?;
     agent.terminate(TIMEOUT)?;
 
     // On a large node, the host gets replies only with steering.
     let mut agent = node::agent(lab, &["--heal=false"])?;
-    add(variant::LINUX, lab.node_netns(), 1)?;
+    measure_outages(variant::LINUX, lab.node_netns(), 1)?;
     agent.terminate(TIMEOUT)?;
 
     let _agent = node::agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;
-    add(variant::DEFAULT, &lab.pod_netns(Network(udns)), 3)
+    measure_outages(variant::DEFAULT, &lab.pod_netns(Network(udns)), 3)
 }

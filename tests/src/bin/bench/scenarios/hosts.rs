@@ -28,9 +28,9 @@ const POOL: usize = 20;
 /// The hosts that get a pool, and those that get a first ping.
 const POOLS: u16 = 20;
 const PINGS: u16 = 10;
-/// Between the starts of two pools. It has room for a retry, so each variant takes equally long.
+/// The time between the starts of two pools. It has room for a retry, so each variant takes equally long.
 const POOL_INTERVAL: Duration = Duration::from_millis(1_200);
-/// Between the first frames of two hosts. That is below the rate of OVN's meter.
+/// The time between the first frames of two hosts. That is below the rate of OVN's meter.
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(50);
 /// For how long all pairs stay in use at the end: long enough for the mirror to copy their rows.
 const USE_SECONDS: u8 = 8;
@@ -66,7 +66,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
             // With all hosts, this mirror would write 250,000 rows on the largest node.
             learn(lab, pinged.iter().map(|(_, host)| *host).collect())?;
         } else {
-            round.meet_and_use(&hosts, &pooled)?;
+            round.learn_and_use_hosts(&hosts, &pooled)?;
         }
         if kind != Kind::Asked {
             round.first_pings(&pinged)?;
@@ -122,7 +122,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// A pod's first packet also resolves its own router, which is not what is measured.
+    /// Lets each pod resolve its own router first, so that this is not measured.
     fn prepare(&mut self, pods: &[Network]) -> anyhow::Result<()> {
         for gateway in [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()] {
             self.lab.connect_together(pods, 1, gateway, TIMEOUT)?;
@@ -132,7 +132,7 @@ impl Round<'_> {
         Ok(wait_until_idle(self.lab)?)
     }
 
-    fn meet_and_use(
+    fn learn_and_use_hosts(
         &mut self,
         hosts: &[IpAddr],
         pairs: &[(Network, IpAddr)],

@@ -19,14 +19,14 @@ use serde_json::{Value, json};
 
 use crate::node::resident_mb;
 
-/// For the agent to write all rows, and for OVN to apply a change.
+/// The timeout for the agent to write all rows, and for OVN to apply a change.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// Between two status requests, each of which costs the agent time.
+/// The time between two status requests, each of which costs the agent time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// In the masquerade subnet, whose rows the agent leaves alone.
+/// An address in the masquerade subnet, whose rows the agent leaves alone.
 const UNMANAGED_IP: &str = "169.254.0.99";
 
-/// A lab of its own, because static bindings stay.
+/// Starts a separate lab, because static bindings would remain on a shared one.
 pub(crate) fn lab(ovn: OvnVersion, ovnkube: Release, followers: u16) -> anyhow::Result<Lab> {
     let builder = Lab::builder().udns(followers).release(ovnkube);
     Ok(builder.flows(FlowSet::Base).version(ovn).start()?)
@@ -59,13 +59,13 @@ pub(crate) fn measure(
     let (mac, ipv4, ipv6) = node(0);
     lab.host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
     let mut agent = start_agent()?;
-    settled(lab, &mut agent, 0)?;
+    wait_for_static_rows(lab, &mut agent, 0)?;
     lab.sync()?;
 
     say(format_args!("writing {rows} rows"));
     let start = Instant::now();
     manifests.write("others", &node_list(nodes))?;
-    settled(lab, &mut agent, rows)?;
+    wait_for_static_rows(lab, &mut agent, rows)?;
     add("static-written", "s", start.elapsed().as_secs_f64());
     // One `sync` has a shorter timeout than a large node needs.
     while let Err(error) = lab.sync() {
@@ -78,7 +78,7 @@ pub(crate) fn measure(
     say("restarting the agent");
     agent.terminate(Duration::from_secs(30))?;
     let mut agent = start_agent()?;
-    settled(lab, &mut agent, rows)?;
+    wait_for_static_rows(lab, &mut agent, rows)?;
     add("static-memory", "MB", resident_mb(agent.pid())?);
 
     let start = Instant::now();
@@ -109,11 +109,11 @@ fn node_list(nodes: u16) -> Value {
             ipv6,
         )
     });
-    json!({"apiVersion": "v1", "kind": "List", "items": items.into_iter().collect::<Vec<_>>()})
+    json!({"apiVersion": "v1", "kind": "List", "items": items.collect::<Vec<_>>()})
 }
 
 /// Waits until the agent is idle and has this many static bindings.
-fn settled(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()> {
+fn wait_for_static_rows(lab: &Lab, agent: &mut AgentProcess, rows: u32) -> anyhow::Result<()> {
     let exit = wait_until(TIMEOUT, format!("{rows} static bindings"), || {
         if let Ok(Some(exit)) = agent.try_wait() {
             return Ok(Some(exit));

@@ -30,7 +30,7 @@ use crate::{
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many neighbours are refreshed, or appear in a burst.
 const NEIGHBOURS: u8 = 50;
-/// Between replies that OVN's meter is to let pass.
+/// An interval between replies that stays below the rate of OVN's meter.
 const METERED_PACE: Duration = Duration::from_millis(50);
 /// Each burst leaves 50 neighbours, for which every router may get rows.
 const MAX_BURSTS_PER_ROUND: u16 = 3;
@@ -67,9 +67,12 @@ struct Pings<'a> {
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let udns = lab.state().udns;
-    let loads = [Load::Burst, Load::Refreshes];
-    let loads = loads.into_iter().filter(|_| plan.has_load_at(udns));
-    for load in [Load::Nothing].into_iter().chain(loads) {
+    let mut loads = vec![Load::Nothing];
+    if plan.has_load_at(udns) {
+        loads.extend([Load::Burst, Load::Refreshes]);
+    }
+
+    for load in loads {
         let mut pings = Pings {
             lab,
             load,
@@ -105,27 +108,32 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             }
         }
         for ((chart, variant), samples) in pings.samples {
-            let times = samples
-                .iter()
-                .flatten()
-                .map(|time| time.as_secs_f64() * 1e3);
-            let figure = Figure::new(&chart, variant, udns, "ms", times.collect());
-            let sent = samples.len();
-            let lost = samples.len() - figure.rounds;
-            let retried = samples
-                .iter()
-                .flatten()
-                .filter(|time| **time >= TCP_RETRY)
-                .count();
-            let notes = [(lost, "lost"), (retried, "took a second or more")].into_iter();
-            let notes = notes.filter(|(count, _)| *count > 0);
-            let note: Vec<_> = notes
-                .map(|(count, what)| format!("{count} of {sent} {what}"))
-                .collect();
-            figures.push(figure.note((!note.is_empty()).then(|| note.join(", "))));
+            figures.push(figure(&chart, variant, udns, &samples));
         }
     }
     Ok(())
+}
+
+/// Builds the figure of one chart and variant, with a note about lost and retried pings.
+fn figure(chart: &str, variant: &str, udns: u16, samples: &[Option<Duration>]) -> Figure {
+    let times: Vec<Duration> = samples.iter().flatten().copied().collect();
+    let times_ms = times.iter().map(|time| time.as_secs_f64() * 1e3).collect();
+    let mut figure = Figure::new(chart, variant, udns, "ms", times_ms);
+
+    let sent = samples.len();
+    let lost = sent - times.len();
+    let retried = times.iter().filter(|time| **time >= TCP_RETRY).count();
+    let mut notes = Vec::new();
+    if lost > 0 {
+        notes.push(format!("{lost} of {sent} lost"));
+    }
+    if retried > 0 {
+        notes.push(format!("{retried} of {sent} took a second or more"));
+    }
+    if !notes.is_empty() {
+        figure.note = Some(notes.join(", "));
+    }
+    figure
 }
 
 impl Pings<'_> {
@@ -156,7 +164,7 @@ impl Pings<'_> {
         Ok(())
     }
 
-    /// Several networks' pods connect to a neighbour that no router knows.
+    /// Connects the pods of several networks at once to a neighbour that no router knows.
     fn together(
         &mut self,
         variant: &'static str,
@@ -212,8 +220,11 @@ impl Pings<'_> {
     ) -> anyhow::Result<Option<Duration>> {
         let host = self.add_host()?;
         self.settle(mirror)?;
-        let stopped = mirror.pid().filter(|_| pod == Network::DEFAULT);
-        let stopped = stopped.map(|pid| Pid::from_raw(pid.cast_signed()));
+        let stopped = if pod == Network::DEFAULT {
+            mirror.pid().map(|pid| Pid::from_raw(pid.cast_signed()))
+        } else {
+            None
+        };
         let signal = |signal| stopped.map_or(Ok(()), |pid| kill(pid, signal));
         signal(Signal::SIGSTOP)?;
         let ping = || {

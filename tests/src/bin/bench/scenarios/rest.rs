@@ -16,11 +16,11 @@ use neighsteer_tests::{
 
 use crate::{node, plan::Plan};
 
-/// Between two samples of a thread's CPU time. The kernel updates that time at least this often.
+/// The time between two samples of a thread's CPU time. The kernel updates that time at least this often.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
-/// For a new agent's first checks of the node.
+/// The time for a new agent's first checks of the node.
 const WARM_UP: Duration = Duration::from_secs(12);
-/// For a new lab to come to rest. After about two minutes, ovs-vswitchd has one long stall, also without an agent.
+/// The time for a new lab to become idle. After about two minutes, ovs-vswitchd has one long stall, also without an agent.
 const SETTLING: Duration = Duration::from_secs(150);
 
 /// A lab, and its name in figures.
@@ -40,11 +40,13 @@ pub(crate) fn cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
         say(format_args!("starting OVN, UDNs: {name}"));
         let builder = Lab::builder().udns(udns).version(plan.ovn);
         let lab = builder.release(plan.ovnkube).start()?;
-        let addresses = (1..=services).map(|number| {
-            let [high, low] = number.to_be_bytes();
-            IpAddr::from([172, 18, 100 + high, low])
-        });
-        lab.set_flows_with_service(&addresses.collect::<Vec<_>>())?;
+        let addresses: Vec<_> = (1..=services)
+            .map(|number| {
+                let [high, low] = number.to_be_bytes();
+                IpAddr::from([172, 18, 100 + high, low])
+            })
+            .collect();
+        lab.set_flows_with_service(&addresses)?;
         cases.push(Case { name, lab });
     }
     Ok(cases)
@@ -91,7 +93,7 @@ fn window(
     let mut switches = Vec::new();
     for Case { lab, .. } in cases {
         switches.push((
-            MainThread::of(lab.pid(Daemon::Vswitchd)?)?,
+            MainThread::new(lab.pid(Daemon::Vswitchd)?)?,
             lab.cpu(Daemon::Vswitchd)?,
         ));
     }
@@ -159,7 +161,7 @@ struct MainThread {
 }
 
 impl MainThread {
-    fn of(pid: u32) -> anyhow::Result<Self> {
+    fn new(pid: u32) -> anyhow::Result<Self> {
         let first = run_time(pid)?;
         Ok(Self {
             pid,

@@ -29,8 +29,10 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
     let age = AGE_S / plan.speedup;
     node::set_age_threshold(lab, age)?;
     for &neighbours in plan.neighbours {
-        let hosts = || (1..=neighbours).map(|number| neighbour(number).into());
-        hosts().try_for_each(|host| lab.add_external_host(host))?;
+        for number in 1..=neighbours {
+            lab.add_external_host(neighbour(number).into())?;
+        }
+
         // Daemons do not give memory back, so the mirror that needs least is first.
         for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
             say(format_args!("{}, {neighbours} neighbours", kind.name()));
@@ -45,7 +47,10 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
                 Figure::new(&name, kind.name(), size, unit, vec![value])
             }));
         }
-        hosts().try_for_each(|host| lab.remove_external_host(host))?;
+
+        for number in 1..=neighbours {
+            lab.remove_external_host(neighbour(number).into())?;
+        }
     }
     node::set_age_threshold(lab, AGE_S)
 }
@@ -91,7 +96,7 @@ fn sample(
     Ok(values)
 }
 
-/// Pods send, and the source's rows are refreshed as often as OVN would do it.
+/// Sends from the active pods, and refreshes the source's rows as often as OVN would.
 fn load(lab: &Lab, plan: &Plan, neighbours: u8, stop: &Receiver<()>) -> anyhow::Result<()> {
     let refresh_interval = REFRESH_INTERVAL / plan.speedup / u32::from(neighbours);
     let active = active_udns(lab.state().udns);

@@ -27,18 +27,23 @@ use crate::{
 /// The size of a large `MAC_Binding` table.
 const ROWS: u16 = 25_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two frames of the gateway.
+/// The time between two frames of the gateway.
 const FRAME_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     node::set_age_threshold(lab, LONG_AGE_S)?;
-    on_pins(lab, plan, &lab.pins(), figures)?;
+    measure_without_and_with_rows(lab, plan, &lab.pins(), figures)?;
     node::set_age_threshold(lab, node::AGE_S)
 }
 
-fn on_pins(lab: &Lab, plan: &Plan, pins: &Path, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
+fn measure_without_and_with_rows(
+    lab: &Lab,
+    plan: &Plan,
+    pins: &Path,
+    figures: &mut Vec<Figure>,
+) -> anyhow::Result<()> {
     node::reset(lab, FlowSet::Base)?;
-    figures.extend(starts(lab, plan, pins, 0)?);
+    figures.extend(measure_starts(lab, plan, pins, 0)?);
     let routers = lab.state().udns + 1;
     let neighbours = (ROWS / routers).clamp(1, 1_000);
     say("writing rows");
@@ -46,7 +51,7 @@ fn on_pins(lab: &Lab, plan: &Plan, pins: &Path, figures: &mut Vec<Figure>) -> an
     // The agent copies only rows that pods use.
     Reference::start(lab, LONG_AGE_S)?.settle()?;
     let rows = usize::from(neighbours) * usize::from(routers);
-    figures.extend(starts(lab, plan, pins, rows)?);
+    figures.extend(measure_starts(lab, plan, pins, rows)?);
     Ok(())
 }
 
@@ -71,7 +76,7 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
+fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
     let mut samples = [const { Vec::new() }; 3];
     for round in 1..=plan.rounds.max(3) {
         say(format_args!("{rows} rows, start {round}"));
@@ -103,11 +108,11 @@ fn start(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
             }
             Ok(())
         },
-        || times(lab, pins, rows),
+        || time_phases(lab, pins, rows),
     )
 }
 
-fn times(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
+fn time_phases(lab: &Lab, pins: &Path, rows: usize) -> anyhow::Result<[Duration; 3]> {
     let start = Instant::now();
     let mut agent = node::spawn_agent(lab, &[])?;
     let uplink = lab.uplink();

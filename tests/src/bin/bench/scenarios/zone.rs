@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use crate::{node, plan::Plan};
 
-/// So many, because CPU time has a resolution of 10 ms.
+/// The pods per measurement. Many are needed, because CPU time has a resolution of 10 ms.
 const PODS: u16 = 100;
-/// Between two pods, so that the agent handles each alone.
+/// The time between two pods, so that the agent handles each alone.
 const PACE: Duration = Duration::from_millis(100);
 /// The agent is idle if it uses at most a twentieth of this time.
 const IDLE_WINDOW: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-/// Unlike wall time, it does not include what other processes do meanwhile.
+/// Returns this thread's CPU time. Unlike wall time, it excludes the work of other processes.
 pub(super) fn thread_cpu_time() -> nix::Result<Duration> {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from)
 }

@@ -1,4 +1,4 @@
-//! What the eBPF programs cost per frame, beside an empty program and one in C that does the same work.
+//! What the eBPF programs cost per frame, compared with an empty program and one in C that does the same work.
 //!
 //! The programs take turns in short rounds of `BPF_PROG_TEST_RUN`. The fastest round counts, because nothing else on the
 //! machine disturbed it.
@@ -37,9 +37,11 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     let mut shipped = Programs::open(SHIPPED, Some(&policy), Some(TAG))?;
     shipped.track_paths(NODE_IP, NODE_IP6)?;
     let mut empty = Programs::open(BENCH, Some(&policy), None)?;
-    let mut in_c = Ebpf::load(&compile(include_str!("program.c"))?)?;
-    let in_c = in_c.program_mut("in_c").context("program.c has no in_c")?;
-    let in_c: &mut SchedClassifier = in_c.try_into()?;
+    let mut c_object = Ebpf::load(&compile(include_str!("program.c"))?)?;
+    let in_c: &mut SchedClassifier = c_object
+        .program_mut("in_c")
+        .context("program.c has no in_c")?
+        .try_into()?;
     in_c.load()?;
 
     let rounds = if plan.quick { 3 } else { 30 };
@@ -84,18 +86,19 @@ fn test_frames() -> [(&'static str, Vec<u8>); 6] {
 
 fn compile(source: &str) -> anyhow::Result<Vec<u8>> {
     let folder = tempfile::tempdir()?;
-    let [from, to] = ["program.c", "program.o"].map(|name| folder.path().join(name));
-    std::fs::write(&from, source)?;
+    let source_file = folder.path().join("program.c");
+    let object_file = folder.path().join("program.o");
+    std::fs::write(&source_file, source)?;
     let mut clang = Command::new("clang-16");
     clang.args("-target bpf -mcpu=v3 -O2 -g -nostdinc -c -o".split(' '));
-    let output = clang.args([&to, &from]).output();
+    let output = clang.args([&object_file, &source_file]).output();
     let output = output.context("cannot run clang-16, which `cargo xtask bench` fetches")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(output.status.success(), "clang-16 failed: {stderr}");
-    Ok(std::fs::read(to)?)
+    Ok(std::fs::read(object_file)?)
 }
 
-/// Each program's time on each frame.
+/// Measures each program's time on each frame.
 fn compare<P>(
     chart: &str,
     programs: &[(&str, &P)],

@@ -17,7 +17,7 @@ use super::clock::thread_cpu_time;
 /// The CPU time of one round.
 const ROUND: Duration = Duration::from_millis(250);
 
-/// The variants take turns.
+/// Measures the throughput for one frame. The variants take turns in each round.
 pub(super) fn measure(
     name: &'static str,
     frame: &[u8],
@@ -45,8 +45,8 @@ pub(super) fn measure(
         }
     }
     std::fs::remove_dir_all(pins)?;
-    let variants = variants.into_iter();
     Ok(variants
+        .into_iter()
         .map(|(variant, _, samples)| Figure::new("veth", variant, name, "frames a second", samples))
         .collect())
 }
