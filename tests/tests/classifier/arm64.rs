@@ -1,4 +1,4 @@
-//! The classifier on arm64, under QEMU's emulation of programs.
+//! The classifier on arm64, under QEMU's user-mode emulation.
 
 use std::{
     fs::{self, File},
@@ -9,22 +9,22 @@ use std::{
 use neighsteer_tests::{corpus, frames::hex};
 
 #[path = "../../../common/examples/judge.rs"]
-#[expect(dead_code, reason = "its main is arm64's")]
+#[expect(dead_code, reason = "only the arm64 build uses its main function")]
 mod judge;
 
 const QEMU: &str = "qemu-aarch64";
-/// Seconds. It takes one; a program that starts a thread there hangs.
+/// In seconds. A run takes one second, but an emulated program hangs if it starts a thread.
 const TIMEOUT: &str = "60";
 
-/// The example of `common`, where `cargo xtask` builds it for arm64.
-fn emulated() -> PathBuf {
+/// Returns the path of the example `judge`, which `cargo xtask` builds for arm64.
+fn arm64_program() -> PathBuf {
     let program = std::env::current_exe().unwrap();
-    // Above `debug/deps`.
+    // The test binary is in `<target>/debug/deps`.
     let target = program.ancestors().nth(3).unwrap();
     target.join("arm64/aarch64-unknown-linux-gnu/debug/examples/judge")
 }
 
-fn missing(program: &Path) -> Option<String> {
+fn skip_reason(program: &Path) -> Option<String> {
     if !program.is_file() {
         return Some(format!(
             "{} is missing: cargo xtask test --all-tiers builds it",
@@ -40,8 +40,8 @@ fn missing(program: &Path) -> Option<String> {
 
 #[test]
 fn the_classifier_says_on_arm64_of_the_corpus_what_it_says_here() {
-    let program = emulated();
-    if let Some(reason) = missing(&program) {
+    let program = arm64_program();
+    if let Some(reason) = skip_reason(&program) {
         neighsteer_tests::skip(reason);
         return;
     }
@@ -55,8 +55,12 @@ fn the_classifier_says_on_arm64_of_the_corpus_what_it_says_here() {
     emulator.args([TIMEOUT, QEMU]).arg(program);
     let output = emulator.stdin(File::open(file).unwrap()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    let there = String::from_utf8(output.stdout).unwrap();
-    let here: Vec<String> = lines.iter().map(|line| judge::judge(line)).collect();
-    assert!(here.len() > 50);
-    assert_eq!(there.lines().collect::<Vec<_>>(), here, "arm64 is left");
+    let arm64_output = String::from_utf8(output.stdout).unwrap();
+    let native_verdicts: Vec<String> = lines.iter().map(|line| judge::judge(line)).collect();
+    assert!(native_verdicts.len() > 50);
+    assert_eq!(
+        arm64_output.lines().collect::<Vec<_>>(),
+        native_verdicts,
+        "left: arm64, right: native"
+    );
 }

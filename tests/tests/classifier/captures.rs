@@ -1,4 +1,4 @@
-//! What `neighsteer classify` keeps of a capture that has no end.
+//! `neighsteer classify` uses bounded memory on an endless capture.
 
 use std::{
     fs,
@@ -8,7 +8,7 @@ use std::{
 
 use neighsteer_tests::lab::binary;
 
-/// A section header and an Ethernet interface, in little-endian order.
+/// A pcapng section header block and an Ethernet interface block, as little-endian words.
 const SECTION: [u32; 7] = [0x0a0d_0d0a, 28, 0x1a2b_3c4d, 1, u32::MAX, u32::MAX, 28];
 const INTERFACE: [u32; 5] = [1, 20, 1, 0, 20];
 
@@ -16,8 +16,8 @@ fn bytes(words: &[u32]) -> Vec<u8> {
     words.iter().copied().flat_map(u32::to_le_bytes).collect()
 }
 
-/// The most memory that a process has ever filled, in KiB; `None` once it has ended.
-fn peak(pid: u32) -> Option<u64> {
+/// Returns the peak resident memory of a process in KiB, or `None` if it has exited.
+fn peak_memory_kib(pid: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;
     line.split_whitespace().nth(1)?.parse().ok()
@@ -35,20 +35,22 @@ fn four_hundred_megabytes_of_interfaces_are_not_kept() {
     let mut input = classify.stdin.take().unwrap();
     input.write_all(&bytes(&SECTION)).unwrap();
     let interfaces = bytes(&INTERFACE).repeat(10_000);
-    let mut most = 0;
+    let mut max_kib = 0;
+
     for _ in 0..400_000_000 / interfaces.len() {
-        // It may have given up.
+        // The command may already have rejected the input and exited.
         if input.write_all(&interfaces).is_err() {
             break;
         }
-        most = most.max(peak(classify.id()).unwrap_or(0));
+        max_kib = max_kib.max(peak_memory_kib(classify.id()).unwrap_or(0));
     }
+
     drop(input);
-    let mut said = String::new();
-    let mut errors = classify.stderr.take().unwrap();
-    errors.read_to_string(&mut said).unwrap();
-    assert_eq!(classify.wait().unwrap().code(), Some(2), "{said}");
-    assert!(said.contains("more than 65536 interfaces"), "{said}");
-    println!("{most} KiB");
-    assert!((1..40_000).contains(&most), "{most} KiB");
+    let mut stderr = String::new();
+    let mut stderr_pipe = classify.stderr.take().unwrap();
+    stderr_pipe.read_to_string(&mut stderr).unwrap();
+    assert_eq!(classify.wait().unwrap().code(), Some(2), "{stderr}");
+    assert!(stderr.contains("more than 65536 interfaces"), "{stderr}");
+    println!("{max_kib} KiB");
+    assert!((1..40_000).contains(&max_kib), "{max_kib} KiB");
 }

@@ -1,5 +1,5 @@
-//! What is dropped is invalid by RFC 4861 and RFC 6980, and what is valid by them is never dropped:
-//! held against a reading of their rules that knows nothing of the classifier.
+//! The classifier drops only frames that are invalid under RFC 4861 or RFC 6980.
+//! These tests compare it with an independent implementation of those rules.
 
 use std::{cell::Cell, net::Ipv6Addr};
 
@@ -19,7 +19,7 @@ use proptest::{
     test_runner::{Config, FileFailurePersistence, TestRunner},
 };
 
-/// Where seeds of failures are kept, to be tried first ever after.
+/// The file with the seeds of past failures, which proptest tries first.
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/proptest-regressions/validity.txt"
@@ -39,7 +39,7 @@ fn verdict(frame: &[u8]) -> Verdict {
 
 /// The rules of RFC 4861 (6.1.1, 6.1.2, 7.1.1, 7.1.2, 8.1) and RFC 6980 (5) that a frame breaks.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Broken {
+struct Violations {
     hop_limit: bool,
     code: bool,
     length: bool,
@@ -47,8 +47,8 @@ struct Broken {
     fragment: bool,
 }
 
-impl Broken {
-    /// As they are named in a verdict.
+impl Violations {
+    /// Returns the notes that a verdict has for these violations.
     fn notes(&self) -> Notes {
         [
             (self.hop_limit, Notes::HOP_LIMIT_NOT_255),
@@ -58,74 +58,81 @@ impl Broken {
             (self.fragment, Notes::FRAGMENTED_NDP),
         ]
         .into_iter()
-        .filter_map(|(broken, note)| broken.then_some(note))
-        .fold(Notes::default(), |all, note| all | note)
+        .filter(|(is_broken, _)| *is_broken)
+        .fold(Notes::default(), |all, (_, note)| all | note)
     }
 }
 
-/// What a receiver that follows the standards finds in a frame.
+/// The result of parsing a frame as a standards-compliant receiver does.
 #[derive(Debug, PartialEq, Eq)]
-enum Read {
-    /// No Neighbor Discovery message, or none that it could get at.
+enum Parsed {
+    /// The frame has no Neighbor Discovery message that a receiver could reach.
     NotNdp,
-    /// One, which breaks these rules, if any.
-    Ndp(Broken),
+    /// A Neighbor Discovery message, with the rules that it breaks, if any.
+    Ndp(Violations),
 }
 
-fn read(frame: &[u8]) -> Read {
+fn parse(frame: &[u8]) -> Parsed {
     let Ok(packet) = LaxSlicedPacket::from_ethernet(frame) else {
-        return Read::NotNdp;
+        return Parsed::NotNdp;
     };
     let Some(LaxNetSlice::Ipv6(ip)) = &packet.net else {
-        return Read::NotNdp;
+        return Parsed::NotNdp;
     };
+
     // Other standards forbid this fault: no receiver reads past it.
     if packet.stop_err.is_some() {
-        return Read::NotNdp;
+        return Parsed::NotNdp;
     }
     let mut fragment = false;
     for extension in ip.extensions().clone() {
         if let Ipv6ExtensionSlice::Fragment(header) = extension {
             fragment = true;
             if header.fragment_offset().value() != 0 {
-                return Read::NotNdp;
+                return Parsed::NotNdp;
             }
         }
     }
+
     let payload = ip.payload();
+    // Next header 58 is ICMPv6.
     if payload.ip_number.0 != 58 || ip.header().payload_length() == 0 {
-        return Read::NotNdp;
+        return Parsed::NotNdp;
     }
+
     // By RFC 6980 it is enough that a fragment shows the type.
     let Some(kind @ 133..=137) = payload.payload.first() else {
-        return Read::NotNdp;
+        return Parsed::NotNdp;
     };
     if fragment {
-        return Read::Ndp(Broken {
+        return Parsed::Ndp(Violations {
             fragment,
-            ..Broken::default()
+            ..Violations::default()
         });
     }
     let message = payload.payload;
-    // Without a whole header it has no code to speak of.
+
+    // A truncated ICMPv6 header has no code to check.
     let Ok(icmp) = Icmpv6Slice::from_slice(message) else {
-        return Read::Ndp(Broken {
+        return Parsed::Ndp(Violations {
             length: true,
-            ..Broken::default()
+            ..Violations::default()
         });
     };
-    let least = match kind {
+
+    // The fixed sizes of RS, RA, NS and NA, and Redirect.
+    let min_length = match kind {
         133 => 8,
         134 => 16,
         135 | 136 => 24,
         _ => 40,
     };
-    let length = message.len() < least;
+    let length = message.len() < min_length;
     let target = message.get(8..24).map(|octets| {
         let octets: [u8; 16] = octets.try_into().unwrap();
         Ipv6Addr::from(octets)
     });
-    Read::Ndp(Broken {
+    Parsed::Ndp(Violations {
         hop_limit: ip.header().hop_limit() != 255,
         code: icmp.code_u8() != 0,
         length,
@@ -136,19 +143,24 @@ fn read(frame: &[u8]) -> Read {
     })
 }
 
-/// The frame with its LLC/SNAP header, at which etherparse does not look, made a type again.
+/// Replaces an LLC/SNAP header, which etherparse does not parse, with a plain EtherType.
 fn without_snap(frame: &[u8]) -> Vec<u8> {
-    let mut at = 12;
-    while matches!(frame.get(at..at + 2), Some([0x81, 0x00] | [0x88, 0xa8])) {
-        at += 4;
+    let mut offset = 12;
+    while matches!(
+        frame.get(offset..offset + 2),
+        Some([0x81, 0x00] | [0x88, 0xa8])
+    ) {
+        offset += 4;
     }
-    match frame.get(at..at + 10) {
-        Some([0..=5, _, 0xaa, 0xaa, _, 0, 0, 0, _, _]) => [&frame[..at], &frame[at + 8..]].concat(),
+    match frame.get(offset..offset + 10) {
+        Some([0..=5, _, 0xaa, 0xaa, _, 0, 0, 0, _, _]) => {
+            [&frame[..offset], &frame[offset + 8..]].concat()
+        }
         _ => frame.to_vec(),
     }
 }
 
-/// Whether a receiver stops before the rules of RFC 4861, because of a fault that other standards forbid. No
+/// Returns whether a receiver stops before the rules of RFC 4861, because of a fault that other standards forbid. No
 /// receiver needs such a frame.
 fn is_refused_earlier(frame: &[u8]) -> bool {
     let packet = LaxSlicedPacket::from_ethernet(frame).unwrap();
@@ -158,7 +170,7 @@ fn is_refused_earlier(frame: &[u8]) -> bool {
             Some(LaxNetSlice::Ipv6(ip)) => {
                 ip.header().payload_length() == 0 || ip.payload().payload.is_empty()
             }
-            // etherparse goes by the version, not by the EtherType. Under that of IPv6 it must be 6 (RFC 8200, 3).
+            // etherparse uses the version field. With the IPv6 EtherType, the version must be 6 (RFC 8200, 3).
             Some(LaxNetSlice::Ipv4(_)) => {
                 packet.ether_payload().unwrap().ether_type == EtherType::IPV6
             }
@@ -167,60 +179,64 @@ fn is_refused_earlier(frame: &[u8]) -> bool {
 }
 
 #[test]
-fn what_is_dropped_breaks_a_rule_and_what_breaks_one_is_dropped() {
-    let [dropped, refused, ndp] = [0; 3].map(Cell::new);
+fn a_frame_is_dropped_if_and_only_if_it_breaks_a_rule() {
+    let dropped = Cell::new(0);
+    let refused = Cell::new(0);
+    let ndp = Cell::new(0);
     runner(30_000)
         .run(&generate::frame(), |frame| {
             let verdict = verdict(&frame);
-            match read(&without_snap(&frame)) {
-                Read::Ndp(broken) => {
+            match parse(&without_snap(&frame)) {
+                Parsed::Ndp(broken) => {
                     ndp.update(|count| count + 1);
-                    // Beyond the bounds of the classifier's reading nothing is dropped.
-                    let bounded = verdict.kind == Kind::NotNeighbour
+                    // The classifier drops nothing if the message lies beyond its parsing limits.
+                    let is_beyond_limits = verdict.kind == Kind::NotNeighbour
                         && !verdict.notes.contains(Notes::FRAGMENTED);
                     let invalid = Notes(verdict.notes.0 & Notes::INVALID.0);
-                    if !bounded {
+                    if !is_beyond_limits {
                         prop_assert_eq!(invalid, broken.notes(), "{:?}", broken);
                     } else {
                         prop_assert!(!verdict.is_invalid());
                     }
                     dropped.update(|count| count + u32::from(verdict.is_invalid()));
                 }
-                Read::NotNdp if verdict.is_invalid() => {
+                Parsed::NotNdp if verdict.is_invalid() => {
                     refused.update(|count| count + 1);
                     prop_assert!(is_refused_earlier(&without_snap(&frame)), "{:?}", verdict);
                 }
-                Read::NotNdp => {}
+                Parsed::NotNdp => {}
             }
             Ok(())
         })
         .unwrap_or_else(|error| panic!("{error}"));
-    let [dropped, refused, ndp] = [dropped, refused, ndp].map(Cell::into_inner);
+    let dropped = dropped.get();
+    let refused = refused.get();
+    let ndp = ndp.get();
     assert!(ndp > 5_000 && dropped > 2_000, "{ndp} {dropped}");
     assert!(refused < dropped / 2, "{refused} {dropped}");
 }
 
-/// No flow matches the IP version, so the classifier reads on. No receiver does.
+/// No flow matches on the IP version, so the classifier ignores it. Receivers discard such a packet.
 #[test]
 fn a_short_solicitation_with_ip_version_4_is_dropped_and_no_receiver_misses_it() {
     let hex = "0242ac1200030242ac12006386dd4800000000093aff\
                fd000000000000000000000000000099fd000000000000000000000000000099\
                8700d0b400000000fd";
-    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    let byte = |offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap();
     let mut frame: Vec<_> = (0..hex.len()).step_by(2).map(byte).collect();
     assert!(verdict(&frame).notes.contains(Notes::TOO_SHORT));
-    assert_eq!(read(&frame), Read::NotNdp);
+    assert_eq!(parse(&frame), Parsed::NotNdp);
     assert!(is_refused_earlier(&frame));
 
-    // Under its own EtherType, the same packet is for a receiver to read.
+    // With the IPv4 EtherType, a receiver parses the same packet.
     frame[12..14].copy_from_slice(&EtherType::IPV4.0.to_be_bytes());
     assert!(!verdict(&frame).is_invalid());
     assert!(!is_refused_earlier(&frame));
 }
 
-/// NDP as RFC 4861 wants it: five types, options of whole units, any extension headers but a fragment
-/// header, tagged or not.
-fn valid() -> impl Strategy<Value = Vec<u8>> {
+/// Generates valid NDP (RFC 4861): all five types, options in 8-byte units, any extension headers except a
+/// fragment header, and optional VLAN tags.
+fn valid_ndp() -> impl Strategy<Value = Vec<u8>> {
     let unicast = any::<[u8; 16]>().prop_map(|mut octets| {
         octets[0] = 0x20 | octets[0] & 0x1f;
         Ipv6Addr::from(octets)
@@ -252,7 +268,8 @@ fn valid() -> impl Strategy<Value = Vec<u8>> {
         (0..4u8).prop_map(|extra| Extension::options(ipv6::ROUTING, extra)),
         (2..8u8).prop_map(Extension::authentication),
     ];
-    // Hop-by-hop options are the first, and once there at most.
+
+    // The hop-by-hop header must be first and may appear only once.
     let first =
         prop::option::of((0..4u8).prop_map(|extra| Extension::options(ipv6::HOP_BY_HOP, extra)));
     let extensions = prop_oneof![
@@ -301,25 +318,25 @@ fn valid() -> impl Strategy<Value = Vec<u8>> {
 #[test]
 fn valid_ndp_is_never_dropped() {
     runner(20_000)
-        .run(&valid(), |frame| {
+        .run(&valid_ndp(), |frame| {
             let verdict = verdict(&frame);
             prop_assert!(!verdict.is_invalid(), "{:?}", verdict);
             prop_assert_ne!(verdict.kind, Kind::NotNeighbour);
-            // The frames are what they are said to be.
-            prop_assert_eq!(read(&frame), Read::Ndp(Broken::default()));
+            // Check that the generator really produces valid NDP.
+            prop_assert_eq!(parse(&frame), Parsed::Ndp(Violations::default()));
             Ok(())
         })
         .unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
-fn arp_and_what_is_not_ndp_are_never_dropped() {
+fn arp_and_other_non_ndp_frames_are_never_dropped() {
     for entry in corpus::load().unwrap() {
         let frame = entry.case.on_the_wire();
         let verdict = verdict(&frame);
         if verdict.is_invalid() && !is_refused_earlier(&without_snap(&frame)) {
-            let found = read(&without_snap(&frame));
-            assert!(matches!(found, Read::Ndp(_)), "{}: {found:?}", entry.name);
+            let found = parse(&without_snap(&frame));
+            assert!(matches!(found, Parsed::Ndp(_)), "{}: {found:?}", entry.name);
         }
         if verdict.kind.name().starts_with("arp") {
             assert!(!verdict.is_invalid(), "{}", entry.name);

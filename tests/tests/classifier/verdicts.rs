@@ -1,4 +1,4 @@
-//! The classifier, natively, against the expectation that etherparse gives.
+//! Compares the native classifier with an oracle that is based on etherparse.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use proptest::{
     test_runner::{Config, FileFailurePersistence, TestRunner},
 };
 
-/// Where seeds of failures are kept, to be tried first ever after.
+/// The file with the seeds of past failures, which proptest tries first.
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/proptest-regressions/classifier.txt"
@@ -27,21 +27,26 @@ fn runner(cases: u32) -> TestRunner {
     })
 }
 
-fn native(case: &Case, with_policy: bool) -> Verdict {
+fn native_verdict(case: &Case, with_policy: bool) -> Verdict {
     let frame = Bytes {
         frame: &case.frame,
         outer_tag: case.outer_tag,
     };
-    classify(&frame, with_policy.then_some(&case.policy))
+    let policy = if with_policy {
+        Some(&case.policy)
+    } else {
+        None
+    };
+    classify(&frame, policy)
 }
 
 #[test]
-fn generated_frames_get_the_verdict_that_etherparse_leads_to() {
+fn generated_frames_get_the_verdict_of_the_oracle() {
     runner(20_000)
         .run(&generate::case(), |case| {
             let expected = oracle::verdict(&case.frame, case.outer_tag, Some(&case.policy));
             prop_assert_eq!(
-                native(&case, true),
+                native_verdict(&case, true),
                 expected,
                 "left is the classifier, right the expectation"
             );
@@ -54,20 +59,20 @@ fn generated_frames_get_the_verdict_that_etherparse_leads_to() {
 fn without_a_policy_nothing_is_decided_and_kind_and_notes_stay() {
     runner(2_000)
         .run(&generate::case(), |mut case| {
-            // The node's addresses are not known either.
+            // Without a policy, the classifier does not know the node's addresses either.
             case.policy.node_addresses = NodeAddresses::NONE;
             let expected = Verdict {
                 decision: Decision::Undecided,
-                ..native(&case, true)
+                ..native_verdict(&case, true)
             };
-            prop_assert_eq!(native(&case, false), expected);
+            prop_assert_eq!(native_verdict(&case, false), expected);
             Ok(())
         })
         .unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
-fn a_tag_beside_the_frame_counts_as_one_in_it() {
+fn a_stripped_vlan_tag_gets_the_same_verdict_as_an_inline_tag() {
     runner(5_000)
         .run(&generate::case(), |case| {
             let in_the_frame = Case {
@@ -75,9 +80,12 @@ fn a_tag_beside_the_frame_counts_as_one_in_it() {
                 outer_tag: None,
                 policy: case.policy,
             };
-            // A tag without a type behind it cannot be taken off.
+            // A VLAN tag can only be stripped if an EtherType follows it.
             if case.frame.len() >= 14 {
-                prop_assert_eq!(native(&case, true), native(&in_the_frame, true));
+                prop_assert_eq!(
+                    native_verdict(&case, true),
+                    native_verdict(&in_the_frame, true)
+                );
             }
             Ok(())
         })
@@ -88,7 +96,7 @@ fn a_tag_beside_the_frame_counts_as_one_in_it() {
 fn every_frame_of_the_corpus_gets_its_verdict() {
     for entry in corpus::load().unwrap() {
         assert_eq!(
-            native(&entry.case, true),
+            native_verdict(&entry.case, true),
             entry.verdict,
             "left is the classifier, right the file {}: {}",
             entry.name,
@@ -98,7 +106,7 @@ fn every_frame_of_the_corpus_gets_its_verdict() {
 }
 
 #[test]
-fn the_expectation_agrees_with_the_corpus() {
+fn the_oracle_agrees_with_the_corpus() {
     for entry in corpus::load().unwrap() {
         let case = &entry.case;
         let expected = oracle::verdict(&case.frame, case.outer_tag, Some(&case.policy));

@@ -16,7 +16,7 @@ const FAMILIES: [[&str; 4]; 2] = [
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// A TCP segment between a MAC, an address and a port, and others.
+/// Builds a TCP segment. Each endpoint is `(MAC, IP address, port)`.
 fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> Vec<u8> {
     let builder = PacketBuilder::ethernet2(from.0, to.0);
     let builder = match [from.1, to.1].map(|address| address.parse().unwrap()) {
@@ -27,7 +27,7 @@ fn segment(from: ([u8; 6], &str, u16), to: ([u8; 6], &str, u16), flags: u8) -> V
     let mut frame = Vec::new();
     let builder = builder.tcp(from.2, to.2, 1, 65_000);
     builder.write_to_vec(&mut frame, &[]).unwrap();
-    // Before the window, the checksum and the urgent pointer.
+    // The flags precede the window, the checksum and the urgent pointer, which take 6 bytes.
     let index = frame.len() - 7;
     frame[index] = flags;
     frame
@@ -46,13 +46,14 @@ fn receive(node: &str, host: &str, port: u16, flags: u8) {
     ));
 }
 
-/// A host's unanswered attempts, and those of them that were answered before.
+/// Returns the number of unanswered SYNs to a host, and how many of them went to a port that replied before.
 fn counts(pair: &VethPair, host: &str) -> Option<(u32, u32)> {
     let host: IpAddr = host.parse().unwrap();
-    let mut all = datapath::destinations(UPLINK, &pair.bpffs())
+    let mut destinations = datapath::destinations(UPLINK, &pair.bpffs())
         .unwrap()
         .into_iter();
-    let found = all.find(|read| IpAddr::from(read.attempts.address).to_canonical() == host)?;
+    let found = destinations
+        .find(|destination| IpAddr::from(destination.attempts.address).to_canonical() == host)?;
     Some((found.attempts.count, found.expected.count))
 }
 
@@ -69,7 +70,7 @@ fn wait_for(pair: &VethPair, host: &str, expected: (u32, u32)) {
 }
 
 #[test]
-fn only_a_port_that_has_answered_this_address_is_expected_to_until_it_is_filtered() {
+fn a_reply_is_expected_only_from_a_port_that_replied_to_this_address_and_is_not_filtered() {
     let Some(pair) = VethPair::new() else { return };
     datapath::attach(&pair.options(Hook::Tc)).unwrap();
     for [node, egress_ip, host, _] in FAMILIES {
@@ -77,7 +78,7 @@ fn only_a_port_that_has_answered_this_address_is_expected_to_until_it_is_filtere
         wait_for(&pair, host, (1, 0));
         receive(node, host, 80, SYN | ACK);
         wait_for(&pair, host, (0, 0));
-        // A new agent knows it too.
+        // The ports that have replied are remembered across an agent restart.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 81);
         connect(egress_ip, host, 80);
@@ -106,18 +107,18 @@ fn data_is_looked_at_once_after_an_attempt_and_despite_other_senders_after_a_ret
     // `ATTEMPT_PAUSE_NS` between the two attempts.
     let outside = sender();
     for [node, _, host, other] in FAMILIES {
-        let of_other = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, 40_000), ACK);
+        let other_hosts_ack = segment((SENDER_MAC, other, 22), (BRIDGE_MAC, node, 40_000), ACK);
         // A new program awaits no packet.
         datapath::attach(&pair.options(Hook::Tc)).unwrap();
         connect(node, host, 80);
         for _ in 0..100 {
-            outside.send(&of_other).unwrap();
+            outside.send(&other_hosts_ack).unwrap();
         }
         receive(node, host, 22, ACK);
         connect(node, host, 80);
         wait_for(&pair, host, (2, 0));
         for _ in 0..200 {
-            outside.send(&of_other).unwrap();
+            outside.send(&other_hosts_ack).unwrap();
         }
         receive(node, host, 22, ACK);
         wait_for(&pair, host, (0, 0));

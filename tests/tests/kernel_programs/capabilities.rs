@@ -12,7 +12,7 @@ use crate::veth::*;
 fn three_capabilities_are_enough_to_attach_replace_and_detach() {
     if let Some(bpffs) = bpffs_of_three_capabilities() {
         for hook in [Hook::Tc, Hook::Xdp] {
-            with_three_capabilities(&AttachOptions {
+            attach_replace_and_detach(&AttachOptions {
                 interface: UPLINK.to_owned(),
                 direction: Direction::Ingress,
                 hook,
@@ -26,7 +26,8 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
         return;
     }
     let Some(pair) = VethPair::new() else { return };
-    // Mounting takes CAP_SYS_ADMIN: the node does it.
+
+    // Mounting needs CAP_SYS_ADMIN, so on a real node the host mounts bpffs.
     fs::create_dir(pair.bpffs()).unwrap();
     let none = None::<&str>;
     mount(
@@ -37,17 +38,20 @@ fn three_capabilities_are_enough_to_attach_replace_and_detach() {
         none,
     )
     .unwrap();
-    again_with_three_capabilities(
+    rerun_with_three_capabilities(
         "capabilities::three_capabilities_are_enough_to_attach_replace_and_detach",
         &pair.bpffs(),
     );
 }
 
-fn with_three_capabilities(options: &AttachOptions) {
-    for again in [false, true] {
+fn attach_replace_and_detach(options: &AttachOptions) {
+    for is_second in [false, true] {
         let attached =
             datapath::attach(options).unwrap_or_else(|error| panic!("{}", chain(&error)));
-        assert_eq!((attached.replaced, attached.counters_kept), (again, again));
+        assert_eq!(
+            (attached.replaced, attached.counters_kept),
+            (is_second, is_second)
+        );
         let attachments = datapath::attachments(&options.bpffs).unwrap();
         let states: Vec<_> = attachments
             .iter()

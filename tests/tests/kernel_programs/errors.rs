@@ -1,4 +1,4 @@
-//! Each fault is one clear line, and leaves nothing attached.
+//! A failed attachment gives a clear one-line error and leaves nothing attached.
 
 use std::{env, fs, path::PathBuf, process::Command};
 
@@ -9,17 +9,17 @@ use neighsteer_common::{Validate, abi};
 
 use crate::veth::*;
 
-fn refused(pair: &VethPair, hook: Hook) -> String {
+fn attach_error(pair: &VethPair, hook: Hook) -> String {
     chain(&datapath::attach(&pair.options(hook)).unwrap_err())
 }
 
-fn shown() -> String {
+fn attached_programs() -> String {
     run("bpftool", &["net", "show", "dev", UPLINK])
 }
 
-pub fn nothing_is_attached() {
-    let shown = shown();
-    assert!(!shown.contains("ingress"), "{shown}");
+pub fn assert_nothing_attached() {
+    let programs = attached_programs();
+    assert!(!programs.contains("ingress"), "{programs}");
 }
 
 #[test]
@@ -46,13 +46,14 @@ fn a_pin_of_another_shape_is_refused_and_both_shapes_are_named() {
 
     let other = HashMap::<MapData, u32, u64>::create(64, 0).unwrap();
     other.pin(&pin).unwrap();
-    let error = refused(&pair, Hook::Tc);
+    let error = attach_error(&pair, Hook::Tc);
     for shape in [
         "a hash with 4-byte keys, 8-byte values and 64 entries",
         "not a per-CPU hash with 8-byte keys, 24-byte values and 512 entries",
     ] {
         assert!(error.contains(shape), "{error}");
     }
+
     let error = datapath::counters(UPLINK, &pair.bpffs()).unwrap_err();
     assert!(
         matches!(error, DatapathError::CountersShape { .. }),
@@ -60,39 +61,40 @@ fn a_pin_of_another_shape_is_refused_and_both_shapes_are_named() {
     );
     fs::remove_file(&pin).unwrap();
 
-    // Right in all but the number of entries.
+    // This map differs only in its max entries.
     let small = PerCpuHashMap::<MapData, [u32; 2], [u64; 3]>::create(64, 0).unwrap();
     small.pin(&pin).unwrap();
-    let error = refused(&pair, Hook::Xdp);
+    let error = attach_error(&pair, Hook::Xdp);
     assert!(error.contains("64 entries, not a"), "{error}");
-    assert_eq!(entries(&pair.pins()), 1, "the foreign pin stays");
-    nothing_is_attached();
+    assert_eq!(entry_count(&pair.pins()), 1, "the foreign pin stays");
+    assert_nothing_attached();
 }
 
 #[test]
 fn an_object_of_another_abi_version_is_refused() {
     let Some(pair) = VethPair::new() else { return };
+    // The name of the settings symbol ends with the ABI version. Change that digit everywhere.
     let mut object = load::OBJECT.to_vec();
     let name = abi::SETTINGS.as_bytes();
-    let mut at = 0;
-    while let Some(start) = object[at..]
+    let mut offset = 0;
+    while let Some(start) = object[offset..]
         .windows(name.len())
         .position(|window| window == name)
     {
-        at += start + name.len();
-        object[at - 1] = b'9';
+        offset += start + name.len();
+        object[offset - 1] = b'9';
     }
     let error = datapath::attach::attach_object(&pair.options(Hook::Tc), &object).unwrap_err();
     assert!(matches!(error, DatapathError::ObjectAbi), "{error}");
     assert!(pair.is_clean());
-    nothing_is_attached();
+    assert_nothing_attached();
 }
 
 #[test]
 fn another_xdp_program_is_not_replaced() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Xdp);
-    // The same program, but in a bpffs that this one does not know.
+    // Use another bpffs, so that the attached program looks like a foreign one.
     let mut options = pair.options(Hook::Xdp);
     options.bpffs = pair.second_bpffs();
     let error = datapath::attach(&options).unwrap_err();
@@ -102,7 +104,7 @@ fn another_xdp_program_is_not_replaced() {
         chain(&error)
     );
     assert!(!options.bpffs.join("neighsteer").exists());
-    assert_eq!(entries(&pair.pins()), pin_names(Mode::XdpNative).len());
+    assert_eq!(entry_count(&pair.pins()), pin_names(Mode::XdpNative).len());
 }
 
 #[test]
@@ -112,17 +114,17 @@ fn a_place_that_cannot_hold_bpffs_is_named() {
     fs::write(&file, "").unwrap();
     let error = datapath::attach(&pair.options(Hook::Tc)).unwrap_err();
     let text = error.to_string();
-    let place = format!("cannot mount bpffs on {}", file.display());
-    assert!(text.starts_with(&place), "{text}");
-    nothing_is_attached();
+    let expected = format!("cannot mount bpffs on {}", file.display());
+    assert!(text.starts_with(&expected), "{text}");
+    assert_nothing_attached();
 }
 
 #[test]
-fn another_users_lock_on_bpffs_keeps_no_program_out() {
+fn another_users_lock_on_bpffs_does_not_block_attaching() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let held = fs::File::open(pair.bpffs()).unwrap();
-    held.lock().unwrap();
+    let locked_directory = fs::File::open(pair.bpffs()).unwrap();
+    locked_directory.lock().unwrap();
     assert!(pair.attach(Hook::Tc).replaced);
     assert!(pair.detach());
 }
@@ -156,7 +158,8 @@ fn a_process_without_capabilities_gets_an_error_that_names_them() {
         assert!(matches!(error, DatapathError::Permission), "{error}");
         return;
     }
-    // The namespaces of the veth pair keep the child from the machine's own interfaces.
+
+    // The namespaces of the veth pair isolate the child from the machine's interfaces.
     let Some(_pair) = VethPair::new() else { return };
     let output = Command::new("setpriv")
         .args(["--bounding-set=-all", "--inh-caps=-all", "--"])

@@ -1,4 +1,4 @@
-//! What the programs see of frames on a real interface.
+//! How the eBPF programs count frames on a real interface.
 
 use neighsteer::datapath::{self, Direction, Hook, Mode, Warning, packet::PacketSocket};
 use neighsteer_common::{Decision, Kind, Policy, Validate};
@@ -11,7 +11,7 @@ const SERVICE: u16 = 0x88a8;
 /// Tags as `(TPID, TCI)`, the outermost first.
 type Tags = &'static [(u16, u16)];
 
-/// Decisions with gateway VLAN 5, and without one.
+/// Each case has the tags, the decision with gateway VLAN 5, and the decision without a gateway VLAN.
 const TAGGED: [(Tags, Decision, Decision); 8] = [
     (&[], Decision::Normal, Decision::SteerArp),
     (&[(CUSTOMER, 5)], Decision::SteerArp, Decision::SteerArp),
@@ -35,7 +35,7 @@ const TAGGED: [(Tags, Decision, Decision); 8] = [
 fn tags_count_the_same_on_every_hook() {
     let Some(pair) = VethPair::new() else { return };
     for (hook, clsact) in [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)] {
-        for (gateway_vlan, column) in [(Some(5), 0), (None, 1)] {
+        for gateway_vlan in [Some(5), None] {
             let mut options = pair.options(hook);
             options.clsact = clsact;
             options.policy = Some(Policy {
@@ -43,28 +43,36 @@ fn tags_count_the_same_on_every_hook() {
                 ..POLICY
             });
             datapath::attach(&options).unwrap();
-            for (tags, with_vlan, without) in TAGGED {
-                let decision = if column == 0 { with_vlan } else { without };
+            for (tags, with_vlan, without_vlan) in TAGGED {
+                let decision = if gateway_vlan.is_some() {
+                    with_vlan
+                } else {
+                    without_vlan
+                };
                 let before = pair.packets(Kind::ArpReply, decision);
-                send(&arp_reply_behind(BRIDGE_MAC, tags));
+                send(&tagged_arp_reply(BRIDGE_MAC, tags));
                 pair.expect(Kind::ArpReply, decision, before + 1);
             }
-            let all = pair.all_packets();
-            // Behind three tags there is no ARP; the frame after it shows that it was not counted.
-            send(&arp_reply_behind(
+            let total_before = pair.all_packets();
+            // ARP behind three tags is not counted. The broadcast after it shows when it has been processed.
+            send(&tagged_arp_reply(
                 BRIDGE_MAC,
                 &[(CUSTOMER, 5), (CUSTOMER, 5), (CUSTOMER, 5)],
             ));
             send(&arp_reply(BROADCAST));
             pair.expect(Kind::ArpReply, Decision::Flood, 1);
-            assert_eq!(pair.all_packets(), all + 1, "{hook} {gateway_vlan:?}");
+            assert_eq!(
+                pair.all_packets(),
+                total_before + 1,
+                "{hook} {gateway_vlan:?}"
+            );
             pair.detach();
         }
     }
 }
 
 #[test]
-fn what_leaves_is_counted_apart_from_what_comes_in() {
+fn egress_and_ingress_are_counted_separately() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Tc);
     for clsact in [false, true] {
@@ -96,7 +104,7 @@ fn bytes_count_the_tag_that_was_taken_off() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
-        send(&arp_reply_behind(BRIDGE_MAC, &[(CUSTOMER, 5)]));
+        send(&tagged_arp_reply(BRIDGE_MAC, &[(CUSTOMER, 5)]));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         assert_eq!(pair.counters()[0].bytes, 46, "{hook}");
         pair.detach();
@@ -112,6 +120,7 @@ fn headers_outside_the_linear_part_are_read() {
     let mut ndp = [BRIDGE_MAC, SENDER_MAC].concat();
     ndp.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0x17, 0x50, 0, 255]);
     ndp.extend([0xfd; 32]);
+
     // Two destination options of 2,048 bytes, then a Neighbor Advertisement.
     for next in [60, 58] {
         ndp.extend([next, 255]);
@@ -135,7 +144,7 @@ fn headers_outside_the_linear_part_are_read() {
 }
 
 #[test]
-fn xdp_says_that_stripped_tags_escape_it_and_where_it_runs() {
+fn xdp_reports_its_mode_and_warns_about_vlan_offload() {
     let Some(pair) = VethPair::new() else { return };
     run("ethtool", &["-K", UPLINK, "rxvlan", "off"]);
     let attached = pair.attach(Hook::Xdp);
@@ -153,7 +162,7 @@ fn xdp_says_that_stripped_tags_escape_it_and_where_it_runs() {
 }
 
 #[test]
-fn where_the_driver_has_no_xdp_the_stack_runs_it() {
+fn generic_xdp_is_used_if_the_driver_has_no_xdp() {
     let Some(pair) = VethPair::new() else { return };
     let mut options = pair.options(Hook::Xdp);
     options.interface = "lo".to_owned();
@@ -183,10 +192,10 @@ fn later_programs_and_the_stack_get_every_frame() {
     }
 }
 
-/// Frames that the uplink gave to the stack and that were not dropped on the way.
+/// Returns how many frames the uplink has received and not dropped.
 fn received() -> u64 {
-    let shown = run("ip", &["-j", "-s", "link", "show", UPLINK]);
-    let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
-    let rx = &shown[0]["stats64"]["rx"];
+    let output = run("ip", &["-j", "-s", "link", "show", UPLINK]);
+    let links: serde_json::Value = serde_json::from_str(&output).unwrap();
+    let rx = &links[0]["stats64"]["rx"];
     rx["packets"].as_u64().unwrap() - rx["dropped"].as_u64().unwrap()
 }

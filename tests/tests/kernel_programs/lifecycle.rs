@@ -8,7 +8,7 @@ use neighsteer_common::{Decision, Kind, Policy};
 use neighsteer_tests::{lab::wait_until, vm};
 use nix::sched::{CloneFlags, unshare};
 
-use crate::{errors::nothing_is_attached, veth::*};
+use crate::{errors::assert_nothing_attached, veth::*};
 
 #[test]
 fn attaching_mounts_bpffs_pins_everything_and_counts() {
@@ -17,10 +17,11 @@ fn attaching_mounts_bpffs_pins_everything_and_counts() {
     let attached = pair.attach(Hook::Tc);
     assert!(!attached.replaced && !attached.counters_kept);
     assert_eq!(attached.mode, tc_mode());
+
     for pin in pin_names(attached.mode) {
         assert!(pair.pins().join(pin).exists(), "{pin}");
     }
-    assert_eq!(entries(&pair.pins()), pin_names(attached.mode).len());
+    assert_eq!(entry_count(&pair.pins()), pin_names(attached.mode).len());
 
     send(&arp_reply(BRIDGE_MAC));
     send(&arp_reply(BROADCAST));
@@ -28,12 +29,14 @@ fn attaching_mounts_bpffs_pins_everything_and_counts() {
     pair.expect(Kind::ArpReply, Decision::Flood, 1);
     let counters = pair.counters();
     assert_eq!(counters.len(), 2);
+
     for counter in counters {
         assert_eq!(counter.interface_index, attached.interface_index);
         assert_eq!(counter.bytes, 42);
         let age = datapath::read::now_ns() - counter.last_seen_ns;
         assert!(age < 60_000_000_000, "{age} ns");
     }
+
     let attachments = datapath::attachments(&pair.bpffs()).unwrap();
     assert_eq!(attachments.len(), 1);
     assert_eq!(attachments[0].interface, UPLINK);
@@ -52,13 +55,13 @@ fn detaching_leaves_nothing() {
             datapath::attach(&options).unwrap();
             assert!(pair.detach());
             assert!(pair.is_clean(), "{hook}");
-            let shown = run("bpftool", &["net", "show", "dev", UPLINK]);
+            let programs = run("bpftool", &["net", "show", "dev", UPLINK]);
             for program in ["tc_ingress", "xdp_ingress"] {
-                assert!(!shown.contains(program), "{hook}: {shown}");
+                assert!(!programs.contains(program), "{hook}: {programs}");
             }
             assert!(!run("ip", &["-d", "link", "show", UPLINK]).contains("xdp"));
             assert!(!run("tc", &["filter", "show", "dev", UPLINK, "ingress"]).contains("bpf"));
-            assert!(!pair.detach(), "a second time there is nothing");
+            assert!(!pair.detach(), "a second detach must find nothing");
         }
     }
 }
@@ -90,7 +93,7 @@ fn a_second_attach_replaces_the_program_and_keeps_the_counters() {
         pair.expect(Kind::ArpReply, Decision::Normal, 1);
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         assert_eq!(pair.all_packets(), 2, "{mode} counts each frame once");
-        assert_eq!(entries(&pair.pins()), pin_names(mode).len());
+        assert_eq!(entry_count(&pair.pins()), pin_names(mode).len());
         pair.detach();
     }
 }
@@ -168,7 +171,7 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
     };
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
-        // Pins of an interface that is gone may have the name already.
+        // Stale pins of a deleted interface may already use the new name.
         let options = AttachOptions {
             interface: RENAMED.to_owned(),
             ..pair.options(hook)
@@ -202,7 +205,7 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
         pair.detach();
         assert!(pair.is_clean());
         rename(RENAMED, UPLINK);
-        nothing_is_attached();
+        assert_nothing_attached();
     }
 }
 
@@ -210,8 +213,8 @@ fn a_program_attached_under_a_former_name_is_replaced_and_not_doubled() {
 fn the_link_of_an_interface_in_another_namespace_is_not_taken_away() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Xdp);
-    // Interfaces of the same names and with the same indexes.
-    let _held = fs::File::open("/proc/thread-self/ns/net").unwrap();
+    // Create interfaces with the same names and indexes in a new namespace.
+    let _old_namespace = fs::File::open("/proc/thread-self/ns/net").unwrap();
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     pair.make_pair();
     for hook in [Hook::Tc, Hook::Xdp] {
@@ -222,33 +225,37 @@ fn the_link_of_an_interface_in_another_namespace_is_not_taken_away() {
         );
     }
     let mode = Mode::XdpNative;
-    assert_eq!(entries(&pair.pins()), pin_names(mode).len());
+    assert_eq!(entry_count(&pair.pins()), pin_names(mode).len());
     assert!(pair.detach());
 }
 
 #[test]
-fn what_a_killed_process_leaves_is_taken_over() {
+fn the_pins_of_a_killed_process_are_taken_over() {
     let Some(pair) = VethPair::new() else { return };
-    // The pins that are there between two steps of an attachment.
+    // Recreate the pins of a process that was killed between two steps of an attachment.
     let pins = pair.pins();
     for hook in [Hook::Tc, Hook::Xdp] {
         let attached = pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
         let _ = fs::remove_file(pins.join("link"));
-        // A link ends some time after its pin, and that of a killed process is long gone.
+        // The kernel frees a link some time after its pin is removed. After a real crash, it is long gone.
         wait_until(DEADLINE, "the link to end", || {
             let tcx = SchedClassifier::query_tcx(UPLINK, TcAttachType::Ingress);
             let has_xdp = run("ip", &["link", "show", UPLINK]).contains("xdp");
-            let runs = has_xdp || tcx.is_ok_and(|(_, programs)| !programs.is_empty());
-            if !runs { Ok(()) } else { Err("it runs") }
+            let is_attached = has_xdp || tcx.is_ok_and(|(_, programs)| !programs.is_empty());
+            if is_attached {
+                Err("still attached")
+            } else {
+                Ok(())
+            }
         })
         .unwrap();
         fs::rename(pins.join("program"), pins.join("program-next")).unwrap();
         assert!(pair.attach(hook).counters_kept);
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 2);
-        assert_eq!(entries(&pins), pin_names(attached.mode).len());
+        assert_eq!(entry_count(&pins), pin_names(attached.mode).len());
         pair.detach();
     }
 
@@ -273,7 +280,7 @@ fn with_hardware_offload_the_filter_waits_for_the_qdisc_of_open_vswitch() {
     attach(false).unwrap();
     assert!(datapath::netlink::is_in_clsact(UPLINK));
 
-    // The advice of `doctor`.
+    // Follow the advice of `doctor`.
     qdisc("del", "clsact");
     let error = chain(&attach(true).unwrap_err());
     assert!(error.contains("hw-offload is on"), "{error}");

@@ -1,4 +1,4 @@
-//! Interfaces that are followed.
+//! `LinkWatch` tracks interfaces through netlink notifications.
 
 use std::{io::Write as _, process::Stdio};
 
@@ -8,21 +8,21 @@ use tokio::time::timeout;
 
 use crate::veth::{DEADLINE, VethPair, ip};
 
-/// The link notifications of a veth pair take some ten thousand bytes of a socket, which holds twenty times as much by default.
-/// No more than it needs: each takes the kernel's lock on interfaces, for which all others wait.
+/// Enough veth pairs to overflow the netlink socket: each causes about 10 kB of notifications, and the default
+/// buffer holds 20 times that. More would slow down other tests, because each pair takes the kernel's RTNL lock.
 const PAIRS: usize = 100;
 
 #[test]
 fn links_are_listed_again_after_the_socket_has_overflowed() {
     let Some(_pair) = VethPair::new() else { return };
-    // One thread alone: while it is busy here, the socket is not read.
+    // With a single thread, the socket is not read while `ip` runs.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
         let mut watch = LinkWatch::start().await.unwrap();
-        assert_eq!(many(&mut watch), 0);
+        assert_eq!(count_test_links(&mut watch), 0);
         let lines = |verb: &str| -> String {
             let lines = (0..PAIRS).map(|number| match verb {
                 "add" => format!("link add many-{number} type veth peer name more-{number}\n"),
@@ -32,24 +32,30 @@ fn links_are_listed_again_after_the_socket_has_overflowed() {
         };
         for (verb, wanted) in [("add", PAIRS), ("del", 0)] {
             batch(&lines(verb));
-            let seen = timeout(vm::scaled(DEADLINE), async {
-                while many(&mut watch) != wanted {
+            let result = timeout(vm::scaled(DEADLINE), async {
+                while count_test_links(&mut watch) != wanted {
                     watch.changed().await.unwrap();
                 }
-            });
-            let seen = seen.await;
-            assert!(seen.is_ok(), "{verb}: {} are known", many(&mut watch));
+            })
+            .await;
+            assert!(
+                result.is_ok(),
+                "{verb}: {} are known",
+                count_test_links(&mut watch)
+            );
         }
     });
 }
 
-fn many(watch: &mut LinkWatch) -> usize {
+fn count_test_links(watch: &mut LinkWatch) -> usize {
     let table = watch.table();
-    let many = table.values().filter(|link| link.name.starts_with("many-"));
-    many.count()
+    table
+        .values()
+        .filter(|link| link.name.starts_with("many-"))
+        .count()
 }
 
-/// Blocks until all of it is done.
+/// Runs these commands with `ip -batch` and waits for it to exit.
 fn batch(lines: &str) {
     let mut ip = std::process::Command::new("ip")
         .args(["-batch", "-"])
@@ -65,7 +71,7 @@ fn batch(lines: &str) {
 }
 
 #[test]
-fn an_interface_keeps_its_index_with_another_name_and_a_new_one_has_another() {
+fn a_renamed_interface_keeps_its_index_and_a_recreated_one_gets_a_new_index() {
     let Some(_pair) = VethPair::new() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

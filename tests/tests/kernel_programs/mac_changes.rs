@@ -27,7 +27,7 @@ const IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1);
 const OTHER_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 99);
 const OTHER_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x99);
 
-/// A broadcast request between other hosts.
+/// Builds a broadcast request between other hosts.
 fn request(mac: Mac) -> Vec<u8> {
     frames::who_has(mac, IPV4, OTHER_IPV4)
 }
@@ -43,7 +43,7 @@ fn deliver(pair: &VethPair, (outside, interface): (&str, &str), frames: &[Vec<u8
         counters.iter().map(|counter| counter.packets).sum::<u64>()
     };
     let socket = PacketSocket::open(outside).unwrap();
-    // Fewer than the kernel's backlog holds.
+    // Each chunk fits into the kernel's receive backlog.
     for chunk in frames.chunks(200) {
         let expected = counted() + chunk.len() as u64;
         for frame in chunk {
@@ -65,7 +65,7 @@ fn receive(pair: &VethPair, frames: &[Vec<u8>]) {
 }
 
 /// Takes all reports, once there are `count`.
-fn take(pair: &VethPair, count: usize) -> Vec<MacChange> {
+fn take_reports(pair: &VethPair, count: usize) -> Vec<MacChange> {
     let mut reader = MacChanges::open(UPLINK, &pair.bpffs()).unwrap();
     let mut changes = Vec::new();
     let probe = || {
@@ -82,10 +82,11 @@ fn take(pair: &VethPair, count: usize) -> Vec<MacChange> {
 
 #[track_caller]
 fn expect_reports(pair: &VethPair, expected: &[Vec<u8>]) {
-    let frames = take(pair, expected.len())
+    let frames: Vec<_> = take_reports(pair, expected.len())
         .into_iter()
-        .map(|event| event.frame);
-    assert_eq!(frames.into_iter().collect::<Vec<_>>(), expected);
+        .map(|event| event.frame)
+        .collect();
+    assert_eq!(frames, expected);
 }
 
 #[test]
@@ -124,20 +125,20 @@ fn frames_that_no_router_learns_from_are_not_reported_and_hide_no_change() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let solicitation = frames::neighbor_solicitation(A, IPV6, OTHER_IPV6);
-    let changed = |offset: usize, byte| {
+    let with_byte = |offset: usize, byte| {
         let mut frame = solicitation.clone();
         frame[offset] = byte;
         frame
     };
-    let hop_limit = 21;
-    let icmpv6_type = 54;
+    let hop_limit_offset = 21;
+    let icmpv6_type_offset = 54;
     let ignored = [
         frames::arp_reply(A, IPV4, B, OTHER_IPV4),
         frames::who_has(A, Ipv4Addr::UNSPECIFIED, IPV4),
         frames::neighbor_solicitation(A, Ipv6Addr::UNSPECIFIED, IPV6),
-        changed(hop_limit, 64),
-        changed(icmpv6_type, 133),
-        changed(icmpv6_type, 134),
+        with_byte(hop_limit_offset, 64),
+        with_byte(icmpv6_type_offset, 133),
+        with_byte(icmpv6_type_offset, 134),
     ];
     receive(&pair, &ignored);
     deliver(&pair, (UPLINK, UPLINK), &[request(A)]);
@@ -152,10 +153,11 @@ fn thousands_of_moves_wait_for_a_reader_and_a_lost_one_is_reported_by_its_next_f
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     let address = |number| Ipv4Addr::from(0x0a00_0001 + number);
-    let moves = (0..ADDRESSES).map(|number| frames::who_has(A, address(number), OTHER_IPV4));
-    let moves: Vec<_> = moves.into_iter().collect();
+    let moves: Vec<_> = (0..ADDRESSES)
+        .map(|number| frames::who_has(A, address(number), OTHER_IPV4))
+        .collect();
     receive(&pair, &moves);
-    let changes = take(&pair, 6_000);
+    let changes = take_reports(&pair, 6_000);
     let lost = &moves[changes.len()..];
     assert!(!lost.is_empty());
     assert_eq!(changes[0].lost as usize, lost.len());
@@ -202,7 +204,7 @@ fn a_report_wakes_a_reader_and_says_how_old_it_is() {
 fn a_new_attachment_keeps_unread_reports_and_forgets_the_last_macs() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    // What an earlier release of the same ABI version leaves.
+    // An earlier release with the same ABI version does not pin these maps.
     for name in [abi::MAC_CHANGES, abi::MAC_LOSSES, abi::LAST_MACS] {
         fs::remove_file(pair.pins().join(name.to_lowercase())).unwrap();
     }
@@ -238,6 +240,7 @@ fn the_members_of_a_bond_report_as_one_and_a_former_member_apart() {
         ip(&["link", "set", name, "up"]);
     }
     let bond = [UPLINK, SECOND.1].map(str::to_owned);
+
     for member in &bond {
         let options = AttachOptions {
             interface: member.clone(),
@@ -245,6 +248,7 @@ fn the_members_of_a_bond_report_as_one_and_a_former_member_apart() {
         };
         attach_member(&options, &bond, false).unwrap();
     }
+
     let maps = |interface| MacChangeMaps::of(interface, &pair.bpffs()).unwrap();
     assert_eq!(maps(UPLINK), maps(SECOND.1));
     receive(&pair, &[request(A)]);

@@ -1,6 +1,6 @@
 //! The eBPF programs in the kernel: their verdicts, and attachments to veth pairs in a network namespace of each test's own.
 //!
-//! Needs root and a kernel with BPF; if there is none, each test says so and is skipped.
+//! Needs root and a kernel with BPF. Otherwise each test prints the reason and is skipped.
 
 mod attempts;
 mod capabilities;

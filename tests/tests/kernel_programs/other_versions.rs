@@ -1,4 +1,4 @@
-//! What another ABI version of neighsteer attached.
+//! Taking over programs that another ABI version of neighsteer attached.
 
 use std::{fs, path::PathBuf};
 
@@ -7,17 +7,17 @@ use neighsteer::datapath::{self, AttachOptions, Hook, Mode, pins};
 use neighsteer_common::{Decision, Kind};
 use neighsteer_tests::lab::wait_until;
 
-use crate::{errors::nothing_is_attached, veth::*};
+use crate::{errors::assert_nothing_attached, veth::*};
 
-/// How programs are attached.
-const WAYS: [(Hook, bool); 3] = [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)];
+/// The ways to attach a program, as `(hook, clsact)`.
+const ATTACH_METHODS: [(Hook, bool); 3] = [(Hook::Tc, false), (Hook::Tc, true), (Hook::Xdp, false)];
 
-/// Makes what is attached another version's. Versions 1 and 2 had the same counters, and no checks; before
-/// version 5 there were neither neighbours nor events.
-fn hand_to(pair: &VethPair, version: &str) -> PathBuf {
-    let other = pair.bpffs().join("neighsteer").join(version);
-    fs::rename(pair.version(), &other).unwrap();
-    let pins = other.join("uplink%2e5");
+/// Makes the current pins look like those of another ABI version, and returns their directory. Versions 1 and 2
+/// have the same counters but no checks. Versions before 5 have neither neighbours nor events.
+fn move_pins_to_version(pair: &VethPair, version: &str) -> PathBuf {
+    let other_pins = pair.bpffs().join("neighsteer").join(version);
+    fs::rename(pair.version(), &other_pins).unwrap();
+    let pins = other_pins.join("uplink%2e5");
     if ["v1", "v2"].contains(&version) {
         fs::remove_file(pins.join("checks")).unwrap();
     }
@@ -40,16 +40,16 @@ fn hand_to(pair: &VethPair, version: &str) -> PathBuf {
 #[test]
 fn while_another_versions_program_is_replaced_each_frame_counts_once() {
     let Some(pair) = VethPair::new() else { return };
-    for (hook, clsact) in WAYS {
+    for (hook, clsact) in ATTACH_METHODS {
         let mut options = pair.options(hook);
         options.clsact = clsact;
         datapath::attach(&options).unwrap();
         let sent = sent_while(&arp_reply(BRIDGE_MAC), || {
             for version in ["v1", "v2", "v3", "v4", "v6"] {
-                let other = hand_to(&pair, version);
+                let other_pins = move_pins_to_version(&pair, version);
                 let attached = datapath::attach(&options).unwrap();
                 assert!(attached.replaced && attached.counters_kept, "{version}");
-                assert!(!other.exists(), "{version}");
+                assert!(!other_pins.exists(), "{version}");
             }
         });
         assert!(sent > 0);
@@ -62,10 +62,12 @@ fn while_another_versions_program_is_replaced_each_frame_counts_once() {
 #[test]
 fn another_hook_than_that_of_the_other_version_leaves_one_program() {
     let Some(pair) = VethPair::new() else { return };
-    let ways = WAYS.into_iter().chain(WAYS.into_iter().rev());
+    let methods = ATTACH_METHODS
+        .into_iter()
+        .chain(ATTACH_METHODS.into_iter().rev());
     pair.attach(Hook::Xdp);
-    for (sent, (hook, clsact)) in (1..).zip(ways) {
-        hand_to(&pair, "v2");
+    for (sent, (hook, clsact)) in (1..).zip(methods) {
+        move_pins_to_version(&pair, "v2");
         let mut options = pair.options(hook);
         options.clsact = clsact;
         assert!(datapath::attach(&options).unwrap().replaced);
@@ -80,15 +82,15 @@ fn counters_of_another_shape_restart_from_zero_and_a_program_is_always_attached(
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         pair.attach(hook);
-        let other = hand_to(&pair, "v7").join("counters");
-        fs::remove_file(&other).unwrap();
+        let other_pins = move_pins_to_version(&pair, "v7").join("counters");
+        fs::remove_file(&other_pins).unwrap();
         let counters = HashMap::<MapData, u32, u64>::create(64, 0).unwrap();
-        counters.pin(&other).unwrap();
+        counters.pin(&other_pins).unwrap();
         let attached = pair.attach(hook);
         assert!(attached.replaced && !attached.counters_kept);
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        assert_eq!(entries(&pair.pins()), pin_names(attached.mode).len());
+        assert_eq!(entry_count(&pair.pins()), pin_names(attached.mode).len());
         pair.detach();
         assert!(pair.is_clean());
     }
@@ -98,11 +100,11 @@ fn counters_of_another_shape_restart_from_zero_and_a_program_is_always_attached(
 fn a_program_that_cannot_be_loaded_leaves_another_versions_as_it_is() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
-    let other = hand_to(&pair, "v2");
-    let before = entries(&other);
+    let other_pins = move_pins_to_version(&pair, "v2");
+    let before = entry_count(&other_pins);
     let options = pair.options(Hook::Tc);
     datapath::attach::attach_object(&options, b"no object").unwrap_err();
-    assert_eq!(entries(&other), before);
+    assert_eq!(entry_count(&other_pins), before);
     assert!(!pair.pins().exists());
     let attached = pair.attach(Hook::Tc);
     assert!(attached.replaced && attached.counters_kept);
@@ -120,12 +122,12 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
         pair.attach(hook);
         send(&arp_reply(BRIDGE_MAC));
         pair.expect(Kind::ArpReply, Decision::SteerArp, 1);
-        hand_to(&pair, "v2");
+        move_pins_to_version(&pair, "v2");
         ip(&["link", "set", UPLINK, "down"]);
         ip(&["link", "set", UPLINK, "name", RENAMED]);
         ip(&["link", "set", RENAMED, "up"]);
-        let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(all.into_iter().collect::<Vec<_>>(), [RENAMED]);
+        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), [RENAMED]);
         assert!(pins::other_version(&bpffs, RENAMED).unwrap().is_some());
         let attached = datapath::attach(&AttachOptions {
             interface: RENAMED.to_owned(),
@@ -148,12 +150,12 @@ fn an_attachment_of_another_version_is_taken_over_under_a_former_name() {
         ip(&["link", "set", RENAMED, "down"]);
         ip(&["link", "set", RENAMED, "name", UPLINK]);
         ip(&["link", "set", UPLINK, "up"]);
-        nothing_is_attached();
+        assert_nothing_attached();
     }
 }
 
 #[test]
-fn what_cannot_be_removed_of_another_version_keeps_nothing_attached() {
+fn detach_removes_the_program_even_if_pins_of_another_version_cannot_be_removed() {
     let Some(pair) = VethPair::new() else { return };
     for hook in [Hook::Tc, Hook::Xdp] {
         for version in ["v2", "v6"] {
@@ -165,7 +167,7 @@ fn what_cannot_be_removed_of_another_version_keeps_nothing_attached() {
             let error = datapath::detach(UPLINK, &pair.bpffs()).unwrap_err();
             assert!(error.to_string().contains("of-that-version"), "{error}");
             assert!(!pair.pins().exists());
-            nothing_is_attached();
+            assert_nothing_attached();
             fs::remove_dir(directory).unwrap();
         }
     }

@@ -25,6 +25,7 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
             &format!("{pins}/maps"),
         ],
     );
+
     for program in ["tc_ingress", "xdp_ingress"] {
         assert!(Path::new(&format!("{pins}/programs/{program}")).exists());
     }
@@ -51,6 +52,7 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
     assert_eq!(key["decision"], "Undecided");
     assert_eq!(key["direction"], "Ingress");
     assert!(key["interface_index"].as_u64().unwrap() > 0);
+
     let packets: u64 = entry["values"]
         .as_array()
         .unwrap()
@@ -63,17 +65,20 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
         .sum();
     assert_eq!(packets, 1);
 
-    let from_afar = Ipv6 {
+    let routed_na = Ipv6 {
         hop_limit: 64,
         ..Ndp::advertisement(HOST_IP6, true, HOST_MAC).packet(HOST_IP6, NODE_IP6)
     };
-    let frame = from_afar.frame(HOST_MAC, Mac(BRIDGE_MAC));
+    let frame = routed_na.frame(HOST_MAC, Mac(BRIDGE_MAC));
     send(&frame.to_bytes());
     let dumped = dump(&format!("{pins}/maps/CHECKS"));
     let values = dumped[0]["formatted"]["values"].as_array().unwrap();
     let sum = |field: &str| -> u64 {
-        let of_one = |value: &serde_json::Value| value["value"][field].as_u64();
-        values.iter().map(|value| of_one(value).unwrap()).sum()
+        let per_cpu_count = |value: &serde_json::Value| value["value"][field].as_u64();
+        values
+            .iter()
+            .map(|value| per_cpu_count(value).unwrap())
+            .sum()
     };
     assert_eq!(sum("hop_limit_not_255"), 1, "{dumped}");
     for field in ["code_not_zero", "fragmented_ndp", "odd_sender", "dropped"] {
@@ -81,7 +86,7 @@ fn bpftool_loads_the_object_and_prints_the_counters_by_field() {
     }
 }
 
-/// What bpftool prints of a map, once there is something in it.
+/// Waits until a map has an entry, and returns bpftool's dump of it.
 fn dump(pin: &str) -> serde_json::Value {
     let dumped = wait_until(Duration::from_secs(10), "a counted frame", || {
         match run("bpftool", &["-j", "map", "dump", "pinned", pin]) {
@@ -113,11 +118,11 @@ fn tc_loads_the_object_by_section() {
             "classifier",
         ],
     );
-    let shown = run("tc", &["filter", "show", "dev", UPLINK, "ingress"]);
-    assert!(shown.contains("direct-action"), "{shown}");
+    let filters = run("tc", &["filter", "show", "dev", UPLINK, "ingress"]);
+    assert!(filters.contains("direct-action"), "{filters}");
 }
 
-/// The path of the shipped object, and a mounted bpffs.
+/// Mounts bpffs. Returns the paths of the shipped object and of the mount point.
 fn object_and_bpffs(pair: &VethPair) -> (String, String) {
     let object = kernel::object(kernel::SHIPPED);
     neighsteer::datapath::bpffs::ensure(&pair.bpffs()).unwrap();

@@ -10,7 +10,7 @@ use crate::veth::*;
 
 const NAMES: [&str; 3] = ["p0", "p1", "p.2"];
 
-/// The hooks with links. After a rename, the link leads to the program.
+/// Returns the hooks that use BPF links. After a rename, the link identifies the program's interface.
 fn hooks() -> &'static [Hook] {
     match tc_mode() {
         Mode::Clsact => &[Hook::Xdp],
@@ -18,12 +18,12 @@ fn hooks() -> &'static [Hook] {
     }
 }
 
-/// The other end of the pair, whose name stays.
+/// Returns the name of the veth peer, which is never renamed.
 fn outside(number: usize) -> String {
     format!("outside{number}")
 }
 
-fn make(names: &[&str]) {
+fn create_pairs(names: &[&str]) {
     for (number, name) in names.iter().enumerate() {
         let outside = outside(number);
         ip(&[
@@ -35,7 +35,7 @@ fn make(names: &[&str]) {
     }
 }
 
-fn delete(names: &[&str]) {
+fn delete_pairs(names: &[&str]) {
     for number in 0..names.len() {
         ip(&["link", "del", &outside(number)]);
     }
@@ -47,12 +47,12 @@ fn rename(from: &str, to: &str) {
     ip(&["link", "set", to, "up"]);
 }
 
-/// Gives each the name of the next, and the last the first one's.
+/// Gives each interface the name of the next one. The last interface gets the first name.
 fn rotate(names: &[&str]) {
     let last = names.len() - 1;
     rename(names[last], "tmpx");
-    for at in (0..last).rev() {
-        rename(names[at], names[at + 1]);
+    for index in (0..last).rev() {
+        rename(names[index], names[index + 1]);
     }
     rename("tmpx", names[0]);
 }
@@ -75,19 +75,19 @@ fn attach(bpffs: &Path, interface: &str, hook: Hook) -> Attached {
         .unwrap_or_else(|error| panic!("{interface}: {}", chain(&error)))
 }
 
-fn goes_on(attached: &Attached) -> bool {
+fn was_taken_over(attached: &Attached) -> bool {
     attached.replaced && attached.counters_kept
 }
 
-fn send_by(number: usize, frames: usize) {
+fn send_frames(number: usize, frames: usize) {
     let socket = PacketSocket::open(&outside(number)).unwrap();
     for _ in 0..frames {
         socket.send(&arp_reply(BRIDGE_MAC)).unwrap();
     }
 }
 
-/// Waits until an interface has counted so many frames, which it must not pass.
-fn expect(bpffs: &Path, interface: &str, expected: usize) {
+/// Waits until an interface has counted exactly `expected` frames.
+fn wait_for_count(bpffs: &Path, interface: &str, expected: usize) {
     let probe = || {
         let counters = datapath::counters(interface, bpffs).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
@@ -101,19 +101,19 @@ fn expect(bpffs: &Path, interface: &str, expected: usize) {
         .unwrap_or_else(|error| panic!("{error}"));
 }
 
-fn nothing_is_attached(names: &[&str]) {
+fn assert_nothing_attached(names: &[&str]) {
     for name in names {
-        let shown = run("bpftool", &["net", "show", "dev", name]);
-        assert!(!shown.contains("ingress"), "{shown}");
+        let programs = run("bpftool", &["net", "show", "dev", name]);
+        assert!(!programs.contains("ingress"), "{programs}");
     }
 }
 
-/// Attaches to all; each counts as many frames as its number, and one.
+/// Attaches to each interface and sends it `index + 1` frames, so that all counters differ.
 fn attach_and_count(bpffs: &Path, names: &[&str], hook: Hook) {
     for (number, name) in names.iter().enumerate() {
         attach(bpffs, name, hook);
-        send_by(number, number + 1);
-        expect(bpffs, name, number + 1);
+        send_frames(number, number + 1);
+        wait_for_count(bpffs, name, number + 1);
     }
 }
 
@@ -123,27 +123,29 @@ fn pins_and_counters_follow_cyclic_renames() {
     let bpffs = pair.bpffs();
     for hook in hooks() {
         for names in [&NAMES[..2], &NAMES] {
-            make(names);
+            create_pairs(names);
             attach_and_count(&bpffs, names, *hook);
             rotate(names);
-            // At a time, as the agent does.
+            // Attach concurrently, as the agent does.
             thread::scope(|scope| {
                 for name in names {
                     let bpffs = &bpffs;
-                    scope.spawn(move || assert!(goes_on(&attach(bpffs, name, *hook)), "{name}"));
+                    scope.spawn(move || {
+                        assert!(was_taken_over(&attach(bpffs, name, *hook)), "{name}")
+                    });
                 }
             });
             for number in 0..names.len() {
-                send_by(number, 1);
-                expect(&bpffs, names[(number + 1) % names.len()], number + 2);
+                send_frames(number, 1);
+                wait_for_count(&bpffs, names[(number + 1) % names.len()], number + 2);
             }
-            assert_eq!(entries(&pair.version()), names.len());
+            assert_eq!(entry_count(&pair.version()), names.len());
             for name in names {
                 assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
             }
             assert!(pair.is_clean());
-            nothing_is_attached(names);
-            delete(names);
+            assert_nothing_attached(names);
+            delete_pairs(names);
         }
     }
 }
@@ -153,33 +155,33 @@ fn a_cyclically_renamed_interface_is_detached_without_being_attached_again() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in hooks() {
-        make(&NAMES);
+        create_pairs(&NAMES);
         attach_and_count(&bpffs, &NAMES, *hook);
         rotate(&NAMES);
-        for (left, name) in (0..NAMES.len()).rev().zip(NAMES) {
+        for (remaining, name) in (0..NAMES.len()).rev().zip(NAMES) {
             assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
-            nothing_is_attached(&[name]);
-            assert_eq!(entries(&pair.version()), left);
+            assert_nothing_attached(&[name]);
+            assert_eq!(entry_count(&pair.version()), remaining);
         }
         assert!(pair.is_clean());
-        delete(&NAMES);
+        delete_pairs(&NAMES);
     }
 }
 
 #[test]
-fn a_name_that_moved_on_is_free_for_the_next() {
+fn an_interface_can_take_the_former_name_of_another() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in hooks() {
-        make(&NAMES[..2]);
+        create_pairs(&NAMES[..2]);
         attach_and_count(&bpffs, &NAMES[..2], *hook);
         rename("p1", "pz");
         rename("p0", "p1");
-        assert!(goes_on(&attach(&bpffs, "p1", *hook)));
-        send_by(0, 1);
-        send_by(1, 1);
-        expect(&bpffs, "p1", 2);
-        expect(&bpffs, "pz", 3);
+        assert!(was_taken_over(&attach(&bpffs, "p1", *hook)));
+        send_frames(0, 1);
+        send_frames(1, 1);
+        wait_for_count(&bpffs, "p1", 2);
+        wait_for_count(&bpffs, "pz", 3);
         let attachments = datapath::attachments(&bpffs).unwrap();
         let states = attachments
             .iter()
@@ -188,10 +190,10 @@ fn a_name_that_moved_on_is_free_for_the_next() {
         assert_eq!(states.collect::<Vec<_>>(), expected);
         for name in ["p1", "pz"] {
             assert!(datapath::detach(name, &bpffs).unwrap());
-            nothing_is_attached(&[name]);
+            assert_nothing_attached(&[name]);
         }
         assert!(pair.is_clean());
-        delete(&NAMES[..2]);
+        delete_pairs(&NAMES[..2]);
     }
 }
 
@@ -200,27 +202,30 @@ fn a_new_interface_of_a_former_name_takes_no_pins_away() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
     for hook in hooks() {
-        make(&["p0"]);
+        create_pairs(&["p0"]);
         attach_and_count(&bpffs, &["p0"], *hook);
         rename("p0", "pz");
         ip(&["link", "add", "p0", "type", "veth", "peer", "name", "other"]);
-        assert!(!datapath::detach("p0", &bpffs).unwrap(), "it has none");
+        assert!(
+            !datapath::detach("p0", &bpffs).unwrap(),
+            "the new p0 has no program"
+        );
         let attachments = datapath::attachments(&bpffs).unwrap();
         assert_eq!(attachments[0].state, State::Stale);
         assert_eq!(attachments[0].renamed.as_deref(), Some("pz"));
-        let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(all.into_iter().collect::<Vec<_>>(), ["pz"]);
+        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["pz"]);
         let attached = attach(&bpffs, "p0", *hook);
         assert!(!attached.replaced && !attached.counters_kept);
-        expect(&bpffs, "p0", 0);
-        send_by(0, 1);
-        expect(&bpffs, "pz", 2);
+        wait_for_count(&bpffs, "p0", 0);
+        send_frames(0, 1);
+        wait_for_count(&bpffs, "pz", 2);
         for name in ["p0", "pz"] {
             assert!(datapath::detach(name, &bpffs).unwrap());
         }
         assert!(pair.is_clean());
         ip(&["link", "del", "p0"]);
-        delete(&["pz"]);
+        delete_pairs(&["pz"]);
     }
 }
 
@@ -233,38 +238,38 @@ fn pins_that_a_killed_process_left_aside_are_found_again() {
         fs::rename(pair.version().join(name), aside).unwrap();
     };
     for hook in hooks() {
-        make(&NAMES[..2]);
+        create_pairs(&NAMES[..2]);
         attach_and_count(&bpffs, &NAMES[..2], *hook);
         rotate(&NAMES[..2]);
         put_aside("p0");
         for name in ["p0", "p1"] {
-            assert!(goes_on(&attach(&bpffs, name, *hook)), "{name}");
+            assert!(was_taken_over(&attach(&bpffs, name, *hook)), "{name}");
         }
-        send_by(0, 1);
-        expect(&bpffs, "p1", 2);
-        expect(&bpffs, "p0", 2);
-        assert_eq!(entries(&pair.version()), 2);
+        send_frames(0, 1);
+        wait_for_count(&bpffs, "p1", 2);
+        wait_for_count(&bpffs, "p0", 2);
+        assert_eq!(entry_count(&pair.version()), 2);
 
-        // Cleanup detaches all that are listed.
+        // `cleanup` detaches every listed interface, so the list must include pins that were moved aside.
         put_aside("p0");
-        let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(all.into_iter().collect::<Vec<_>>(), ["p0", "p1"]);
+        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p0", "p1"]);
         assert!(datapath::detach("p0", &bpffs).unwrap());
-        nothing_is_attached(&["p0"]);
+        assert_nothing_attached(&["p0"]);
         put_aside("p1");
-        delete(&NAMES[..2]);
-        let all = pins::interfaces_of_every_version(&bpffs).unwrap();
-        assert_eq!(all.into_iter().collect::<Vec<_>>(), ["p1"]);
+        delete_pairs(&NAMES[..2]);
+        let interfaces = pins::interfaces_of_every_version(&bpffs).unwrap();
+        assert_eq!(interfaces.into_iter().collect::<Vec<_>>(), ["p1"]);
         assert!(datapath::detach("p1", &bpffs).unwrap());
         assert!(pair.is_clean());
     }
 }
 
 #[test]
-fn what_cannot_give_way_is_named_and_keeps_no_other_from_being_attached_or_detached() {
+fn an_unremovable_pin_is_reported_and_does_not_block_other_interfaces() {
     let Some(pair) = VethPair::new() else { return };
     let bpffs = pair.bpffs();
-    make(&NAMES);
+    create_pairs(&NAMES);
     for name in ["p0", "p1"] {
         attach(&bpffs, name, Hook::Xdp);
     }
@@ -277,7 +282,7 @@ fn what_cannot_give_way_is_named_and_keeps_no_other_from_being_attached_or_detac
     assert!(datapath::detach("p.2", &bpffs).unwrap());
     let error = datapath::detach("p1", &bpffs).unwrap_err();
     assert!(error.to_string().contains("p1/unmovable"), "{error}");
-    nothing_is_attached(&["p1"]);
+    assert_nothing_attached(&["p1"]);
     assert!(!pair.version().join("p0").exists());
     fs::remove_dir(pair.version().join("p1/unmovable")).unwrap();
     datapath::detach("p1", &bpffs).unwrap();
@@ -290,7 +295,10 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         for hook in hooks() {
             let names = NAMES.map(|name| format!("{name}-{hook}"));
             for name in &names {
-                assert!(goes_on(&attach(bpffs.as_ref(), name, *hook)), "{name}");
+                assert!(
+                    was_taken_over(&attach(bpffs.as_ref(), name, *hook)),
+                    "{name}"
+                );
             }
         }
         return;
@@ -301,8 +309,9 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         .iter()
         .map(|hook| NAMES.map(|name| format!("{name}-{hook}")))
         .collect();
-    let all: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
-    make(&all);
+    let interfaces: Vec<&str> = names.iter().flatten().map(String::as_str).collect();
+    create_pairs(&interfaces);
+
     for (hook, names) in hooks().iter().zip(&names) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         for name in &names {
@@ -310,11 +319,12 @@ fn three_capabilities_are_enough_after_cyclic_renames() {
         }
         rotate(&names);
     }
-    again_with_three_capabilities(
+
+    rerun_with_three_capabilities(
         "renamed::three_capabilities_are_enough_after_cyclic_renames",
         &bpffs,
     );
-    for name in &all {
+    for name in &interfaces {
         assert!(datapath::detach(name, &bpffs).unwrap(), "{name}");
     }
     assert!(pair.is_clean());

@@ -13,7 +13,7 @@ use neighsteer::{
 
 use crate::veth::*;
 
-fn shown(pair: &VethPair, json: bool) -> (String, anyhow::Result<()>) {
+fn run_stats(pair: &VethPair, json: bool) -> (String, anyhow::Result<()>) {
     let arguments = StatsArgs {
         interface: None,
         bpffs: BpffsArgs {
@@ -34,19 +34,19 @@ fn a_directory_without_a_program_is_left_out() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     fs::create_dir(pair.version().join("empty")).unwrap();
-    let (text, result) = shown(&pair, false);
+    let (text, result) = run_stats(&pair, false);
     result.unwrap();
     assert!(text.starts_with(UPLINK), "{text}");
     assert!(!text.contains("empty"), "{text}");
     pair.detach();
     fs::create_dir_all(pair.version().join("empty")).unwrap();
-    let nothing = "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, \
+    let hint = "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, \
                    and so does an agent unless it has --datapath none\n";
-    assert_eq!(shown(&pair, false).0, nothing);
+    assert_eq!(run_stats(&pair, false).0, hint);
 }
 
 #[test]
-fn counters_that_cannot_be_read_keep_no_others_from_being_shown() {
+fn unreadable_counters_do_not_hide_those_of_other_interfaces() {
     let Some(pair) = VethPair::new() else { return };
     pair.attach(Hook::Tc);
     datapath::attach(&AttachOptions {
@@ -55,16 +55,16 @@ fn counters_that_cannot_be_read_keep_no_others_from_being_shown() {
     })
     .unwrap();
     fs::remove_file(pair.version().join(OUTSIDE).join("counters")).unwrap();
-    let failed = |result: anyhow::Result<()>| {
+    let assert_failed = |result: anyhow::Result<()>| {
         let error = result.unwrap_err().to_string();
         assert!(error.contains("outside/counters is missing"), "{error}");
     };
-    let (text, result) = shown(&pair, false);
-    failed(result);
+    let (text, result) = run_stats(&pair, false);
+    assert_failed(result);
     assert!(text.starts_with(UPLINK), "{text}");
-    let (text, result) = shown(&pair, true);
-    failed(result);
-    let all: serde_json::Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(all.as_array().unwrap().len(), 1);
-    assert_eq!(all[0]["interface"], UPLINK);
+    let (text, result) = run_stats(&pair, true);
+    assert_failed(result);
+    let interfaces: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(interfaces.as_array().unwrap().len(), 1);
+    assert_eq!(interfaces[0]["interface"], UPLINK);
 }

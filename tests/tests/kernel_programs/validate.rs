@@ -23,36 +23,37 @@ use nix::{
 
 use crate::veth::*;
 
-/// A way for frames into the node past a program.
-struct Way {
+/// A way to attach the program, and the interfaces to test it with.
+struct AttachMethod {
     hook: Hook,
     clsact: bool,
-    /// The interface that the program is on, and the one that frames are sent by.
+    /// The interface that the program is attached to.
     interface: &'static str,
+    /// The interface that frames are sent from.
     outside: &'static str,
 }
 
-const WAYS: [Way; 4] = [
-    Way {
+const ATTACH_METHODS: [AttachMethod; 4] = [
+    AttachMethod {
         hook: Hook::Tc,
         clsact: false,
         interface: UPLINK,
         outside: OUTSIDE,
     },
-    Way {
+    AttachMethod {
         hook: Hook::Tc,
         clsact: true,
         interface: UPLINK,
         outside: OUTSIDE,
     },
-    Way {
+    AttachMethod {
         hook: Hook::Xdp,
         clsact: false,
         interface: UPLINK,
         outside: OUTSIDE,
     },
-    // Its driver has no XDP: the network stack runs the program.
-    Way {
+    // The loopback driver has no native XDP, so generic XDP is used.
+    AttachMethod {
         hook: Hook::Xdp,
         clsact: false,
         interface: "lo",
@@ -60,7 +61,7 @@ const WAYS: [Way; 4] = [
     },
 ];
 
-/// An advertisement to the bridge, with this hop limit. Its source address names it.
+/// Builds an NA to the bridge with this hop limit. `index` makes its source address unique.
 fn advertisement(hop_limit: u8, index: u16) -> Vec<u8> {
     let mut source = HOST_IP6.segments();
     source[7] = index;
@@ -76,7 +77,7 @@ fn checks(pair: &VethPair, interface: &str) -> Checks {
     datapath::checks(interface, &pair.bpffs()).unwrap()
 }
 
-/// Gets the IPv6 packets that an interface hands to the network stack: what XDP or tc dropped is not among them.
+/// Receives the IPv6 packets that reach the network stack, which excludes those dropped by XDP or tc.
 struct Receiver {
     socket: OwnedFd,
     interface_index: usize,
@@ -90,16 +91,16 @@ impl Receiver {
         let timeout = TimeVal::new(vm::scaled(DEADLINE).as_secs().cast_signed(), 0);
         setsockopt(&socket, sockopt::ReceiveTimeout, &timeout).unwrap();
         // Frames keep their order only if one processor sends them.
-        let mut this = CpuSet::new();
-        this.set(sched_getcpu().unwrap()).unwrap();
-        sched_setaffinity(Pid::from_raw(0), &this).unwrap();
+        let mut current_cpu = CpuSet::new();
+        current_cpu.set(sched_getcpu().unwrap()).unwrap();
+        sched_setaffinity(Pid::from_raw(0), &current_cpu).unwrap();
         Self {
             socket,
             interface_index: if_nametoindex(interface).unwrap() as usize,
         }
     }
 
-    /// The next frame; an error if none comes in time.
+    /// Returns the next frame, or an error after the timeout.
     fn next(&self) -> io::Result<Vec<u8>> {
         let mut frame = vec![0; 65_536];
         loop {
@@ -115,23 +116,24 @@ impl Receiver {
     }
 }
 
-fn failed(checks: &Checks) -> u64 {
-    let of_hop_limit = checks
+fn hop_limit_failures(checks: &Checks) -> u64 {
+    checks
         .failed
         .iter()
-        .filter(|counter| counter.check == Check::HopLimit);
-    of_hop_limit.map(|counter| counter.packets).sum()
+        .filter(|counter| counter.check == Check::HopLimit)
+        .map(|counter| counter.packets)
+        .sum()
 }
 
 #[test]
 fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
     let Some(pair) = VethPair::new() else { return };
     ip(&["link", "set", "lo", "up"]);
-    for way in WAYS {
-        let mut options = pair.options(way.hook);
-        options.clsact = way.clsact;
-        options.interface = way.interface.to_owned();
-        let outside = PacketSocket::open(way.outside).unwrap();
+    for method in ATTACH_METHODS {
+        let mut options = pair.options(method.hook);
+        options.clsact = method.clsact;
+        options.interface = method.interface.to_owned();
+        let outside = PacketSocket::open(method.outside).unwrap();
         for (validate, arrives) in [
             (Validate::Off, true),
             (Validate::Count, true),
@@ -141,29 +143,34 @@ fn an_invalid_advertisement_is_dropped_on_every_hook_and_a_valid_one_arrives() {
             options.validate = validate;
             let attached = datapath::attach(&options).unwrap();
             let is_generic = attached.mode == Mode::XdpGeneric;
-            assert_eq!(is_generic, way.interface == "lo", "{}", attached.mode);
-            let what = format!("{} {validate}", attached.mode);
-            let before = checks(&pair, way.interface);
-            let receiver = Receiver::open(way.interface);
-            let [invalid, valid] = [advertisement(64, 1), advertisement(255, 2)];
+            assert_eq!(is_generic, method.interface == "lo", "{}", attached.mode);
+            let case = format!("{} {validate}", attached.mode);
+            let before = checks(&pair, method.interface);
+            let receiver = Receiver::open(method.interface);
+            let invalid = advertisement(64, 1);
+            let valid = advertisement(255, 2);
             outside.send(&invalid).unwrap();
             outside.send(&valid).unwrap();
             if arrives {
-                assert_eq!(receiver.next().unwrap(), invalid, "{what}");
+                assert_eq!(receiver.next().unwrap(), invalid, "{case}");
             }
             // Frames keep their order: nothing came before the valid one.
-            assert_eq!(receiver.next().unwrap(), valid, "{what}");
-            let now = checks(&pair, way.interface);
+            assert_eq!(receiver.next().unwrap(), valid, "{case}");
+            let after = checks(&pair, method.interface);
             let counted = u64::from(validate != Validate::Off);
-            assert_eq!(failed(&now) - failed(&before), counted, "{what}");
+            assert_eq!(
+                hop_limit_failures(&after) - hop_limit_failures(&before),
+                counted,
+                "{case}"
+            );
             let dropped = u64::from(validate == Validate::Drop);
-            assert_eq!(now.dropped - before.dropped, dropped, "{what}");
+            assert_eq!(after.dropped - before.dropped, dropped, "{case}");
         }
-        // Both frames of each round, the dropped one too.
-        let counters = datapath::counters(way.interface, &pair.bpffs()).unwrap();
+        // Both frames of each round are counted, including the dropped one.
+        let counters = datapath::counters(method.interface, &pair.bpffs()).unwrap();
         let packets: u64 = counters.iter().map(|counter| counter.packets).sum();
-        assert_eq!(packets, 8, "{}", way.hook);
-        datapath::detach(way.interface, &pair.bpffs()).unwrap();
+        assert_eq!(packets, 8, "{}", method.hook);
+        datapath::detach(method.interface, &pair.bpffs()).unwrap();
     }
     assert!(pair.is_clean());
 }
@@ -180,7 +187,11 @@ fn counters_are_kept_if_a_program_with_another_setting_replaces_it() {
         send(&advertisement(1, 1));
         send(&advertisement(255, 2));
         while receiver.next().unwrap() != advertisement(255, 2) {}
-        assert_eq!(failed(&checks(&pair, UPLINK)), index, "{validate}");
+        assert_eq!(
+            hop_limit_failures(&checks(&pair, UPLINK)),
+            index,
+            "{validate}"
+        );
     }
     assert_eq!(checks(&pair, UPLINK).dropped, 1);
 }

@@ -1,4 +1,4 @@
-//! The programs in the kernel give the verdict of the native classifier, notes and all.
+//! The eBPF programs give the same verdicts and notes as the native classifier.
 
 use std::{collections::BTreeMap, net::Ipv6Addr};
 
@@ -20,7 +20,7 @@ use proptest::{
     test_runner::{Config, FileFailurePersistence, TestRunner},
 };
 
-/// Where seeds of failures are kept, to be tried first ever after.
+/// The file with the seeds of past failures, which proptest tries first.
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/proptest-regressions/kernel_verdict.txt"
@@ -36,7 +36,7 @@ const DROPPED_ON_XDP: u32 = 1;
 const NEXT_ON_XDP: u32 = 2;
 
 const GATEWAY_VLAN: u16 = 5;
-/// The kernel gets its policy at load: every case is run under one of these, and under none.
+/// A program gets its policy at load time, so each case uses one of these fixed policies.
 const POLICIES: [Option<Policy>; 5] = [
     None,
     Some(Policy {
@@ -61,7 +61,7 @@ const POLICIES: [Option<Policy>; 5] = [
     }),
 ];
 
-fn skipped() -> bool {
+fn skip_if_unsupported() -> bool {
     match kernel::missing() {
         Some(reason) => {
             neighsteer_tests::skip(reason);
@@ -81,11 +81,11 @@ fn runner(cases: u32) -> TestRunner {
     })
 }
 
-fn native(frame: &[u8], outer_tag: Option<OuterTag>, policy: Option<&Policy>) -> Verdict {
+fn native_verdict(frame: &[u8], outer_tag: Option<OuterTag>, policy: Option<&Policy>) -> Verdict {
     classify(&Bytes { frame, outer_tag }, policy)
 }
 
-/// The verdict programs of both hooks, once for each policy.
+/// Loads the verdict programs of both hooks, once for each policy.
 fn verdict_programs() -> Vec<Programs> {
     POLICIES
         .iter()
@@ -98,7 +98,7 @@ fn verdict_programs() -> Vec<Programs> {
         .collect()
 }
 
-fn in_the_kernel(programs: &Programs, frame: &[u8]) -> [Option<Verdict>; 2] {
+fn kernel_verdicts(programs: &Programs, frame: &[u8]) -> [Option<Verdict>; 2] {
     [
         programs.run_tc("tc_verdict", frame).unwrap().verdict(),
         programs.run_xdp("xdp_verdict", frame).unwrap().verdict(),
@@ -107,19 +107,19 @@ fn in_the_kernel(programs: &Programs, frame: &[u8]) -> [Option<Verdict>; 2] {
 
 #[test]
 fn generated_frames_get_the_native_verdict_on_tc_and_xdp() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     let programs = verdict_programs();
-    let frames = generate::frame().prop_filter("the kernel runs on no such frame", |frame| {
+    let frames = generate::frame().prop_filter("TEST_RUN rejects this frame", |frame| {
         kernel::can_run(frame)
     });
     runner(12_000)
         .run(&(frames, 0..POLICIES.len()), |(frame, policy)| {
-            let expected = Some(native(&frame, None, POLICIES[policy].as_ref()));
-            let [tc, xdp] = in_the_kernel(&programs[policy], &frame);
-            prop_assert_eq!(tc, expected, "tc is left, of {}", hex(&frame));
-            prop_assert_eq!(xdp, expected, "XDP is left, of {}", hex(&frame));
+            let expected = Some(native_verdict(&frame, None, POLICIES[policy].as_ref()));
+            let [tc, xdp] = kernel_verdicts(&programs[policy], &frame);
+            prop_assert_eq!(tc, expected, "tc (left) differs for {}", hex(&frame));
+            prop_assert_eq!(xdp, expected, "XDP (left) differs for {}", hex(&frame));
             Ok(())
         })
         .unwrap_or_else(|error| panic!("{error}"));
@@ -127,23 +127,23 @@ fn generated_frames_get_the_native_verdict_on_tc_and_xdp() {
 
 #[test]
 fn the_corpus_gets_its_verdicts_on_tc_and_xdp() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     let programs = verdict_programs();
     for entry in corpus::load().unwrap() {
-        // TEST_RUN takes no tag beside the frame: it is put back, which comes to the same.
+        // TEST_RUN cannot pass a stripped VLAN tag, so put the tag back. The verdict is the same.
         let frame = entry.case.on_the_wire();
         if !kernel::can_run(&frame) {
             continue;
         }
-        let at = POLICIES
+        let policy_index = POLICIES
             .iter()
             .position(|policy| *policy == Some(entry.case.policy))
             .unwrap_or_else(|| panic!("{} has a policy that is not loaded", entry.name));
         let expected = Some(entry.verdict);
         assert_eq!(
-            in_the_kernel(&programs[at], &frame),
+            kernel_verdicts(&programs[policy_index], &frame),
             [expected; 2],
             "{}",
             entry.name
@@ -151,8 +151,8 @@ fn the_corpus_gets_its_verdicts_on_tc_and_xdp() {
     }
 }
 
-/// Whether the kernel passes a frame on to tc: to take the outer tag off it wants the type behind it
-/// and two bytes more, and drops the frame otherwise.
+/// Returns whether the kernel passes a frame to tc. To strip the outer tag, the kernel needs the inner
+/// EtherType and two more bytes. It drops shorter frames.
 fn reaches_tc(frame: &[u8]) -> bool {
     match frame.get(12..14) {
         Some([0x81, 0x00] | [0x88, 0xa8]) => frame.len() >= 20,
@@ -163,7 +163,7 @@ fn reaches_tc(frame: &[u8]) -> bool {
 
 #[test]
 fn a_tag_that_the_kernel_took_off_counts_as_in_the_native_verdict() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     let policy = POLICIES[2].unwrap();
@@ -174,14 +174,18 @@ fn a_tag_that_the_kernel_took_off_counts_as_in_the_native_verdict() {
         if !reaches_tc(&frame) {
             return;
         }
-        let expected = native(&case.frame, case.outer_tag, Some(&policy));
+        let expected = native_verdict(&case.frame, case.outer_tag, Some(&policy));
         let (verdict, length) = veth
             .verdict(&frame)
             .unwrap_or_else(|error| panic!("{error:#}: {name} {case:?}"));
-        assert_eq!(verdict, expected, "the kernel is left, of {name} {case:?}");
+        assert_eq!(
+            verdict, expected,
+            "the kernel (left) differs for {name} {case:?}"
+        );
         assert_eq!(length as usize, frame.len(), "{name} {case:?}");
         tagged += u32::from(case.outer_tag.is_some());
     };
+
     for entry in corpus::load().unwrap() {
         check(&entry.name, &entry.case);
     }
@@ -195,13 +199,14 @@ fn a_tag_that_the_kernel_took_off_counts_as_in_the_native_verdict() {
 
 #[test]
 fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     let policy = POLICIES[1];
     let mut programs = Programs::open(SHIPPED, policy.as_ref(), None).unwrap();
     programs.load_tc("tc_ingress").unwrap();
     programs.load_xdp("xdp_ingress").unwrap();
+
     // (kind, decision) → packets, bytes.
     let mut expected: BTreeMap<(u8, u8), (u64, u64)> = BTreeMap::new();
     for entry in corpus::load().unwrap() {
@@ -213,7 +218,7 @@ fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
         assert_eq!((tc.returned, tc.mark), (NEXT_ON_TC, 0), "{}", entry.name);
         let xdp = programs.run_xdp("xdp_ingress", &frame).unwrap();
         assert_eq!(xdp.returned, NEXT_ON_XDP, "{}", entry.name);
-        let verdict = native(&frame, None, policy.as_ref());
+        let verdict = native_verdict(&frame, None, policy.as_ref());
         if verdict.kind != Kind::NotNeighbour {
             let key = (verdict.kind as u8, verdict.decision as u8);
             let (packets, bytes) = expected.entry(key).or_default();
@@ -221,6 +226,7 @@ fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
             *bytes += 2 * frame.len() as u64;
         }
     }
+
     let counters = programs.counters().unwrap();
     let counted: BTreeMap<(u8, u8), (u64, u64)> = counters
         .iter()
@@ -249,7 +255,7 @@ fn the_shipped_programs_count_what_they_saw_and_pass_every_frame_on() {
 
 #[test]
 fn the_mark_is_the_tag_and_the_decision_if_tagging_is_enabled() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     const TAG: u32 = 0x5000;
@@ -261,7 +267,7 @@ fn the_mark_is_the_tag_and_the_decision_if_tagging_is_enabled() {
         if !kernel::can_run(&frame) {
             continue;
         }
-        let verdict = native(&frame, None, policy.as_ref());
+        let verdict = native_verdict(&frame, None, policy.as_ref());
         let expected = match verdict.kind {
             Kind::NotNeighbour => 0,
             _ => TAG + verdict.decision as u32,
@@ -273,7 +279,7 @@ fn the_mark_is_the_tag_and_the_decision_if_tagging_is_enabled() {
 
 #[test]
 fn an_object_without_settings_counts_kinds_and_decides_nothing() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     let mut programs = Programs::open_plain(SHIPPED).unwrap();
@@ -285,16 +291,18 @@ fn an_object_without_settings_counts_kinds_and_decides_nothing() {
             continue;
         }
         assert_eq!(programs.run_tc("tc_ingress", &frame).unwrap().mark, 0);
-        let kind = native(&frame, None, None).kind;
+        let kind = native_verdict(&frame, None, None).kind;
         if kind != Kind::NotNeighbour {
             *kinds.entry(kind as u8).or_default() += 1;
         }
     }
+
     let counters = programs.counters().unwrap();
     let undecided = counters
         .iter()
         .all(|(key, _)| key.decision == Decision::Undecided as u8);
     assert!(undecided, "{counters:?}");
+
     let counted: BTreeMap<u8, u64> = counters
         .iter()
         .map(|(key, value)| (key.kind, value.packets))
@@ -304,7 +312,7 @@ fn an_object_without_settings_counts_kinds_and_decides_nothing() {
 
 #[test]
 fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     let policy = POLICIES[4];
@@ -318,7 +326,7 @@ fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() 
             if !kernel::can_run(frame) {
                 return;
             }
-            let verdict = native(frame, None, policy.as_ref());
+            let verdict = native_verdict(frame, None, policy.as_ref());
             let is_dropped = validate == Validate::Drop && verdict.is_invalid();
             let wanted = if is_dropped {
                 (DROPPED_ON_TC, DROPPED_ON_XDP)
@@ -352,13 +360,14 @@ fn only_invalid_frames_are_dropped_if_so_configured_and_each_check_is_counted() 
 
 #[test]
 fn every_program_uses_at_most_a_tenth_of_the_verifiers_instruction_limit() {
-    if skipped() {
+    if skip_if_unsupported() {
         return;
     }
     /// `BPF_COMPLEXITY_LIMIT_INSNS`.
     const LIMIT: u32 = 1_000_000;
     let validate = Validate::Drop;
-    // None, and the one that knows most: with less there are branches that are never taken.
+
+    // Check no policy and the fullest policy. With a smaller one, the verifier skips dead branches.
     for policy in [POLICIES[0], POLICIES[4]] {
         let settings = Settings::new(Direction::Ingress, policy.as_ref(), Some(1), validate);
         for (object, tc, xdp) in [

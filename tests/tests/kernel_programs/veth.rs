@@ -44,14 +44,14 @@ pub struct VethPair {
 }
 
 impl VethPair {
-    /// A fresh pair of interfaces, or `None` if this machine cannot have one.
+    /// Creates a veth pair. Returns `None` and skips the test if this machine cannot run it.
     pub fn new() -> Option<Self> {
         if let Some(reason) = kernel::missing() {
             neighsteer_tests::skip(reason);
             return None;
         }
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
-        // What is mounted here stays in this namespace.
+        // Keep mounts from propagating out of this namespace.
         mount(
             None::<&str>,
             "/",
@@ -61,7 +61,7 @@ impl VethPair {
         )
         .unwrap();
         let pair = Self {
-            // Without the dot of its default prefix, which libbpf would change.
+            // The default prefix has a dot, which libbpf would replace in pin paths.
             directory: tempfile::Builder::new()
                 .prefix("neighsteer-")
                 .tempdir()
@@ -72,7 +72,7 @@ impl VethPair {
     }
 
     pub fn make_pair(&self) {
-        // The names that the receiving end gives its own traffic do not matter: no IPv6 there.
+        // Disable IPv6, so that the interfaces send no NDP of their own.
         for name in [UPLINK, OUTSIDE] {
             let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
         }
@@ -86,12 +86,12 @@ impl VethPair {
         }
     }
 
-    /// Not mounted before the first attachment.
+    /// Returns the path of this test's bpffs, which the first attachment mounts.
     pub fn bpffs(&self) -> PathBuf {
         self.directory.path().join("bpf")
     }
 
-    /// Another one, likewise.
+    /// Returns the path of a second bpffs, which is also mounted on first use.
     pub fn second_bpffs(&self) -> PathBuf {
         self.directory.path().join("elsewhere")
     }
@@ -100,13 +100,13 @@ impl VethPair {
         self.version().join("uplink%2e5")
     }
 
-    /// The directory of this ABI version.
+    /// Returns the directory of this ABI version.
     pub fn version(&self) -> PathBuf {
         let version = abi::VERSION;
         self.bpffs().join(format!("neighsteer/v{version}"))
     }
 
-    /// Whether no pin of ours is left.
+    /// Returns whether no pin of ours is left.
     pub fn is_clean(&self) -> bool {
         !self.bpffs().join("neighsteer").exists()
     }
@@ -136,7 +136,7 @@ impl VethPair {
         datapath::counters(UPLINK, &self.bpffs()).unwrap()
     }
 
-    /// Packets of one kind and decision so far.
+    /// Returns the packet count for one kind and decision.
     pub fn packets(&self, kind: Kind, decision: Decision) -> u64 {
         self.counters()
             .iter()
@@ -145,12 +145,12 @@ impl VethPair {
             .sum()
     }
 
-    /// All packets so far.
+    /// Returns the total packet count.
     pub fn all_packets(&self) -> u64 {
         self.counters().iter().map(|counter| counter.packets).sum()
     }
 
-    /// Waits until a counter stands at `expected`, which it must not pass.
+    /// Waits until a counter equals `expected` exactly.
     pub fn expect(&self, kind: Kind, decision: Decision, expected: u64) {
         let probe = || match self.packets(kind, decision) {
             packets if packets == expected => Ok(()),
@@ -163,7 +163,7 @@ impl VethPair {
 
 impl Drop for VethPair {
     fn drop(&mut self) {
-        // A directory that is mounted on cannot be removed; it may never have been mounted on.
+        // A mount point cannot be removed. Unmounting fails harmlessly if nothing is mounted.
         for mount in [self.bpffs(), self.second_bpffs()] {
             while umount2(&mount, MntFlags::MNT_DETACH).is_ok() {}
         }
@@ -173,13 +173,13 @@ impl Drop for VethPair {
 /// Set for the process that has only the three capabilities; names its bpffs.
 const BPFFS: &str = "NEIGHSTEER_TEST_BPFFS";
 
-/// The bpffs, in the process that [`again_with_three_capabilities`] starts.
+/// Returns the bpffs path if [`rerun_with_three_capabilities`] started this process.
 pub fn bpffs_of_three_capabilities() -> Option<PathBuf> {
     env::var_os(BPFFS).map(PathBuf::from)
 }
 
-/// Runs a test again in a process that has no more than the files in deploy/ grant.
-pub fn again_with_three_capabilities(test: &str, bpffs: &Path) {
+/// Runs a test again in a process with only the capabilities that the files in deploy/ grant.
+pub fn rerun_with_three_capabilities(test: &str, bpffs: &Path) {
     let output = Command::new("setpriv")
         .args([
             "--no-new-privs",
@@ -196,7 +196,7 @@ pub fn again_with_three_capabilities(test: &str, bpffs: &Path) {
     assert!(stdout.contains("1 passed"), "{stdout}");
 }
 
-/// How tc ingress is attached to on this kernel.
+/// Returns the tc attach mode of this kernel.
 pub fn tc_mode() -> Mode {
     if KernelVersion::current().unwrap() >= KernelVersion::new(6, 6, 0) {
         Mode::Tcx
@@ -205,7 +205,7 @@ pub fn tc_mode() -> Mode {
     }
 }
 
-/// The names of the pins that an attachment has.
+/// Returns the names of the pins that an attachment has.
 pub fn pin_names(mode: Mode) -> Vec<&'static str> {
     let links: &[_] = match mode {
         // A filter has no link.
@@ -235,7 +235,7 @@ pub fn pin_names(mode: Mode) -> Vec<&'static str> {
     [&others[..], links].concat()
 }
 
-/// A socket on the outside.
+/// Opens a packet socket on the outside interface.
 pub fn sender() -> PacketSocket {
     PacketSocket::open(OUTSIDE).unwrap()
 }
@@ -245,39 +245,40 @@ pub fn send(frame: &[u8]) {
     sender().send(frame).unwrap();
 }
 
-/// Sends a frame again and again while something happens; returns how many were sent.
-pub fn sent_while(frame: &[u8], middle: impl FnOnce()) -> u64 {
+/// Sends a frame repeatedly while `action` runs. Returns the number of frames sent.
+pub fn sent_while(frame: &[u8], action: impl FnOnce()) -> u64 {
     let sender = sender();
     let stream = |stop: &AtomicBool| {
         let mut sent = 0;
         while !stop.load(Ordering::Relaxed) {
             sent += u64::from(sender.try_send(frame).unwrap());
-            // An emulated processor does little else while frames come without a pause.
+            // Without a pause, the frames would saturate an emulated CPU.
             if let Some(pause) = vm::pause() {
                 thread::sleep(pause);
             }
         }
         sent
     };
-    beside(stream, middle).0
+    beside(stream, action).0
 }
 
-/// How many entries a directory has; 0 if it is missing.
-pub fn entries(directory: &Path) -> usize {
+/// Returns how many entries a directory has; 0 if it is missing.
+pub fn entry_count(directory: &Path) -> usize {
     fs::read_dir(directory).map_or(0, Iterator::count)
 }
 
 pub fn arp_reply(destination: [u8; 6]) -> Vec<u8> {
-    arp_reply_behind(destination, &[])
+    tagged_arp_reply(destination, &[])
 }
 
-/// An ARP reply behind VLAN tags, as `(TPID, TCI)`.
-pub fn arp_reply_behind(destination: [u8; 6], tags: &[(u16, u16)]) -> Vec<u8> {
+/// Builds an ARP reply behind VLAN tags, as `(TPID, TCI)`.
+pub fn tagged_arp_reply(destination: [u8; 6], tags: &[(u16, u16)]) -> Vec<u8> {
     let mut frame = [destination, SENDER_MAC].concat();
     for (tpid, tci) in tags {
         frame.extend(tpid.to_be_bytes());
         frame.extend(tci.to_be_bytes());
     }
+    // The EtherType of ARP, and the header of a reply for Ethernet and IPv4.
     frame.extend([8, 6, 0, 1, 8, 0, 6, 4, 0, 2]);
     frame.extend(SENDER_MAC);
     frame.extend([172, 18, 0, 1]);

@@ -6,7 +6,7 @@ use neighsteer_tests::apiserver::{Cluster, Right};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, node, older,
+    cluster, node, old_agent,
     plugin::{Ended, Plugin, binary},
 };
 
@@ -14,7 +14,7 @@ pub fn shipped_rights() -> [Vec<Right>; 2] {
     rights_in(include_str!("../../../deploy/krew/rbac.yaml"))
 }
 
-/// The rights of a file's Role, and those of its ClusterRole.
+/// Returns the rights of a file's Role, and those of its ClusterRole.
 pub fn rights_in(file: &str) -> [Vec<Right>; 2] {
     let (role, cluster_role) = file.split_once("\n---\n").unwrap();
     [role, cluster_role].map(|text| {
@@ -35,7 +35,7 @@ pub fn rights_in(file: &str) -> [Vec<Right>; 2] {
 }
 
 fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
-    let mut cluster = cluster(100, |_, words| older(words));
+    let mut cluster = cluster(100, |_, words| old_agent(words));
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     cluster.rights = rights;
@@ -43,21 +43,18 @@ fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
 }
 
 #[track_caller]
-fn one_line(ended: Ended, text: &str) {
-    let ended = ended.expect(2, &[text]);
-    assert!(ended.stdout.is_empty() && ended.stderr.lines().count() == 1);
+fn assert_one_line_error(output: Ended, text: &str) {
+    let output = output.expect(2, &[text]);
+    assert!(output.stdout.is_empty() && output.stderr.lines().count() == 1);
 }
 
 #[test]
 fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_line() {
     let [role, cluster_role] = shipped_rights();
     for missing in &role {
-        let plugin = with_rights(Some(
-            role.iter()
-                .filter(|right| *right != missing)
-                .cloned()
-                .collect(),
-        ));
+        let mut rights = role.clone();
+        rights.retain(|right| right != missing);
+        let plugin = with_rights(Some(rights));
         let verb = &missing.verb;
         let resource = &missing.resource;
         let text =
@@ -69,9 +66,10 @@ fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_lin
             "check",
             "bundle out",
         ] {
-            one_line(plugin.run(command), &text);
+            assert_one_line_error(plugin.run(command), &text);
         }
     }
+
     let plugin = with_rights(Some(role.clone()));
     for command in ["status", "incidents", "check", "bundle"] {
         plugin
@@ -83,21 +81,21 @@ fn the_shipped_role_is_enough_and_each_right_that_is_missing_is_named_in_one_lin
     plugin
         .run("neighbors 172.18.0.1 --node node-001")
         .expect(0, &["is at 02:42:ac:12:00:01", note]);
-    one_line(
+    assert_one_line_error(
         plugin.run("why shop/web 172.18.0.1"),
         "the right to get pods in the namespace shop",
     );
-    one_line(
+    assert_one_line_error(
         plugin.run("status --node-selector a=b"),
         "the right to list nodes in the whole cluster",
     );
 
     let plugin = with_rights(Some([role, cluster_role].concat()));
     plugin.run("why shop/web 172.18.0.1").expect(0, &[]);
-    let ended = plugin
+    let output = plugin
         .run("neighbors 172.18.0.1 --node node-001")
         .expect(0, &[]);
-    assert!(!ended.stdout.contains("note"));
+    assert!(!output.stdout.contains("note"));
 }
 
 #[test]
@@ -125,7 +123,7 @@ fn flags_choose_the_agents_and_the_nodes() {
         ("--cluster gone", "it has no cluster gone"),
         ("--kubeconfig gone", "gone: No such file"),
     ] {
-        one_line(plugin.run(&format!("incidents {flags}")), text);
+        assert_one_line_error(plugin.run(&format!("incidents {flags}")), text);
     }
 }
 
@@ -154,12 +152,12 @@ fn credentials_that_fail_are_one_line_without_a_secret() {
     ] {
         let config = format!("{start}users: [{{name: u, user: {{{user}}}}}]\n");
         fs::write(plugin.folder.path().join("config"), config).unwrap();
-        let ended = plugin.run("status --kubeconfig config");
-        assert!(!ended.stderr.contains("hunter2"), "{ended:?}");
-        one_line(ended, text);
+        let output = plugin.run("status --kubeconfig config");
+        assert!(!output.stderr.contains("hunter2"), "{output:?}");
+        assert_one_line_error(output, text);
     }
     plugin.server.write_token("first\n").unwrap();
-    one_line(plugin.run("status"), "no pod has the labels");
+    assert_one_line_error(plugin.run("status"), "no pod has the labels");
 }
 
 #[test]
@@ -172,9 +170,9 @@ fn kubectl_finds_the_plugin_and_hands_it_the_flags() {
         format!("{}:{path}", binary().parent().unwrap().display()),
     );
     kubectl.args("neighsteer incidents --context tested --node node-001 -o json".split(' '));
-    let ended = Ended::from(kubectl.output().unwrap()).expect(0, &[]);
+    let output = Ended::from(kubectl.output().unwrap()).expect(0, &[]);
     assert_eq!(
-        ended.json(),
+        output.json(),
         json!({"open": [], "left_out": {}, "answered": 1, "unanswered": {}})
     );
 }

@@ -7,9 +7,9 @@ use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::{cluster, fails, older, plugin::Plugin, recorded};
+use crate::{cluster, fails, old_agent, plugin::Plugin, recorded};
 
-/// An archive of one entry, which claims to have `size` bytes.
+/// Builds an archive of one entry, which claims to have `size` bytes.
 fn archive(path: &str, kind: EntryType, size: u64, content: &[u8]) -> Vec<u8> {
     let mut header = Header::new_gnu();
     // `set_path` refuses some of these paths.
@@ -42,7 +42,7 @@ fn only_whole_archives_that_stay_in_their_folder_are_saved() {
     let mut cluster = cluster(14, |number, words| {
         let good = file("node/status.json");
         let bytes = match number {
-            1 => return older(words),
+            1 => return old_agent(words),
             2 => file("node/../../evil"),
             3 => file("/etc/evil"),
             4 => archive("node/link", EntryType::Symlink, 0, b""),
@@ -89,6 +89,7 @@ fn only_whole_archives_that_stay_in_their_folder_are_saved() {
         ["index.json", "node-000.tar.gz", "node-001.answers"]
     );
     assert_eq!(case.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+
     let read = |name: &str| fs::read(case.join(name)).unwrap();
     let json = |name| serde_json::from_slice::<Value>(&read(name)).unwrap();
     assert_eq!(read("node-000.tar.gz"), file("node/status.json"));

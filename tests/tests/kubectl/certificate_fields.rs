@@ -7,6 +7,7 @@ use super::{
     network::SERVED,
 };
 
+// The DER tags of the GeneralName types, and of the two lists in NameConstraints (RFC 5280).
 const EMAIL: u8 = 0x81;
 const DNS: u8 = 0x82;
 const URI: u8 = 0x86;
@@ -17,7 +18,7 @@ const PERMITTED: u8 = 0xa0;
 const EXCLUDED: u8 = 0xa1;
 const NULL: &[u8] = b"\x05\x00";
 
-/// An element of DER with fewer than 128 bytes.
+/// Encodes a DER element with fewer than 128 bytes.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag, content.len().try_into().unwrap()], content].concat()
 }
@@ -33,7 +34,7 @@ fn extension(id: u64, is_critical: bool, value: &[u8]) -> impl Fn(&mut Certifica
     move |params| params.custom_extensions.push(extension.clone())
 }
 
-/// Leaves two alternative names: the server's address, and this one.
+/// Sets two subject alternative names: the server's address and `name`.
 fn also_named(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
     let names = [der(IP, &[127, 0, 0, 1]), der(tag, name)].concat();
     let add = extension(17, false, &sequence(&names));
@@ -43,6 +44,7 @@ fn also_named(tag: u8, name: &[u8]) -> impl Fn(&mut CertificateParams) + use<> {
     }
 }
 
+/// Adds a nameConstraints extension with one subtree in `list`.
 fn constraint(
     list: u8,
     tag: u8,
@@ -60,6 +62,7 @@ fn constraint(
 fn unknown_extensions_and_critical_policies_are_accepted() {
     let unknown = extension(99, false, NULL);
     compare_chain(&[&[CA, &unknown], &[CA, &unknown], &[&unknown]], true);
+    // 32 is certificatePolicies, and 36 is policyConstraints.
     let policy = extension(32, true, &sequence(&sequence(&der(6, &[42, 1]))));
     let required = extension(36, false, &sequence(&der(0x80, &[0])));
     compare_chain(&[&[CA], &[CA, &required, &policy], &[&policy]], true);
@@ -114,6 +117,7 @@ fn name_constraints_hold_for_all_host_names_and_addresses_of_the_server() {
         (EXCLUDED, loopback, (DNS, b"a"), false),
         (PERMITTED, (IP, &[0; 32]), (DNS, b"a"), false),
     ];
+
     // Go 1.19 compares an authority's own names with its constraints too.
     let without_names = |params: &mut CertificateParams| params.subject_alt_names.clear();
     for case @ (list, (kind, base), (tag, name), is_accepted) in cases {

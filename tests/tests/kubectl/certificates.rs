@@ -61,7 +61,9 @@ impl Chain {
             params
                 .distinguished_name
                 .push(DnType::CommonName, format!("level {position}"));
-            changes.iter().for_each(|change| change(&mut params));
+            for change in *changes {
+                change(&mut params);
+            }
             let key = KeyPair::generate().unwrap();
             certificates.push(match &issuer {
                 Some(issuer) => params.signed_by(&key, issuer).unwrap(),
@@ -90,13 +92,16 @@ impl Chain {
     }
 
     fn parts(&self) -> (Vec<CertificateDer<'static>>, PrivatePkcs8KeyDer<'static>) {
-        let chain = self.certificates.iter().rev();
-        let chain = chain.map(|certificate| certificate.der().clone());
-        let chain = chain.chain(self.unrelated.iter().cloned());
+        let chain = self
+            .certificates
+            .iter()
+            .rev()
+            .map(|certificate| certificate.der().clone())
+            .chain(self.unrelated.iter().cloned());
         (chain.collect(), self.key.clone().into())
     }
 
-    /// rustls is not asked whether it likes the certificate.
+    /// Builds a server configuration without rustls's check of the certificate, which may be invalid on purpose.
     pub fn tls(&self) -> ServerConfig {
         use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
         let builder = ServerConfig::builder();
@@ -112,7 +117,7 @@ impl Chain {
     }
 }
 
-/// A server with this chain, and a kubeconfig with these `trusted` certificates and further settings of the cluster.
+/// Starts a server with this chain, and writes a kubeconfig with the `trusted` certificates and cluster `settings`.
 pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
     let mut network = Network::new();
     let port = network.server(Some(chain.tls()));
@@ -122,14 +127,14 @@ pub fn serve(chain: &Chain, trusted: &str, settings: &str) -> Network {
     network
 }
 
-/// Compares the clients at a server with this chain, if they trust these certificates.
+/// Asserts that all three clients accept, or all reject, this chain when they trust `trusted`.
 #[track_caller]
 pub fn compare(chain: &Chain, trusted: &str, settings: &str, is_accepted: bool) {
     let network = serve(chain, trusted, settings);
     network.expect(&[], if is_accepted { &[SERVED] } else { &[] });
 }
 
-/// Compares the clients at a server with a new chain, if they trust its first certificate.
+/// Builds a chain and calls [`compare`] with its root as the trusted certificate.
 #[track_caller]
 pub fn compare_chain(changes: &[&[Change<'_>]], is_accepted: bool) {
     let chain = Chain::new(changes);
@@ -146,7 +151,7 @@ fn a_certificate_that_is_trusted_itself_needs_only_its_time_name_and_purpose() {
     }
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
     compare(&chain, &chain.pem(1), "", true);
-    // The same names, and another key.
+    // The trusted certificate has the same names but a different key.
     compare(
         &Chain::new(&[&[CA]]),
         &Chain::new(&[&[CA]]).pem(0),
@@ -167,7 +172,7 @@ fn the_plugin_and_the_agent_say_why_they_refuse_a_certificate() {
 }
 
 #[test]
-fn a_servers_certificate_may_say_that_it_is_an_authority_and_is_checked_all_the_same() {
+fn a_server_certificate_with_the_ca_flag_is_allowed_and_still_verified() {
     compare_chain(&[&[CA], &[CA]], true);
     compare_chain(&[&[CA], &[LAST_CA], &[LAST_CA, FOR_ANYTHING]], true);
     for fault in [EXPIRED, OTHER_NAME, FOR_CLIENTS] {
@@ -251,12 +256,14 @@ fn an_empty_file_name_beside_the_data_is_ignored() {
     let chain = Chain::new(&[&[CA]]);
     let port = network.server(Some(chain.tls()));
     let key = KeyPair::try_from(&*chain.key).unwrap().serialize_pem();
-    let [certificate, key] = [("ca.crt", chain.pem(0)), ("user.key", key)].map(|(name, pem)| {
-        network.write(name, &pem);
+    let encode = |name: &str, pem: &str| {
+        network.write(name, pem);
         let mut base64 = Command::new("base64");
         let output = base64.arg("-w0").arg(network.folder().join(name)).output();
         String::from_utf8(output.unwrap().stdout).unwrap()
-    });
+    };
+    let certificate = encode("ca.crt", &chain.pem(0));
+    let key = encode("user.key", &key);
     let cluster =
         format!("server: 'https://127.0.0.1:{port}', certificate-authority-data: {certificate}");
     let user = format!("client-certificate-data: {certificate}, client-key-data: {key}");
@@ -281,6 +288,7 @@ fn an_authority_of_version_1_is_trusted() {
         &network,
         "req -new -config /dev/null -key ca.key -subj /CN=old -out ca.csr",
     );
+
     // From OpenSSL 3.2 on, only this flag gives version 1.
     let help = Command::new("openssl")
         .args(["req", "-help"])

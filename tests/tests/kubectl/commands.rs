@@ -1,10 +1,10 @@
-//! What `status`, `neighbors`, `why` and `check` make of their nodes' answers.
+//! How `status`, `neighbors`, `why` and `check` merge the output of several nodes.
 
 use neighsteer_tests::apiserver::{Exec, NODES};
 use serde_json::{Value, json};
 
 use crate::{
-    ONE, OTHER, cluster, fails, incident, node, now_ms, older, plugin::Plugin, prints, recorded,
+    ONE, OTHER, cluster, fails, incident, node, now_ms, old_agent, plugin::Plugin, prints, recorded,
 };
 
 #[test]
@@ -48,11 +48,13 @@ fn status_has_a_line_for_each_node_and_lists_a_problem_of_several_nodes_once() {
     assert_eq!(yaml, json);
 }
 
-/// An entry for 172.18.0.9 whose last frame and bindings have this MAC.
+/// Builds an entry for 172.18.0.9 whose last frame and bindings have this MAC.
 fn neighbor(mac: &str, seconds_ago: i64) -> Value {
     let mut entry = recorded("neighbors")[0].take();
-    (entry["address"], entry["role"]) = (json!("172.18.0.9"), Value::Null);
-    (entry["source"], entry["routers"]) = (json!(mac), json!(11));
+    entry["address"] = json!("172.18.0.9");
+    entry["role"] = Value::Null;
+    entry["source"] = json!(mac);
+    entry["routers"] = json!(11);
     entry["claims"][0]["mac"] = json!(mac);
     entry["claims"][0]["last_ms"] = json!(now_ms() - seconds_ago * 1_000);
     entry
@@ -64,15 +66,13 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
         let entry = match number {
             0 | 1 => neighbor(ONE, 600 * (number as i64 + 1)),
             2 => neighbor(OTHER, 3_600),
-            // Its clock is wrong.
+            // This node's clock is a day ahead.
             3 => neighbor(OTHER, -86_400),
             _ => return prints(&json!([]), 0),
         };
         let is_wanted = entry["address"] == words[1] || entry["source"] == words[1];
-        prints(
-            &json!(is_wanted.then_some(entry).into_iter().collect::<Vec<_>>()),
-            0,
-        )
+        let entries = if is_wanted { json!([entry]) } else { json!([]) };
+        prints(&entries, 0)
     });
     let gateway = json!({"default": {"mac-address": ONE, "ip-addresses": ["fd00::3/64"]}});
     let annotations = json!({"k8s.ovn.org/l3-gateway-config": gateway.to_string()});
@@ -92,6 +92,7 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
         "status": {"loadBalancer": {"ingress": [{"hostname": "web.example"}, {"ip": "172.18.0.50"}]}},
     }));
     let plugin = Plugin::new(cluster);
+
     for wanted in ["172.18.0.9", "52-54-00-00-00-0A"] {
         plugin.run(&format!("neighbors {wanted}")).expect(1, &[
             "172.18.0.9 on br-ex is at 52:54:00:00:00:0a (Node egress-1), last seen 10 min ago by node-000",
@@ -100,6 +101,7 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
             "other MAC: node-002, node-003: gateway routers have 52:54:00:00:00:0b",
         ]);
     }
+
     let unknown = [
         "172.18.0.50 is unknown on 5 nodes",
         "belongs to: Service shop/web (load balancer)",
@@ -114,23 +116,24 @@ fn neighbors_names_the_owner_and_the_nodes_that_have_another_mac() {
 }
 
 #[test]
-fn why_runs_on_the_pods_node_and_tells_its_fault_from_that_of_the_segment() {
+fn why_runs_on_the_pods_node_and_distinguishes_node_faults_from_segment_faults() {
     let mut cluster = cluster(20, |number, words| {
         assert_eq!(words[1], if number == 7 { "shop/web" } else { "default" });
         match (words[2], number) {
             ("172.18.0.1", 7) | ("172.18.0.77", _) | ("172.18.0.3", 1..) => {
                 prints(&recorded("why-wrong"), 1)
             }
-            // Without NET_RAW, as that release's chart has it.
+            // The agent lacks NET_RAW, as in the chart of release a98ed01.
             ("172.18.0.2", _) => {
                 let mut why = recorded("why");
                 why["steps"][1]["found"] =
                     json!("172.18.0.2 was seen last at 02:42:ac:12:00:01; it was not asked");
                 prints(&why, 0)
             }
-            _ => older(words),
+            _ => old_agent(words),
         }
     });
+
     for (name, spec) in [
         ("web", json!({"nodeName": node(7)})),
         ("pending", json!({})),
@@ -142,6 +145,7 @@ fn why_runs_on_the_pods_node_and_tells_its_fault_from_that_of_the_segment() {
             json!({"metadata": {"name": name}, "spec": spec}),
         );
     }
+
     let plugin = Plugin::new(cluster);
     for (arguments, code, text) in [
         (
@@ -197,7 +201,7 @@ fn audit_prints_the_verdict_of_a_bridge_that_is_not_steered() {
                 json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
             prints(&json!([audit]), 0)
         }
-        _ => older(words),
+        _ => old_agent(words),
     }));
     plugin
         .run("audit")
@@ -205,7 +209,7 @@ fn audit_prints_the_verdict_of_a_bridge_that_is_not_steered() {
 }
 
 #[test]
-fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way() {
+fn check_reports_nodes_over_or_near_the_limit_and_obstacles_to_steering() {
     let audit = |lookups: u32, routers: u32| {
         let frame = json!({"lookups": lookups, "routers": routers, "over_limit": lookups > 4_096});
         prints(
@@ -228,7 +232,7 @@ fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way(
             prints(&json!([check]), 1)
         }
         (5, _) => fails("no database"),
-        _ => older(words),
+        _ => old_agent(words),
     }));
     plugin.run("check").expect(
         1,
@@ -253,13 +257,13 @@ fn check_says_which_nodes_are_over_or_near_the_limit_and_what_stands_in_the_way(
 #[test]
 fn check_has_the_verdict_of_audit_and_the_room_below_all_limits() {
     let plugin = Plugin::new(cluster(2, |number, words| {
-        let (answer, room) = [("no", 14), ("yes", 0)][usize::from(number == 1)];
+        let (answer, room) = if number == 1 { ("yes", 0) } else { ("no", 14) };
         let need = json!({"answer": answer, "room": room});
         let verdict = json!({"limit": "below", "resubmits": 639, "room": 59, "description": "", "need": need});
         let audit = json!({"bridge": "br-ex", "steered": false, "lookups": [], "verdict": verdict});
         match words[0] {
             "audit" => prints(&json!([audit]), 1),
-            _ => older(words),
+            _ => old_agent(words),
         }
     }));
     let lines = [

@@ -94,10 +94,9 @@ fn the_global_flags_of_kubectl_are_accepted() {
     );
     let options = Command::new("kubectl").arg("options").output().unwrap();
     let options = String::from_utf8(options.stdout).unwrap();
-    let flags = options
+    let flags: Vec<_> = options
         .split_whitespace()
-        .filter(|word| word.starts_with("--"));
-    let flags: Vec<_> = flags
+        .filter(|word| word.starts_with("--"))
         .filter_map(|word| word.strip_suffix(':')?.split_once('='))
         .collect();
     assert!(flags.len() > 20, "{options}");

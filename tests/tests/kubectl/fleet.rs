@@ -12,12 +12,12 @@ use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 
 use crate::{
-    cluster, fails, incident, incidents, node, older,
+    cluster, fails, incident, incidents, node, old_agent,
     plugin::{Plugin, binary},
     prints,
 };
 
-/// Every second agent is newer than the plugin.
+/// Builds a duplicate-address incident. Odd nodes add fields, like an agent that is newer than the plugin.
 fn duplicate(number: usize) -> Value {
     let mut disputed = incident("address-disputed", "172.18.0.9", "2 hosts claim 172.18.0.9");
     if number % 2 == 1 {
@@ -29,7 +29,7 @@ fn duplicate(number: usize) -> Value {
 }
 
 #[test]
-fn of_500_nodes_those_that_fail_are_named_and_the_answers_of_the_others_stand() {
+fn failing_nodes_among_500_are_named_and_the_other_results_are_kept() {
     let throttled = AtomicUsize::new(0);
     let raw = |bytes: &[u8]| Exec::Ends(bytes.to_vec(), String::new(), 0);
     let mut cluster = cluster(498, move |number, _| match number {
@@ -71,7 +71,7 @@ fn of_500_nodes_those_that_fail_are_named_and_the_answers_of_the_others_stand() 
         pod["status"] = json!({"phase": "Pending"})
     });
 
-    // The nodes that hang take this long, and a stall of the machine must not make others late.
+    // Hanging nodes use the whole request timeout. It is long so that a machine stall fails no other node.
     Plugin::new(cluster).run("incidents --request-timeout 30s --timeout 10m").expect(1, &[
         "on 466 of 467 nodes: br-ex: a host claims this node's 172.18.0.9 (node-address-taken, began ",
         "nodes: node-031, node-032, node-033, node-034, node-035 and 461 more; the text is from node-042",
@@ -98,16 +98,16 @@ fn of_500_nodes_those_that_fail_are_named_and_the_answers_of_the_others_stand() 
 #[test]
 fn the_deadline_ends_a_command_whatever_the_nodes_do() {
     let plugin = Plugin::new(cluster(50, |_, _| Exec::Hangs));
-    let ended = plugin.run("status --parallel 2 --request-timeout 1h --timeout 500ms");
+    let output = plugin.run("status --parallel 2 --request-timeout 1h --timeout 500ms");
     let expected = "no node answered; node-000, node-001, node-002, node-003, node-004 and 45 more: no answer before the deadline";
-    assert_eq!(ended.expect(2, &[expected]).stderr.lines().count(), 1);
+    assert_eq!(output.expect(2, &[expected]).stderr.lines().count(), 1);
 }
 
 #[test]
 fn a_healthy_cluster_raises_no_alarm() {
     let mut cluster = cluster(3, |number, words| match (number, words[0]) {
         (3, "incidents" | "neighbors" | "audit") => fails("the host of a DPU has no database"),
-        _ => older(words),
+        _ => old_agent(words),
     });
     cluster.add_agent(&node(3), |pod| {
         pod["metadata"]["labels"]["mode"] = json!("dpu-host")
@@ -128,32 +128,43 @@ fn a_healthy_cluster_raises_no_alarm() {
 #[test]
 fn names_from_nodes_are_printed_as_text() {
     const NAME: &str = "a\u{1b}]0;x\u{7}\r\n\u{9b}2J\u{202e}b";
-    /// Puts the name into every string that is not an address or a word with a meaning.
-    fn spoil(value: &mut Value) {
+    /// Appends `NAME` to every string that does not look like an address or a version.
+    fn inject_name(value: &mut Value) {
         match value {
             Value::String(text) if !text.contains(['.', ':']) || text.contains(' ') => {
                 text.push_str(NAME)
             }
-            Value::Array(items) => items.iter_mut().for_each(spoil),
-            Value::Object(fields) => fields.values_mut().for_each(spoil),
+            Value::Array(items) => {
+                for item in items {
+                    inject_name(item);
+                }
+            }
+            Value::Object(fields) => {
+                for field in fields.values_mut() {
+                    inject_name(field);
+                }
+            }
             _ => {}
         }
     }
-    let mut cluster = cluster(3, |number, words| match (number, words[0], older(words)) {
-        (1, ..) => fails(NAME),
-        (2, ..) => Exec::Refused(500, NAME.into()),
-        (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
-        (_, _, Exec::Ends(stdout, _, code @ 0..=1)) => {
-            let mut answer = serde_json::from_slice(&stdout).unwrap();
-            spoil(&mut answer);
-            prints(&answer, code)
+    let mut cluster = cluster(3, |number, words| {
+        match (number, words[0], old_agent(words)) {
+            (1, ..) => fails(NAME),
+            (2, ..) => Exec::Refused(500, NAME.into()),
+            (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
+            (_, _, Exec::Ends(stdout, _, code @ 0..=1)) => {
+                let mut answer = serde_json::from_slice(&stdout).unwrap();
+                inject_name(&mut answer);
+                prints(&answer, code)
+            }
+            (.., other) => other,
         }
-        (.., other) => other,
     });
     cluster.add_agent(NAME, |_| {});
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     let plugin = Plugin::new(cluster);
+
     for command in [
         "status",
         "incidents",
@@ -162,13 +173,13 @@ fn names_from_nodes_are_printed_as_text() {
         "why shop/web 172.18.0.1",
     ] {
         for format in ["wide", "json", "yaml"] {
-            let ended = plugin.run(&format!("{command} -o {format}"));
-            let all = ended.stdout + &ended.stderr;
-            assert!(all.contains(r"u{1b}]0;x"), "{command}: {all}");
+            let output = plugin.run(&format!("{command} -o {format}"));
+            let output = output.stdout + &output.stderr;
+            assert!(output.contains(r"u{1b}]0;x"), "{command}: {output}");
             let is_unsafe = |character: char| {
                 character != '\n' && character.is_control() || character == '\u{202e}'
             };
-            assert!(!all.contains(is_unsafe), "{command}: {all:?}");
+            assert!(!output.contains(is_unsafe), "{command}: {output:?}");
         }
     }
 }
@@ -176,18 +187,24 @@ fn names_from_nodes_are_printed_as_text() {
 /// Runs `incidents` over nodes that take 100 ms and report 20 incidents. Prints the time, which depends on the
 /// machine's load, and returns the peak memory in kB.
 fn measure(nodes: usize) -> u64 {
-    let what = |host| {
+    let description = |host| {
         format!("2 hosts claim 172.18.0.{host}, and its MAC changed 12 times in the last minute")
     };
-    let open =
-        (0..20).map(|host| incident("address-disputed", &format!("172.18.0.{host}"), &what(host)));
+    let open = (0..20).map(|host| {
+        incident(
+            "address-disputed",
+            &format!("172.18.0.{host}"),
+            &description(host),
+        )
+    });
     let answer = Exec::After(Duration::from_millis(100), incidents(open).into());
     let plugin = Plugin::new(cluster(nodes, move |_, _| answer.clone()));
     let mut command = plugin.command(binary());
     command.args(["incidents", "-o", "json", "--request-timeout", "5m"]);
     let start = Instant::now();
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-    // The report is longer than the pipe, so the process waits at its very end.
+
+    // The report exceeds the pipe buffer, so the process blocks before it exits and can be measured.
     let mut stdout = child.stdout.take().unwrap();
     let mut report = vec![0];
     stdout.read_exact(&mut report).unwrap();
@@ -198,10 +215,13 @@ fn measure(nodes: usize) -> u64 {
         .unwrap();
     let peak = peak.trim_end_matches("kB").trim().parse().unwrap();
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap();
+
+    // Fields 14 and 15 are the user and system time, in ticks of 10 ms.
     let ticks = stat.split(' ').skip(13).take(2);
     let cpu = Duration::from_millis(ticks.map(|field| field.parse::<u64>().unwrap() * 10).sum());
     stdout.read_to_end(&mut report).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(1));
+
     let time = start.elapsed();
     let report: Value = serde_json::from_slice(&report).unwrap();
     assert_eq!(report["open"].as_array().unwrap().len(), 20);
@@ -215,7 +235,8 @@ fn measure(nodes: usize) -> u64 {
 
 #[test]
 fn memory_stays_below_100_mb_and_grows_no_faster_than_the_nodes() {
-    let [half, whole] = [250, 500].map(measure);
+    let half = measure(250);
+    let whole = measure(500);
     assert!(whole < 100_000 && whole < 2 * half, "{half} and {whole} kB");
 }
 
@@ -225,7 +246,7 @@ fn as_many_nodes_as_allowed_are_queried_at_a_time() {
     let running = AtomicUsize::new(0);
     let plugin = Plugin::new(cluster(40, move |_, _| {
         let is_too_many = running.fetch_add(1, Ordering::SeqCst) >= 8;
-        // The first ones answer only once eight have started.
+        // The first nodes reply only after eight requests have started.
         started.fetch_add(1, Ordering::SeqCst);
         let end = Instant::now() + Duration::from_mins(1);
         while started.load(Ordering::SeqCst) < 8 && Instant::now() < end {
@@ -238,6 +259,6 @@ fn as_many_nodes_as_allowed_are_queried_at_a_time() {
             incidents([])
         }
     }));
-    let ended = plugin.run("incidents --parallel 8 --request-timeout 2m");
-    ended.expect(0, &["no incident is open on 40 nodes"]);
+    let output = plugin.run("incidents --parallel 8 --request-timeout 2m");
+    output.expect(0, &["no incident is open on 40 nodes"]);
 }

@@ -1,5 +1,5 @@
-//! `kubectl neighsteer` against the tests' API server. Its agents answer with what release a98ed01 printed on a lab with
-//! ten UDNs, changed as a test needs it. `lab_diagnosis` has a real agent.
+//! Tests `kubectl neighsteer` against a mock API server. The mock agents replay output of release a98ed01 from a lab
+//! with ten UDNs, which each test adapts. `lab_diagnosis` tests the plugin with a real agent.
 
 mod access;
 mod bundle;
@@ -46,8 +46,8 @@ fn fails(error: &str) -> Exec {
     )
 }
 
-/// A healthy observer of release a98ed01.
-fn older(words: &[&str]) -> Exec {
+/// Responds to a command like a healthy observing agent of release a98ed01.
+fn old_agent(words: &[&str]) -> Exec {
     match words[0] {
         "status" | "doctor" | "neighbors" | "why" => prints(&recorded(words[0]), 0),
         "audit" => prints(&recorded("audit"), 1),
@@ -62,7 +62,7 @@ fn now_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
-/// An incident with the fields of release a98ed01.
+/// Builds an incident with the fields of release a98ed01.
 fn incident(cause: &str, subject: &str, what: &str) -> Value {
     json!({
         "cause": cause, "bridge": "br-ex", "subject": subject, "what": what, "effect": "pods lose packets",
@@ -82,18 +82,18 @@ fn node(number: usize) -> String {
     format!("node-{number:03}")
 }
 
-/// So many nodes. `agent` gets a node's number, and the words after `neighsteer`.
+/// Builds a cluster of `nodes` nodes. `agent` gets a node's number and the arguments after `neighsteer`.
 fn cluster(
     nodes: usize,
     agent: impl Fn(usize, &[&str]) -> Exec + Send + Sync + 'static,
 ) -> Cluster {
     let mut cluster = Cluster::new(move |pod, words| {
         assert_eq!(words[0], "neighsteer");
-        agent(
-            pod.rsplit('-').next().unwrap().parse().unwrap(),
-            &words[1..],
-        )
+        let number = pod.rsplit('-').next().unwrap().parse().unwrap();
+        agent(number, &words[1..])
     });
-    (0..nodes).for_each(|number| cluster.add_agent(&node(number), |_| {}));
+    for number in 0..nodes {
+        cluster.add_agent(&node(number), |_| {});
+    }
     cluster
 }

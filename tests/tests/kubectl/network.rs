@@ -1,4 +1,4 @@
-//! Servers and proxies on 127.0.0.1 that note who reaches them, and the three clients that are compared.
+//! Mock API servers and proxies on 127.0.0.1 that log their requests, to compare kubectl, the plugin and the agent.
 
 use std::{
     fs,
@@ -18,10 +18,10 @@ use neighsteer_tests::{lab::wait_until, plugin::binary};
 use tempfile::TempDir;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-/// What a server notes for a request with the kubeconfig's token.
+/// The log entry for a request with the kubeconfig's token.
 pub const SERVED: &str = "served";
 
-type Notes = Arc<Mutex<Vec<String>>>;
+type RequestLog = Arc<Mutex<Vec<String>>>;
 
 trait Stream: Read + Write {}
 
@@ -30,7 +30,7 @@ impl<T: Read + Write> Stream for T {}
 pub struct Network {
     /// The clients' current folder and home.
     folder: TempDir,
-    notes: Notes,
+    requests: RequestLog,
     ports: Vec<u16>,
     connections: Arc<AtomicUsize>,
     has_ended: Arc<AtomicBool>,
@@ -40,7 +40,7 @@ impl Network {
     pub fn new() -> Self {
         Self {
             folder: tempfile::tempdir().unwrap(),
-            notes: Notes::default(),
+            requests: RequestLog::default(),
             ports: Vec::new(),
             connections: Arc::default(),
             has_ended: Arc::default(),
@@ -66,24 +66,24 @@ impl Network {
 
     fn listen(
         &mut self,
-        serve: impl Fn(TcpStream, &Notes) -> io::Result<()> + Send + Sync + 'static,
+        serve: impl Fn(TcpStream, &RequestLog) -> io::Result<()> + Send + Sync + 'static,
     ) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         self.ports.push(port);
         let serve = Arc::new(serve);
-        let notes = Arc::clone(&self.notes);
+        let requests = Arc::clone(&self.requests);
         let has_ended = Arc::clone(&self.has_ended);
         let connections = Arc::clone(&self.connections);
         thread::spawn(move || {
             let clients = listener.incoming().flatten();
             for client in clients.take_while(|_| !has_ended.load(Ordering::SeqCst)) {
                 let serve = Arc::clone(&serve);
-                let notes = Arc::clone(&notes);
+                let requests = Arc::clone(&requests);
                 let connections = Arc::clone(&connections);
                 connections.fetch_add(1, Ordering::SeqCst);
                 thread::spawn(move || {
-                    drop(serve(client, &notes));
+                    drop(serve(client, &requests));
                     connections.fetch_sub(1, Ordering::SeqCst);
                 });
             }
@@ -91,10 +91,10 @@ impl Network {
         port
     }
 
-    /// An API server without objects.
+    /// Starts an API server without objects.
     pub fn server(&mut self, tls: Option<ServerConfig>) -> u16 {
         let tls = tls.map(Arc::new);
-        self.listen(move |client, notes| {
+        self.listen(move |client, requests| {
             let mut client: Box<dyn Stream> = match &tls {
                 Some(tls) => {
                     let session = ServerConnection::new(Arc::clone(tls)).unwrap();
@@ -102,13 +102,13 @@ impl Network {
                 }
                 None => Box::new(client),
             };
-            let request = head(&mut client)?;
+            let request = read_http_head(&mut client)?;
             if tls.is_none() || request.contains("Bearer invented-token") {
-                notes.lock().unwrap().push(SERVED.to_owned());
+                requests.lock().unwrap().push(SERVED.to_owned());
             } else if request.contains("Basic YTpi") {
-                notes.lock().unwrap().push("login a:b".to_owned());
+                requests.lock().unwrap().push("login a:b".to_owned());
             } else if request.contains("Basic YTo=") {
-                notes.lock().unwrap().push("login a:".to_owned());
+                requests.lock().unwrap().push("login a:".to_owned());
             }
             let body = r#"{"kind":"List","apiVersion":"v1","metadata":{"resourceVersion":"1"},"items":[]}"#;
             let length = body.len();
@@ -117,26 +117,28 @@ impl Network {
         })
     }
 
-    /// An HTTP proxy that refuses every request.
+    /// Starts an HTTP proxy that refuses every request.
     pub fn refusing_proxy(&mut self) -> u16 {
         self.listen(|mut client, _| {
-            head(&mut client)?;
+            read_http_head(&mut client)?;
             client.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n")
         })
     }
 
-    /// An HTTP proxy that leads to this port whatever is requested. It notes the method, the host and the login.
-    pub fn http_proxy(&mut self, to: u16) -> u16 {
-        self.listen(move |mut client, notes| {
-            let request = head(&mut client)?;
+    /// Starts an HTTP proxy that forwards every request to `server_port`. It logs the method, host and login.
+    pub fn http_proxy(&mut self, server_port: u16) -> u16 {
+        self.listen(move |mut client, requests| {
+            let request = read_http_head(&mut client)?;
             let words: Vec<_> = request.split_whitespace().collect();
             let host = words[1].trim_start_matches("http://").split(':').next();
-            let mut login = words.iter();
-            login.find(|word| word.eq_ignore_ascii_case("proxy-authorization:"));
-            let login = login.nth(1).unwrap_or(&"-");
-            let note = format!("{} {} {login}", words[0], host.unwrap());
-            notes.lock().unwrap().push(note);
-            let mut server = TcpStream::connect(("127.0.0.1", to))?;
+            let login = words
+                .iter()
+                .skip_while(|word| !word.eq_ignore_ascii_case("proxy-authorization:"))
+                .nth(2)
+                .unwrap_or(&"-");
+            let entry = format!("{} {} {login}", words[0], host.unwrap());
+            requests.lock().unwrap().push(entry);
+            let mut server = TcpStream::connect(("127.0.0.1", server_port))?;
             if words[0] == "CONNECT" {
                 client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
             } else {
@@ -146,34 +148,43 @@ impl Network {
         })
     }
 
-    /// The same with SOCKS5.
-    pub fn socks_proxy(&mut self, to: u16) -> u16 {
-        self.listen(move |mut client, notes| {
-            take(&mut client, 1)?;
+    /// Starts a SOCKS5 proxy that forwards every connection to `server_port`. It logs the host and login.
+    pub fn socks_proxy(&mut self, server_port: u16) -> u16 {
+        self.listen(move |mut client, requests| {
+            read_bytes(&mut client, 1)?;
             let mut login = "-".to_owned();
-            if counted(&mut client)?.contains('\x02') {
+            // Method 2 is authentication with a user name and password.
+            if read_string(&mut client)?.contains('\x02') {
                 client.write_all(&[5, 2])?;
-                take(&mut client, 1)?;
-                login = format!("{}:{}", counted(&mut client)?, counted(&mut client)?);
+                read_bytes(&mut client, 1)?;
+                login = format!(
+                    "{}:{}",
+                    read_string(&mut client)?,
+                    read_string(&mut client)?
+                );
                 client.write_all(&[1, 0])?;
             } else {
                 client.write_all(&[5, 0])?;
             }
-            let host = match take(&mut client, 4)?[3] {
-                1 => format!("{:?}", take(&mut client, 4)?),
-                _ => counted(&mut client)?,
+            // Address type 1 is IPv4. Otherwise expect a domain name.
+            let host = match read_bytes(&mut client, 4)?[3] {
+                1 => format!("{:?}", read_bytes(&mut client, 4)?),
+                _ => read_string(&mut client)?,
             };
-            take(&mut client, 2)?;
-            notes.lock().unwrap().push(format!("SOCKS {host} {login}"));
+            read_bytes(&mut client, 2)?;
+            requests
+                .lock()
+                .unwrap()
+                .push(format!("SOCKS {host} {login}"));
             client.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])?;
-            relay(client, TcpStream::connect(("127.0.0.1", to))?)
+            relay(client, TcpStream::connect(("127.0.0.1", server_port))?)
         })
     }
 
-    /// What a client has sent last must not count for the next one.
+    /// Waits until all connections are closed, so that a late request is not attributed to the next client.
     fn wait_until_idle(&self) {
         for port in &self.ports {
-            // It is accepted after all connections of the client.
+            // The server accepts this connection after all connections of the client.
             let mut last = TcpStream::connect(("127.0.0.1", *port)).unwrap();
             last.shutdown(Shutdown::Write).unwrap();
             drop(last.read_to_end(&mut Vec::new()));
@@ -193,7 +204,7 @@ impl Network {
         .unwrap();
     }
 
-    /// Runs a client, and compares what the servers and proxies have noted. Returns its standard error.
+    /// Runs a client and asserts that the request log equals `expected`. Returns the client's standard error.
     #[track_caller]
     pub fn run(
         &self,
@@ -220,15 +231,15 @@ impl Network {
         child.kill().unwrap();
         child.wait().unwrap();
         self.wait_until_idle();
-        let mut notes = std::mem::take(&mut *self.notes.lock().unwrap());
-        notes.sort();
-        notes.dedup();
+        let mut requests = std::mem::take(&mut *self.requests.lock().unwrap());
+        requests.sort();
+        requests.dedup();
         let config = fs::read_to_string(self.folder().join("config")).unwrap_or_default();
-        assert_eq!(notes, expected, "{client:?}\n{config}\n{errors}");
+        assert_eq!(requests, expected, "{client:?}\n{config}\n{errors}");
         errors
     }
 
-    /// kubectl and the plugin, with these flags.
+    /// Checks the requests of kubectl and the plugin with these flags.
     #[track_caller]
     pub fn expect_of_plugin(&self, flags: &str, variables: &[(&str, &str)], expected: &[&str]) {
         let mut kubectl = Command::new("kubectl");
@@ -239,14 +250,14 @@ impl Network {
         }
     }
 
-    /// kubectl, the plugin and the agent.
+    /// Checks the requests of kubectl, the plugin and the agent.
     #[track_caller]
     pub fn expect(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.expect_of_plugin("", variables, expected);
         self.expect_of_agent(variables, expected);
     }
 
-    /// Only the plugin, with these flags.
+    /// Checks the requests of only the plugin with these flags.
     #[track_caller]
     pub fn expect_of_plugin_alone(&self, flags: &str, expected: &[&str]) {
         let mut plugin = plugin();
@@ -254,7 +265,7 @@ impl Network {
         self.run(plugin, &[], expected);
     }
 
-    /// The plugin and the agent.
+    /// Checks the requests of the plugin and the agent.
     #[track_caller]
     pub fn expect_without_kubectl(&self, variables: &[(&str, &str)], expected: &[&str]) {
         self.run(plugin(), variables, expected);
@@ -266,7 +277,7 @@ impl Network {
         self.run(self.agent(&["--kubeconfig=config"]), variables, expected);
     }
 
-    /// A command of the agent that reads the Nodes, and finds no Open vSwitch or OVN.
+    /// Builds a command of the agent that reads the Nodes, and finds no Open vSwitch or OVN.
     pub fn agent(&self, flags: &[&str]) -> Command {
         let mut agent = Command::new(neighsteer_tests::lab::binary().unwrap());
         agent.args(["doctor", "--nodes=kubernetes"]).args(flags);
@@ -296,21 +307,21 @@ pub fn plugin() -> Command {
     plugin
 }
 
-fn take(stream: &mut impl Read, length: usize) -> io::Result<Vec<u8>> {
+fn read_bytes(stream: &mut impl Read, length: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; length];
     stream.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// A text that follows its length.
-fn counted(stream: &mut impl Read) -> io::Result<String> {
-    let length = take(stream, 1)?[0].into();
-    Ok(String::from_utf8_lossy(&take(stream, length)?).into_owned())
+/// Reads a string with a one-byte length prefix.
+fn read_string(stream: &mut impl Read) -> io::Result<String> {
+    let length = read_bytes(stream, 1)?[0].into();
+    Ok(String::from_utf8_lossy(&read_bytes(stream, length)?).into_owned())
 }
 
-fn head(stream: &mut impl Read) -> io::Result<String> {
+fn read_http_head(stream: &mut impl Read) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        head.extend(take(stream, 1)?);
+        head.extend(read_bytes(stream, 1)?);
     }
     Ok(String::from_utf8_lossy(&head).into_owned())
 }

@@ -9,15 +9,15 @@ use crate::plugin::{Ended, binary};
 
 const BUNDLE: &[u8] = include_bytes!("../bundles/format-1.tar.gz");
 
-/// A folder with the committed bundle of worker-7, and the same one as worker-8 inside a tar file.
+/// Creates a folder with the committed bundle of worker-7, and the same one as worker-8 inside a tar file.
 fn case() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("worker-7.tar.gz"), BUNDLE).unwrap();
     let mut tar = Vec::new();
     GzDecoder::new(BUNDLE).read_to_end(&mut tar).unwrap();
     let name = br#""node": "worker-7""#;
-    let at = tar.windows(name.len()).position(|window| window == name);
-    tar[at.unwrap() + name.len() - 2] = b'8';
+    let offset = tar.windows(name.len()).position(|window| window == name);
+    tar[offset.unwrap() + name.len() - 2] = b'8';
     fs::write(folder.path().join("other.tar"), tar).unwrap();
     folder
 }

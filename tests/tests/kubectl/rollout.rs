@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use neighsteer_tests::apiserver::Exec;
 use serde_json::{Value, json};
 
-use crate::{cluster, fails, incident, node, now_ms, older, plugin::Plugin, prints, recorded};
+use crate::{cluster, fails, incident, node, now_ms, old_agent, plugin::Plugin, prints, recorded};
 
 #[test]
 fn doctor_and_audit_group_what_several_nodes_find_and_keep_each_nodes_verdict() {
@@ -21,7 +21,7 @@ fn doctor_and_audit_group_what_several_nodes_find_and_keep_each_nodes_verdict() 
             audits[0]["descriptions"] = json!(["it is not steered"]);
             prints(&audits, 0)
         }
-        _ => older(words),
+        _ => old_agent(words),
     }));
     let lines = [
         "NODE CHECKS ERRORS WARNINGS\nnode-000 1 0 1\nnode-001 1 1 0\n",
@@ -32,11 +32,11 @@ fn doctor_and_audit_group_what_several_nodes_find_and_keep_each_nodes_verdict() 
         .run("doctor --node node-000")
         .expect(0, &["warnings:"]);
     let observed = "only observe:\n node-000, node-001: br-ex: it is not steered";
-    let older = "findings:\n node-002, node-003: br-ex: fan-out";
+    let findings = "findings:\n node-002, node-003: br-ex: fan-out";
     let audit = "audit --bridge br-ex";
     plugin
         .run(audit)
-        .expect(1, &["node-002 br-ex no 639", observed, older]);
+        .expect(1, &["node-002 br-ex no 639", observed, findings]);
     plugin
         .run(&format!("{audit} --node node-000"))
         .expect(0, &[]);
@@ -130,11 +130,11 @@ fn incidents_that_are_over_are_merged_too_and_are_no_finding() {
     let plugin = Plugin::new(cluster(2, |number, words| {
         let mut over = incident("no-answer", "172.18.0.1", "no reply");
         over["last_ms"] = json!(now_ms() - 600_000 * (number as i64 + 1));
-        let over: Vec<_> = words
-            .contains(&"--all")
-            .then_some(over)
-            .into_iter()
-            .collect();
+        let over = if words.contains(&"--all") {
+            vec![over]
+        } else {
+            Vec::new()
+        };
         let not_seen = json!({"br-ex": "frames are offloaded"});
         prints(
             &json!({"open": [], "over": over, "left_out": 0, "not_seen": not_seen}),
@@ -207,7 +207,7 @@ fn check_counts_the_rows_of_500_networks_on_500_nodes_also_of_an_agent_that_list
     const ROWS: usize = 499 * 499;
     let plugin = Plugin::new(cluster(500, |number, words| {
         if words[0] != "agent" {
-            return older(words);
+            return old_agent(words);
         }
         let mut run = recorded("dry-run");
         run["nodes"] = json!({"static_rows": ROWS, "warnings": vec!["a row is in the way"; 1_001 * usize::from(number == 0)]});
@@ -224,13 +224,15 @@ fn check_counts_the_rows_of_500_networks_on_500_nodes_also_of_an_agent_that_list
     }));
     let report = plugin.run("check -o json --request-timeout 10m");
     assert_eq!(report.code, Some(0), "{}", report.stderr);
+
     let report = report.json();
     for number in 0..500 {
         assert_eq!(report["nodes"][node(number)]["writes"]["rows"], ROWS);
     }
 }
 
-/// Pods named `web` in these namespaces, and agents in `ovn-kubernetes` and `agents`. Each agent names its pod as the router.
+/// Builds a cluster with pods named `web` in these namespaces, and agents in `ovn-kubernetes` and `agents`.
+/// Each agent returns its pod's name as the router, which shows which agent was used.
 fn with_pods(namespaces: &[&str]) -> Plugin {
     let mut cluster = neighsteer_tests::apiserver::Cluster::new(|pod, _| {
         let mut why = recorded("why");
@@ -254,7 +256,7 @@ fn with_pods(namespaces: &[&str]) -> Plugin {
 }
 
 #[test]
-fn n_is_the_namespace_of_the_pod_unless_the_line_worked_with_it_as_that_of_the_agents() {
+fn the_namespace_flag_selects_the_pod_unless_it_works_as_the_agents_namespace() {
     for (namespaces, flags, pod, agent) in [
         (&["shop"][..], "-n shop web", "shop/web", "agent-node-000"),
         (&["shop"], "-n shop shop/web", "shop/web", "agent-node-000"),
@@ -279,8 +281,8 @@ fn n_is_the_namespace_of_the_pod_unless_the_line_worked_with_it_as_that_of_the_a
             "agent-node-000",
         ),
     ] {
-        let ended = with_pods(namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
-        let report: Value = ended.json();
+        let output = with_pods(namespaces).run(&format!("why {flags} 172.18.0.1 -o json"));
+        let report: Value = output.json();
         assert_eq!([&report["pod"], &report["router"]], [pod, agent], "{flags}");
     }
 }
@@ -304,11 +306,10 @@ fn tab_completes_commands_flags_and_what_the_cluster_has() {
     ] {
         let output = plugin.command(&program).args(line.split(' ')).output();
         let text = String::from_utf8(output.unwrap().stdout).unwrap();
-        let candidates = text.lines().map(|line| line.split('\t').next().unwrap());
-        assert_eq!(
-            candidates.into_iter().collect::<Vec<_>>().join(" "),
-            expected,
-            "{line}"
-        );
+        let candidates: Vec<_> = text
+            .lines()
+            .map(|line| line.split('\t').next().unwrap())
+            .collect();
+        assert_eq!(candidates.join(" "), expected, "{line}");
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     network::{Network, SERVED},
 };
 
-/// A network with a server whose authority is in `ca.crt`, and that server's port.
+/// Starts a server whose CA certificate is in `ca.crt`. Returns the network and the server's port.
 pub fn network() -> (Network, u16) {
     let mut network = Network::new();
     let chain = Chain::new(&[&[CA], &[PLAIN]]);
@@ -30,11 +30,13 @@ fn ordinary_kubeconfigs_connect() {
     ];
     let proxy = format!("http://127.0.0.1:{}", network.http_proxy(port));
     let write = |text: &str| {
-        let replace = |text: String, (fixed, port): &(&str, u16)| {
-            text.replace(&format!(":{fixed}"), &format!(":{port}"))
-        };
-        network.write("config", &ports.iter().fold(text.to_owned(), replace));
+        let mut config = text.to_owned();
+        for (fixed, port) in ports {
+            config = config.replace(&format!(":{fixed}"), &format!(":{port}"));
+        }
+        network.write("config", &config);
     };
+
     write(include_str!("kubeconfigs/kubeconfig-self-signed.yaml"));
     network.expect(&[], &[SERVED]);
     write(include_str!("kubeconfigs/kubeconfig-socks5.yaml"));
@@ -58,7 +60,7 @@ fn ordinary_kubeconfigs_connect() {
 fn the_variables_choose_a_proxy_for_a_server_that_is_not_loopback() {
     let (mut network, port) = network();
     let proxy = format!("127.0.0.1:{}", network.http_proxy(port));
-    // It leads to 127.0.0.1, and Go does not count it as loopback.
+    // 0.0.0.0 connects to 127.0.0.1, but Go does not treat it as loopback.
     network.write_config(&cluster("0.0.0.0", port), "");
     let direct = &[SERVED][..];
     let proxied = &["CONNECT 0.0.0.0 -", SERVED][..];
@@ -80,7 +82,7 @@ fn the_variables_choose_a_proxy_for_a_server_that_is_not_loopback() {
 }
 
 #[test]
-fn the_proxy_of_the_kubeconfig_goes_before_the_variables_and_gets_its_login() {
+fn the_proxy_of_the_kubeconfig_overrides_the_variables_and_gets_its_login() {
     let (mut network, port) = network();
     let http = network.http_proxy(port);
     let socks = network.socks_proxy(port);
@@ -111,12 +113,13 @@ fn a_server_without_tls_is_reached_by_the_http_proxy_without_a_tunnel() {
 }
 
 #[test]
-fn the_flags_of_kubectl_go_before_the_kubeconfig() {
+fn the_flags_of_kubectl_override_the_kubeconfig() {
     let (network, port) = network();
     network.write("other.crt", &Chain::new(&[&[CA]]).pem(0));
     let cluster = format!("server: 'https://127.0.0.1:{port}', certificate-authority: other.crt");
     network.write_config(&cluster, "");
-    let alone = format!("-s https://127.0.0.1:{port} --token invented-token --kubeconfig empty");
+    let only_flags =
+        format!("-s https://127.0.0.1:{port} --token invented-token --kubeconfig empty");
     network.write("empty", "");
     for (flags, is_served) in [
         ("", false),
@@ -127,7 +130,10 @@ fn the_flags_of_kubectl_go_before_the_kubeconfig() {
         ),
         ("--insecure-skip-tls-verify", true),
         ("--insecure-skip-tls-verify=false", false),
-        (&*format!("{alone} --certificate-authority ca.crt"), true),
+        (
+            &*format!("{only_flags} --certificate-authority ca.crt"),
+            true,
+        ),
     ] {
         network.expect_of_plugin(flags, &[], if is_served { &[SERVED] } else { &[] });
     }

@@ -5,17 +5,20 @@ use std::sync::Arc;
 use neighsteer_tests::apiserver::{Cluster, Exec, Right};
 use serde_json::json;
 
-use crate::{access::rights_in, fails, node, older, plugin::Plugin, recorded};
+use crate::{access::rights_in, fails, node, old_agent, plugin::Plugin, recorded};
 
-/// The rights of the chart's Role and ClusterRole.
+/// Returns the rights of the chart's Role and ClusterRole.
 fn viewer_rights() -> Vec<Right> {
     let template = include_str!("../../../deploy/helm/neighsteer/templates/viewer.yaml");
     let template = template.replace("{{ $namespace }}", "ovn-kubernetes");
-    let lines = template.lines().filter(|line| !line.starts_with("{{"));
-    rights_in(&lines.into_iter().collect::<Vec<_>>().join("\n")).concat()
+    let lines: Vec<_> = template
+        .lines()
+        .filter(|line| !line.starts_with("{{"))
+        .collect();
+    rights_in(&lines.join("\n")).concat()
 }
 
-/// node-000 has an agent of today, node-001 one of a98ed01, and on node-002 nothing listens.
+/// Builds a cluster with a current agent on node-000, release a98ed01 on node-001, and no listener on node-002.
 fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     let mut cluster = Cluster::new(move |_, words| exec(&words[1..]));
     for number in 0..3 {
@@ -24,6 +27,7 @@ fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
             pod["metadata"]["annotations"] = json!({"neighsteer/settings": settings});
         });
     }
+
     let pod = json!({"metadata": {"name": "web"}, "spec": {"nodeName": node(0)}});
     cluster.add("/api/v1/namespaces/shop/pods", pod);
     cluster.rights = rights;
@@ -34,7 +38,7 @@ fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
             _ if pod == "agent-node-002" || port != 9_999 => return None,
             "/status" => {
                 let mut status = recorded("status");
-                status["problems"] = json!(is_new.then_some([0; 0]));
+                status["problems"] = if is_new { json!([]) } else { json!(null) };
                 (200, status)
             }
             "/incidents" => (200, json!({"open": [], "over": [], "left_out": 0})),
@@ -51,7 +55,7 @@ fn plugin(rights: Option<Vec<Right>>, exec: fn(&[&str]) -> Exec) -> Plugin {
     Plugin::new(cluster)
 }
 
-const LOOKING: [&str; 4] = [
+const READ_ONLY_COMMANDS: [&str; 4] = [
     "status",
     "incidents --all",
     "neighbors 172.18.0.1",
@@ -60,8 +64,8 @@ const LOOKING: [&str; 4] = [
 
 #[test]
 fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
-    let plugin = plugin(Some(viewer_rights()), older);
-    for command in LOOKING {
+    let plugin = plugin(Some(viewer_rights()), old_agent);
+    for command in READ_ONLY_COMMANDS {
         plugin
             .run(&format!("{command} --node node-000"))
             .expect(0, &[]);
@@ -78,6 +82,7 @@ fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
             .run(command)
             .expect(2, &["you lack the right to get pods/exec"]);
     }
+
     plugin
         .run("why shop/web 172.18.0.1")
         .expect(2, &["--passive", "pods/exec"]);
@@ -86,7 +91,7 @@ fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
         .run("status")
         .expect(1, &["node-001: its problems are unknown", unreachable]);
     plugin
-        .run(LOOKING[3])
+        .run(READ_ONLY_COMMANDS[3])
         .expect(0, &["node-001: the agent is too old"]);
     plugin
         .run("neighbors 172.18.0.2 --node node-001")
@@ -95,14 +100,16 @@ fn a_viewer_gets_the_answers_and_is_refused_all_that_runs_on_a_node() {
 
 #[test]
 fn exec_is_used_only_if_port_forward_does_not_serve() {
-    let with_all = plugin(None, |_| fails("exec was used"));
-    for command in LOOKING {
-        let ended = with_all.run(&format!("{command} --node node-000"));
-        assert!(!ended.expect(0, &[]).stdout.contains("exec was used"));
+    let admin = plugin(None, |_| fails("exec was used"));
+    for command in READ_ONLY_COMMANDS {
+        let output = admin.run(&format!("{command} --node node-000"));
+        assert!(!output.expect(0, &[]).stdout.contains("exec was used"));
     }
-    plugin(None, older).run("status").expect(0, &["node-002"]);
+    plugin(None, old_agent)
+        .run("status")
+        .expect(0, &["node-002"]);
     let [role, _] = crate::access::shipped_rights();
-    plugin(Some(role), older)
+    plugin(Some(role), old_agent)
         .run("status")
         .expect(0, &["node-002"]);
 }
@@ -112,7 +119,7 @@ fn a_user_with_neither_right_is_told_the_lesser_one() {
     let mut rights = viewer_rights();
     rights.retain(|right| right.resource != "pods/portforward");
     let missing = ["you lack the right to get pods/portforward in the namespace ovn-kubernetes"];
-    plugin(Some(rights), older)
+    plugin(Some(rights), old_agent)
         .run("incidents")
         .expect(2, &missing);
 }

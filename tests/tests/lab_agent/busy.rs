@@ -26,7 +26,7 @@ fn port(name: &str, kind: &str) -> Value {
     json!({"op": "insert", "table": "Logical_Switch_Port", "uuid-name": name, "row": row})
 }
 
-/// A lab whose northd has ended, because northd would take minutes for a big zone.
+/// Starts a lab and kills its northd, which would take minutes for a big zone.
 fn without_northd() -> Rig {
     let mut rig = Rig::start(1, &[]);
     rig.lab.kill_daemon(Daemon::Northd).unwrap();
@@ -43,18 +43,16 @@ fn add_transit_switches(rig: &Rig) {
             .collect();
         let row = json!({"name": format!("transit_{network}"), "ports": ["set", ports]});
         let switch = json!({"op": "insert", "table": "Logical_Switch", "row": row});
-        transact(
-            rig,
-            names
-                .enumerate()
-                .map(|(node, name)| port(&name, if node == 0 { "router" } else { "remote" }))
-                .chain([switch])
-                .collect(),
-        );
+        let mut operations: Vec<_> = names
+            .enumerate()
+            .map(|(node, name)| port(&name, if node == 0 { "router" } else { "remote" }))
+            .collect();
+        operations.push(switch);
+        transact(rig, operations);
     }
 }
 
-/// A northbound change that makes the agent rebuild its topology, and that `status` shows.
+/// Makes a northbound change that triggers a topology rebuild and is visible in `status`.
 fn set_northd_version(rig: &Rig, version: &str) {
     let row = json!({"options": ["map", [["northd_internal_version", version]]]});
     transact(
@@ -81,6 +79,7 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
         .unwrap();
         agent.cpu().unwrap()
     };
+
     let cost_of_pods = |round: u8| {
         let before = cpu_after_all_updates(round);
         for name in (0..30).map(|number| format!("pod{round}_{number}")) {
@@ -92,7 +91,8 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
             });
             transact(&rig, vec![port(&name, ""), join]);
             let plug = format!(
-                "add-port br-int {name} -- set interface {name} type=internal -- set bridge br-int external_ids:ct-zone-{name}=9"
+                "add-port br-int {name} -- set interface {name} type=internal -- set bridge \
+                 br-int external_ids:ct-zone-{name}=9"
             );
             rig.lab.vsctl(plug.split(' ')).unwrap();
             // The agent answers after it has applied its updates, so those of two pods do not merge.
@@ -100,6 +100,7 @@ fn a_new_pod_costs_no_more_in_a_big_zone_than_in_a_small_one() {
         }
         agent.cpu().unwrap() - before
     };
+
     let small = cost_of_pods(10);
     add_transit_switches(&rig);
     let big = cost_of_pods(20);
@@ -114,14 +115,18 @@ fn commands_and_the_mirror_work_while_updates_arrive_faster_than_the_agent_appli
     add_transit_switches(&rig);
     let _agent = rig.steering_agent();
     let update = |number: u32| set_northd_version(&rig, &format!("25.03.0-{number}"));
-    (0..100).for_each(update);
+    for number in 0..100 {
+        update(number);
+    }
     thread::scope(|scope| {
         let (_stop, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
             let pace = Duration::from_millis(2);
-            (100..)
-                .take_while(|_| stopped.recv_timeout(pace) == Err(RecvTimeoutError::Timeout))
-                .for_each(update);
+            let mut number = 100;
+            while stopped.recv_timeout(pace) == Err(RecvTimeoutError::Timeout) {
+                update(number);
+                number += 1;
+            }
         });
         // More transactions than the mirror has in flight at once.
         for ip in (1..=6).map(|host| format!("172.18.7.{host}")) {
@@ -132,7 +137,7 @@ fn commands_and_the_mirror_work_while_updates_arrive_faster_than_the_agent_appli
     });
 }
 
-/// A tracer can stop one thread alone, as a long query would.
+/// Uses ptrace to stop only the main thread, as a long query would.
 #[test]
 fn deleted_flows_come_back_while_the_main_thread_is_stopped() {
     let rig = Rig::start(1, &[]);
@@ -143,7 +148,7 @@ fn deleted_flows_come_back_while_the_main_thread_is_stopped() {
     waitpid(main_thread, None).unwrap();
     let ours = format!("cookie={COOKIE}/-1");
     rig.lab.ofctl_on("br-ex", &["del-flows"], &[&ours]).unwrap();
-    // Less than the watchdog allows.
+    // Stay below the watchdog's timeout.
     let restored = wait_until(TIMEOUT / 2, "our flows", || {
         rig.our_flows().pop().ok_or("none")
     });

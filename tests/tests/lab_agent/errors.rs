@@ -1,4 +1,4 @@
-//! Each error is one clear line, an exit code other than 0, and nothing left attached.
+//! On an error, the agent prints one clear line, exits with a non-zero code and leaves nothing attached.
 
 use std::process::{Command, Output, Stdio};
 
@@ -6,7 +6,7 @@ use neighsteer_tests::lab::binary;
 
 use crate::rig::{FLOWS, Rig, STEER, TIMEOUT};
 
-fn refused(output: &Output, says: &[&str]) {
+fn assert_refused(output: &Output, expected: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<&str> = stderr
         .lines()
@@ -14,12 +14,12 @@ fn refused(output: &Output, says: &[&str]) {
         .collect();
     assert_eq!(output.status.code(), Some(2), "{stderr}");
     assert_eq!(lines.len(), 1, "{stderr}");
-    for text in says {
+    for text in expected {
         assert!(lines[0].contains(text), "{text:?} in {stderr}");
     }
 }
 
-fn nothing_attached(rig: &Rig) {
+fn assert_nothing_attached(rig: &Rig) {
     let attached = rig.datapath(&["stats", "--output", "json"]);
     assert!(
         !String::from_utf8_lossy(&attached.stdout).contains(&rig.lab.uplink()),
@@ -30,11 +30,11 @@ fn nothing_attached(rig: &Rig) {
 #[test]
 fn the_second_gate_without_the_first_is_refused_at_start() {
     let rig = Rig::start(1, &[]);
-    refused(
+    assert_refused(
         &rig.run(&["agent", "--disable-udn-arp-ndp-flood"]),
         &["enable-network-segmentation"],
     );
-    nothing_attached(&rig);
+    assert_nothing_attached(&rig);
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn a_missing_database_socket_is_named() {
         .unwrap()
         .output()
         .unwrap();
-    refused(&output, &["/nonexistent/db.sock", "ovsdb-server"]);
-    nothing_attached(&rig);
+    assert_refused(&output, &["/nonexistent/db.sock", "ovsdb-server"]);
+    assert_nothing_attached(&rig);
 }
 
 #[test]
@@ -68,16 +68,17 @@ fn a_bridge_without_an_uplink_is_named() {
     rig.lab
         .vsctl(["del-port", "br-ex", &rig.lab.uplink()])
         .unwrap();
-    refused(
+    assert_refused(
         &rig.run(&[&["agent", "--dry-run"], &STEER[..]].concat()),
         &["br-ex", "uplink"],
     );
-    // The agent itself waits for one: its end would be a crash loop.
+
+    // Without --dry-run, the agent waits for an uplink, because exiting would cause a crash loop.
     let mut agent = rig.agent(&STEER);
     agent
         .wait_for_log("bridge br-ex: it has no uplink", TIMEOUT)
         .unwrap();
-    rig.wait_for_status("its start", |status| {
+    rig.wait_for_status("the agent to settle", |status| {
         if status["settled"] == true {
             Some(())
         } else {
@@ -88,14 +89,14 @@ fn a_bridge_without_an_uplink_is_named() {
         rig.status_command().output().unwrap().status.code(),
         Some(1)
     );
-    nothing_attached(&rig);
+    assert_nothing_attached(&rig);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
 }
 
 #[test]
 fn an_uplink_that_is_not_in_this_namespace_is_named() {
     let rig = Rig::start(1, &[]);
-    // Outside the node's namespace, where the uplink does not exist. Bridges are steered all the same.
+    // Run outside the node's namespace, so the uplink does not exist. Bridges are still steered.
     let mut agent = Command::new(binary().unwrap())
         .args([&["agent"], &STEER[..]].concat())
         .args(rig.lab.agent_flags())
@@ -112,13 +113,13 @@ fn an_uplink_that_is_not_in_this_namespace_is_named() {
     agent.wait().unwrap();
     assert!(error.contains(&rig.lab.uplink()), "{error}");
     assert!(error.contains("in this network namespace"), "{error}");
-    nothing_attached(&rig);
+    assert_nothing_attached(&rig);
 }
 
 #[test]
 fn a_second_agent_is_refused_with_the_pid_of_the_first() {
     let rig = Rig::start(1, &[]);
     let mut agent = rig.steering_agent();
-    refused(&rig.run(&["agent"]), &[&format!("pid {}", agent.pid())]);
+    assert_refused(&rig.run(&["agent"]), &[&format!("pid {}", agent.pid())]);
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }

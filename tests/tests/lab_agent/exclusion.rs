@@ -1,4 +1,4 @@
-//! Several agents want to mirror for one chassis: only one does.
+//! Only the agent that holds the chassis's OVSDB lock mirrors.
 
 use std::net::IpAddr;
 
@@ -14,8 +14,8 @@ fn wait_for_lock(rig: &Rig, state: &str) {
     });
 }
 
-/// Waits until the mirror would write, and checks that it has not.
-fn only_the_source_has(rig: &Rig, address: IpAddr) {
+/// Waits until the mirror has pending writes, and checks that only the source has the row.
+fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
     rig.wait_for_status("rows to be written", |status| {
         status["mirror"]["br-ex"]["lag_ms"].as_u64()
     });
@@ -25,23 +25,25 @@ fn only_the_source_has(rig: &Rig, address: IpAddr) {
 #[test]
 fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     let rig = Rig::start(2, &[]);
-    let first = Holder::start(&rig, "steal");
+    let first_holder = Holder::start(&rig, "steal");
     let _agent = rig.agent(&STEER);
-    // Whichever of the two came first, the other one has it now.
+    // The holder steals the lock, so it has the lock even if the agent connected first.
     rig.wait_for_status("the lock to be somebody else's", |status| {
         ["waiting", "stolen"]
             .iter()
             .find(|state| status["mirror_lock"] == **state)
             .map(drop)
     });
+
     let output = rig.status_command().output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    // Other tests query the agent itself for what this prints.
+    // Other tests query the agent directly, so check here that `status` prints the same fields.
     let keys = |status: serde_json::Value| -> Vec<String> {
         status.as_object().unwrap().keys().cloned().collect()
     };
     let printed = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(keys(printed), keys(rig.status()));
+
     // A row of the first snapshot has no lag.
     rig.wait_for_status("the first snapshot", |status| {
         if status["mirror"]["br-ex"]["synced"] == true {
@@ -50,17 +52,20 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
             None
         }
     });
-    let [one, two] = ["172.18.7.7", "172.18.7.8"].map(|ip| ip.parse().unwrap());
+
+    let first_ip = "172.18.7.7".parse().unwrap();
+    let second_ip = "172.18.7.8".parse().unwrap();
     rig.source_learns_next_hop("172.18.7.7");
-    only_the_source_has(&rig, one);
-    drop(first);
+    assert_not_mirrored(&rig, first_ip);
+    drop(first_holder);
     wait_for_lock(&rig, "held");
-    rig.wait_for_bindings(one, &[0, 1, 2]);
-    let thief = Holder::start(&rig, "steal");
+    rig.wait_for_bindings(first_ip, &[0, 1, 2]);
+
+    let second_holder = Holder::start(&rig, "steal");
     wait_for_lock(&rig, "stolen");
     rig.source_learns_next_hop("172.18.7.8");
-    only_the_source_has(&rig, two);
-    drop(thief);
+    assert_not_mirrored(&rig, second_ip);
+    drop(second_holder);
     wait_for_lock(&rig, "held");
-    rig.wait_for_bindings(two, &[0, 1, 2]);
+    rig.wait_for_bindings(second_ip, &[0, 1, 2]);
 }

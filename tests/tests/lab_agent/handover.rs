@@ -9,8 +9,8 @@ use neighsteer_tests::{
 use nix::sys::signal::Signal;
 
 use crate::{
-    probes::wait_for_answer_at,
-    rig::{Rig, TIMEOUT, eventually, steers_and_mirrors},
+    probes::wait_for_http_status_at,
+    rig::{Rig, TIMEOUT, eventually, wait_for_steering_and_mirroring},
 };
 
 const HTTP: &str = "127.0.0.1:9477";
@@ -54,22 +54,25 @@ fn the_old_agent_takes_the_node_back_each_time_that_a_new_one_crashes() {
     for _ in 0..2 {
         let new = waiting_agent(&rig, &FLAGS);
         wait_for_lock(&rig, &new);
-        wait_for_answer_at(&rig, HTTP, "/status", "200");
+        wait_for_http_status_at(&rig, HTTP, "/status", "200");
         drop(new);
         wait_for_lock(&rig, &old);
-        wait_for_answer_at(&rig, HTTP, "/status", "200");
+        wait_for_http_status_at(&rig, HTTP, "/status", "200");
     }
-    steers_and_mirrors(&rig, "172.18.7.7");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
 
 #[test]
 fn an_agent_in_standby_answers_its_own_probes_if_the_new_one_has_another_port() {
     let rig = Rig::start(1, &[]);
     let mut old = rig.steering_agent_with(&FLAGS);
-    let other = "127.0.0.1:9479";
-    let new = waiting_agent(&rig, &["--steer", "--wait-for-lock", "--http", other]);
-    wait_for_answer_at(&rig, other, "/status", "200");
-    wait_for_answer_at(&rig, HTTP, "/readyz", "200");
+    let other_address = "127.0.0.1:9479";
+    let new = waiting_agent(
+        &rig,
+        &["--steer", "--wait-for-lock", "--http", other_address],
+    );
+    wait_for_http_status_at(&rig, other_address, "/status", "200");
+    wait_for_http_status_at(&rig, HTTP, "/readyz", "200");
     assert!(old.terminate(TIMEOUT).unwrap().success());
     assert!(has_lock(&rig, &new));
 }
@@ -138,16 +141,16 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
     let mut old = rig.steering_agent_with(&FLAGS);
     rig.wait_for_lease(true);
     let neighbours = NewNeighbours::prepare(&rig.lab, Network(1)).unwrap();
-    let some_more_connections = || {
+    let wait_for_more_connections = || {
         let wanted = neighbours.connections() + 3;
-        let have_ended = || {
+        let has_enough = || {
             if neighbours.connections() >= wanted {
                 Ok(())
             } else {
                 Err("too few")
             }
         };
-        eventually("connections", have_ended);
+        eventually("connections", has_enough);
     };
 
     let late = thread::scope(|scope| {
@@ -157,14 +160,14 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
         for _ in 0..3 {
             let new = waiting_agent(&rig, &FLAGS);
             wait_for_lock(&rig, &new);
-            some_more_connections();
-            wait_for_answer_at(&rig, HTTP, "/status", "200");
+            wait_for_more_connections();
+            wait_for_http_status_at(&rig, HTTP, "/status", "200");
 
             assert!(old.terminate(TIMEOUT).unwrap().success());
-            wait_for_answer_at(&rig, HTTP, "/readyz", "200");
-            wait_for_answer_at(&rig, METRICS, "/metrics", "200");
+            wait_for_http_status_at(&rig, HTTP, "/readyz", "200");
+            wait_for_http_status_at(&rig, METRICS, "/metrics", "200");
             rig.wait_for_lease(true);
-            some_more_connections();
+            wait_for_more_connections();
             assert!(has_lock(&rig, &new));
             assert!(!new.log().contains("cannot listen"), "{}", new.log());
             old = new;
@@ -180,7 +183,7 @@ fn while_two_agents_hand_over_no_connection_to_a_new_neighbour_waits_for_a_retry
 fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
     let rig = Rig::start(1, &[]);
     let old = rig.steering_agent_with(&FLAGS);
-    let refused = |mut new: AgentProcess, reason: &str| {
+    let assert_refused = |mut new: AgentProcess, reason: &str| {
         assert_eq!(new.wait(TIMEOUT).unwrap().code(), Some(2));
         let log = new.log();
         assert!(
@@ -189,23 +192,25 @@ fn a_new_agent_that_could_not_work_ends_and_leaves_the_old_one_running() {
         );
         assert!(has_lock(&rig, &old));
     };
+
     let with_flag = |flag: &str, value: &str| {
         let mut flags = rig.lab.agent_flags();
-        let at = flags.iter().position(|given| given == flag).unwrap();
-        flags[at + 1] = value.to_owned();
+        let index = flags.iter().position(|given| given == flag).unwrap();
+        flags[index + 1] = value.to_owned();
         let mut command = rig.lab.neighsteer(&["agent"]).unwrap();
         command.args(flags).args(FLAGS);
         rig.lab.start_agent(command).unwrap()
     };
+
     let empty = tempfile::tempdir().unwrap();
     let empty = empty.path().display();
-    refused(
+    assert_refused(
         with_flag("--ovn-nb", &format!("unix:{empty}/nb.sock")),
         "nb.sock",
     );
-    refused(with_flag("--ovs-rundir", &empty.to_string()), "br-ex");
-    refused(rig.lab.agent_with_capabilities(&[], FLAGS).unwrap(), "CAP_");
-    steers_and_mirrors(&rig, "172.18.7.7");
+    assert_refused(with_flag("--ovs-rundir", &empty.to_string()), "br-ex");
+    assert_refused(rig.lab.agent_with_capabilities(&[], FLAGS).unwrap(), "CAP_");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
 
 #[test]
@@ -213,15 +218,15 @@ fn a_waiting_agent_with_another_port_answers_its_own_probes_and_ends_at_sigterm(
     let rig = Rig::start(1, &[]);
     // Like the agent of 0.1.0, one without `--wait-for-lock` does not hand over.
     let old = rig.steering_agent_with(&["--steer", "--http", HTTP]);
-    let other = "127.0.0.1:9479";
-    let flags = ["--steer", "--wait-for-lock", "--http", other];
+    let other_address = "127.0.0.1:9479";
+    let flags = ["--steer", "--wait-for-lock", "--http", other_address];
     let mut new = waiting_agent(&rig, &flags);
-    wait_for_answer_at(&rig, other, "/readyz", "200");
-    wait_for_answer_at(&rig, other, "/status", "503");
+    wait_for_http_status_at(&rig, other_address, "/readyz", "200");
+    wait_for_http_status_at(&rig, other_address, "/status", "503");
     assert!(new.terminate(TIMEOUT).unwrap().success());
     assert!(has_lock(&rig, &old));
 
     let _new = waiting_agent(&rig, &flags);
     drop(old);
-    wait_for_answer_at(&rig, other, "/status", "200");
+    wait_for_http_status_at(&rig, other_address, "/status", "200");
 }

@@ -1,4 +1,4 @@
-//! An agent whose main loop hangs aborts, and no other one does.
+//! The watchdog aborts the agent only if its main loop hangs.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -18,7 +18,7 @@ use std::{
 use neighsteer_tests::lab::{Daemon, wait_until};
 use nix::sys::signal::Signal;
 
-use crate::rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually, wait_for_steering_and_mirroring};
 
 fn wait_until_steered(rig: &Rig) {
     rig.wait_for_status("a steered bridge", |status| {
@@ -30,15 +30,15 @@ fn wait_until_steered(rig: &Rig) {
     });
 }
 
-/// How long the main loop may be silent.
-const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// How long the main loop may be blocked before the agent aborts.
+const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn agent_command(rig: &Rig) -> Command {
     rig.command(&[&["agent"], &STEER[..]].concat())
 }
 
-/// An agent that steers, and its log.
-fn with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
+/// Starts an agent and waits until it steers. Also returns the read and write ends of its log socket.
+fn start_with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
     let (log, stderr) = UnixStream::pair().unwrap();
     log.set_read_timeout(Some(TIMEOUT)).unwrap();
     command.stderr(OwnedFd::from(stderr.try_clone().unwrap()));
@@ -47,7 +47,7 @@ fn with_log(rig: &Rig, mut command: Command) -> (Child, [UnixStream; 2]) {
     (agent, [log, stderr])
 }
 
-/// The socket of a stand-in for systemd, and an agent's command with `WatchdogSec=2`.
+/// Returns a mock of systemd's notify socket, its path, and an agent command with `WatchdogSec=2`.
 fn under_systemd(rig: &Rig) -> (UnixDatagram, PathBuf, Command) {
     let path = rig.lab.directory().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -66,12 +66,12 @@ fn line_with(log: &UnixStream, text: &str) -> String {
 #[test]
 fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
     let mut rig = Rig::start(1, &[]);
-    let (mut agent, [log, mut stderr]) = with_log(&rig, agent_command(&rig));
+    let (mut agent, [log, mut stderr]) = start_with_log(&rig, agent_command(&rig));
     stderr.set_nonblocking(true).unwrap();
     while stderr.write(b"\n").is_ok() {}
     stderr.set_nonblocking(false).unwrap();
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
-    rig.wait_for_status("the loss, which it logs", |status| {
+    rig.wait_for_status("the disconnect, which the agent logs", |status| {
         if status["databases"]["OVN_Northbound"]["connected"] == false {
             Some(())
         } else {
@@ -79,7 +79,7 @@ fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
         }
     });
     rig.lab.start_daemon(Daemon::Northbound).unwrap();
-    steers_and_mirrors(&rig, "172.18.7.7");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
     assert_eq!(agent.try_wait().unwrap(), None);
     line_with(&log, "lines of this log were lost");
     agent.kill().unwrap();
@@ -91,32 +91,35 @@ fn an_agent_whose_main_loop_is_blocked_for_thirty_seconds_logs_where_and_aborts(
     let rig = Rig::start(1, &[]);
     let (socket, path, command) = under_systemd(&rig);
     let (mut agent, [log, _]) = thread::scope(|scope| {
-        let starting = scope.spawn(|| with_log(&rig, command));
+        let starting = scope.spawn(|| start_with_log(&rig, command));
         while !starting.is_finished() {
             socket.recv(&mut [0; 64]).unwrap();
         }
         starting.join().unwrap()
     });
+
     // A notification blocks once the socket's queue is full. One sender's buffer may be smaller than the queue.
     let start = Instant::now();
-    let fills = || {
+    let try_send = || {
         let sender = UnixDatagram::unbound().unwrap();
         sender.set_nonblocking(true).unwrap();
         sender.send_to(b"\n", &path).is_ok()
     };
-    while fills() {}
+    while try_send() {}
     eventually("the end of the steering lease", || {
         let flows = rig.lab.flows("br-ex").unwrap();
         let lease = flows.into_iter().find(|flow| flow.contains(" table=59,"));
         lease.map_or(Ok(()), Err)
     });
-    let ended = wait_until(MAX_SILENCE + TIMEOUT, "the agent's end", || {
-        agent.try_wait().unwrap().ok_or("it runs")
+
+    let exit_status = wait_until(WATCHDOG_TIMEOUT + TIMEOUT, "the agent to exit", || {
+        agent.try_wait().unwrap().ok_or("still running")
     });
     agent.kill().unwrap();
-    assert_eq!(ended.unwrap().signal(), Some(Signal::SIGABRT as i32));
-    // Its last feed may have been just before the start.
-    assert!(start.elapsed() >= MAX_SILENCE - Duration::from_secs(1));
+    assert_eq!(exit_status.unwrap().signal(), Some(Signal::SIGABRT as i32));
+
+    // The watchdog may have been reset just before `start`.
+    assert!(start.elapsed() >= WATCHDOG_TIMEOUT - Duration::from_secs(1));
     let line = line_with(&log, "the main loop has not run for 30 s");
     assert!(line.contains("notifying systemd"), "{line}");
     assert!(line.contains("S (sleeping)"), "{line}");
@@ -127,17 +130,17 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
     let rig = Rig::unmanaged(1, &[]);
     let (socket, _, mut command) = under_systemd(&rig);
     let mut agent = command.spawn().unwrap();
-    let next = || {
+    let next_message = || {
         let mut text = [0; 64];
         let length = socket.recv(&mut text).unwrap();
         String::from_utf8_lossy(&text[..length]).trim().to_owned()
     };
-    let mut first = (0..10)
-        .map(|_| next())
+    let mut other_messages = (0..10)
+        .map(|_| next_message())
         .filter(|message| message != "WATCHDOG=1");
-    assert_eq!(first.next().unwrap(), "READY=1");
+    assert_eq!(other_messages.next().unwrap(), "READY=1");
     eventually("a steered bridge", || {
-        assert_eq!(next(), "WATCHDOG=1");
+        assert_eq!(next_message(), "WATCHDOG=1");
         let converged = rig.status()["steering"][0]["converged"].clone();
         if converged == true {
             Ok(())
@@ -145,19 +148,21 @@ fn systemd_is_fed_while_other_daemons_hang_and_its_timeout_is_left_alone() {
             Err(converged)
         }
     });
-    let others = [Daemon::Vswitchd, Daemon::Southbound, Daemon::Northbound];
-    for daemon in others {
+
+    let daemons = [Daemon::Vswitchd, Daemon::Southbound, Daemon::Northbound];
+    for daemon in daemons {
         rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
     }
-    // What it sent before does not count.
+    // Discard the notifications from before the daemons were stopped.
     socket.set_nonblocking(true).unwrap();
     while socket.recv(&mut [0; 64]).is_ok() {}
     socket.set_nonblocking(false).unwrap();
     for _ in 0..10 {
-        assert_eq!(next(), "WATCHDOG=1");
+        assert_eq!(next_message(), "WATCHDOG=1");
     }
     assert_eq!(rig.status()["steering_gate"], true);
-    for daemon in others {
+
+    for daemon in daemons {
         rig.lab.signal_daemon(daemon, Signal::SIGCONT).unwrap();
     }
     agent.kill().unwrap();

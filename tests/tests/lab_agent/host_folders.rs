@@ -1,4 +1,4 @@
-//! Pods of the chart, when the host lacks one of the folders that they mount, and those that take neighsteer off.
+//! The chart's pods on a host that lacks one of the mounted folders, and the pod that uninstalls neighsteer.
 
 use std::{
     collections::BTreeSet,
@@ -13,13 +13,13 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{FLOWS, Rig, STEER, TIMEOUT, steers_and_mirrors},
-    starts::goes_on_without,
+    rig::{FLOWS, Rig, STEER, TIMEOUT, wait_for_steering_and_mirroring},
+    starts::assert_steers_without_datapath,
 };
 
-/// Mounts a folder at each path: sh -c POD sh [PATH FOLDER]… -- COMMAND
-/// Without a folder, the path is empty and stays so. Of the machine's own /run nothing is seen.
-pub const POD: &str = r#"
+/// A script that simulates a pod's mounts: `sh -c POD_SCRIPT sh [PATH FOLDER]… -- COMMAND`.
+/// An empty FOLDER gives an empty read-only mount. The machine's own /run is hidden.
+pub const POD_SCRIPT: &str = r#"
     mount -t tmpfs run /run
     while [ "$1" != -- ]; do
         mkdir -p "$1"
@@ -30,7 +30,7 @@ pub const POD: &str = r#"
     exec "$@"
 "#;
 
-/// A folder for the switch's sockets alone, which can be removed.
+/// Returns a separate folder with links to the Open vSwitch sockets, which a test can remove.
 fn run_directory(rig: &Rig) -> PathBuf {
     let folder = rig.lab.directory().join("run");
     if !folder.exists() {
@@ -43,27 +43,27 @@ fn run_directory(rig: &Rig) -> PathBuf {
     folder
 }
 
-/// An agent in a pod that lacks a folder of the host.
+/// Starts an agent in a pod that lacks a folder of the host.
 fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
     let arguments = [&["agent"], &STEER[..], flags].concat();
     in_pod(rig, &Pod::of_the_chart(), missing, &arguments)
 }
 
-/// `neighsteer` in such a pod.
+/// Starts `neighsteer` with the mounts and capabilities of `pod`, without the host folder `missing`.
 fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProcess {
     let switch = run_directory(rig);
     let state = rig.lab.state_directory();
     let mut command = rig.lab.node_netns().command("unshare");
-    command.args(["--mount", "sh", "-euc", POD, "sh"]);
-    for (folder, place) in pod.host_folders() {
-        let of_the_lab = match folder {
+    command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
+    for (folder, mount_point) in pod.host_folders() {
+        let lab_folder = match folder {
             _ if folder == missing => Path::new(""),
             "/var/run/openvswitch" => &*switch,
             "/sys/fs/bpf" => rig.bpffs(),
             "/run/neighsteer" => &state,
-            _ => panic!("what does an agent do without {folder}?"),
+            _ => panic!("no test case for the host folder {folder}"),
         };
-        command.arg(place).arg(of_the_lab);
+        command.arg(mount_point).arg(lab_folder);
     }
     let granted = pod.capabilities().join(",+");
     command
@@ -86,10 +86,11 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
         .into_iter()
         .map(|folder| folder.0)
         .collect();
+
     for folder in folders {
         if folder == "/sys/fs/bpf" {
             let mut agent = agent_without(&rig, folder, &[]);
-            goes_on_without(&rig, "172.18.7.1", "mount bpffs on /sys/fs/bpf");
+            assert_steers_without_datapath(&rig, "172.18.7.1", "mount bpffs on /sys/fs/bpf");
             assert!(agent.terminate(TIMEOUT).unwrap().success());
             assert!(rig.run(&["cleanup"]).status.success());
             continue;
@@ -102,8 +103,9 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
         assert_eq!(rig.our_flows(), Vec::<String>::new());
         assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
     }
+
     let mut agent = agent_without(&rig, "none", &["--check-interval", "1"]);
-    steers_and_mirrors(&rig, "172.18.7.2");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.2");
     rig.wait_for_status("the datapath", |status| {
         if status["datapath"][0]["mode"].is_string() {
             Some(())
@@ -111,7 +113,8 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
             None
         }
     });
-    // A pod keeps what the host has removed. What takes its place is seen by another container only.
+
+    // A bind mount keeps the removed folder. Only a new container sees its replacement, so the agent exits.
     fs::remove_dir_all(run_directory(&rig)).unwrap();
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     let log = agent.log();
@@ -120,7 +123,7 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
 }
 
 #[test]
-fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
+fn the_uninstall_pod_removes_all_state_of_a_steering_agent() {
     let rig = Rig::unmanaged(1, &[]);
     // OVN-Kubernetes would need the static FDB entry too.
     rig.remove_manager();
@@ -131,6 +134,7 @@ fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
     };
     assert!(has_entry());
     assert!(agent.terminate(TIMEOUT).unwrap().success());
+
     let pod = Pod::that_removes();
     let file = rig.lab.directory().join("config.toml");
     fs::write(&file, pod.settings()).unwrap();
@@ -141,12 +145,14 @@ fn a_pod_that_removes_leaves_nothing_of_an_agent_that_steered() {
         };
         in_pod(&rig, &pod, "none", &[command, flag, &file])
     };
+
     let mut cleanup = start(pod.first_arguments());
     assert!(
         cleanup.wait(TIMEOUT).unwrap().success(),
         "{}",
         cleanup.log()
     );
+
     let _agent = start(pod.arguments());
     rig.wait_for_status("an agent that is ready", |status| {
         if status["settled"] == true {
@@ -170,7 +176,7 @@ fn a_labs_shell_can_attach_the_program_on_a_machine_without_a_mounted_bpffs() {
 
     let rig = Rig::start(1, &[]);
     let attach = || {
-        // The mounts of this thread alone.
+        // Give this thread its own mount namespace.
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         let none = None::<&str>;
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;

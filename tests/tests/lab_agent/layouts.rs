@@ -17,7 +17,7 @@ use crate::rig::{self, COOKIE, Rig, STEER, eventually};
 const HOST: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x09]);
 
 /// Waits until a command ends with this code and prints this text.
-fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
+fn wait_for_output(rig: &Rig, command: &[&str], code: i32, text: &str) {
     eventually(format_args!("{command:?} to print {text}"), || {
         let output = match command[0] {
             "status" => rig.query(command).output().unwrap(),
@@ -32,7 +32,7 @@ fn prints(rig: &Rig, command: &[&str], code: i32, text: &str) {
     });
 }
 
-fn reaches(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
+fn wait_for_ping(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
     eventually("an echo reply", || {
         let time = rig
             .lab
@@ -41,19 +41,18 @@ fn reaches(rig: &Rig, network: u16, address: impl Into<IpAddr> + Copy) {
     });
 }
 
-/// Waits until a bridge has our flows, and these interfaces have programs.
+/// Waits until a bridge is steered and mirrored, and `programs` interfaces have an eBPF program.
 fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
     rig.wait_for_status("steering, mirroring and programs", |status| {
         let steering = rig::bridge(status, bridge)?;
-        let attached = status["datapath"].as_array()?.iter();
-        let attached = attached
+        let attached = status["datapath"]
+            .as_array()?
+            .iter()
             .filter(|program| program["mode"].is_string())
             .count();
-        if steering["converged"] == true
-            && steering["flows"] != 0
-            && status["mirror"][bridge]["synced"] == true
-            && attached == programs
-        {
+        let is_steered = steering["converged"] == true && steering["flows"] != 0;
+        let is_mirrored = status["mirror"][bridge]["synced"] == true;
+        if is_steered && is_mirrored && attached == programs {
             Some(())
         } else {
             None
@@ -61,7 +60,7 @@ fn wait_for_steering(rig: &Rig, bridge: &str, programs: usize) {
     });
 }
 
-/// The frames of a kind that each member has counted with this decision.
+/// Returns the frames of a kind that each member has counted with this decision.
 fn counted(rig: &Rig, kind: &str, decision: &str) -> [u64; 2] {
     let stats = rig.stats().unwrap();
     MEMBERS.map(|member| {
@@ -82,26 +81,26 @@ fn steered_replies(rig: &Rig) -> [u64; 2] {
     counted(rig, "arp-reply", "steer-arp")
 }
 
-/// Lets each member fail in turn. Followers resolve new neighbours by the other one, which counts the replies.
+/// Fails each bond member in turn. Followers must resolve new neighbours through the other member.
 fn follows_failing_members(rig: &Rig) {
     for (failed, other) in [(0, 1), (1, 0)] {
         rig.lab.set_carrier(MEMBERS[failed], false).unwrap();
         let no_carrier = format!("{} (no carrier)", MEMBERS[failed]);
-        prints(rig, &["status"], 0, &no_carrier);
-        prints(rig, &["topology"], 0, &no_carrier);
+        wait_for_output(rig, &["status"], 0, &no_carrier);
+        wait_for_output(rig, &["topology"], 0, &no_carrier);
         let before = steered_replies(rig);
         let neighbour = IpAddr::from([172, 18, 5, 1 + u8::try_from(failed).unwrap()]);
         rig.lab.add_external_host(neighbour).unwrap();
-        reaches(rig, 1, neighbour);
+        wait_for_ping(rig, 1, neighbour);
         rig.wait_for_bindings(neighbour, &[0, 1]);
         assert!(steered_replies(rig)[other] > before[other]);
-        prints(
+        wait_for_output(
             rig,
             &["why", "tenant-1", &neighbour.to_string()],
             0,
             "nothing is wrong",
         );
-        prints(rig, &["audit"], 0, BRIDGE);
+        wait_for_output(rig, &["audit"], 0, BRIDGE);
         let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());
         let doctor = String::from_utf8_lossy(&doctor.stdout);
         let mut lines = doctor.lines();
@@ -111,11 +110,12 @@ fn follows_failing_members(rig: &Rig) {
         );
         rig.lab.set_carrier(MEMBERS[failed], true).unwrap();
     }
+
     for member in MEMBERS {
         rig.lab.set_carrier(member, false).unwrap();
     }
     let why = ["why", "tenant-1", "172.18.5.1"];
-    prints(rig, &why, 1, "the uplink has no carrier");
+    wait_for_output(rig, &why, 1, "the uplink has no carrier");
 }
 
 #[test]
@@ -126,13 +126,13 @@ fn a_bond_behind_a_patch_port_is_steered_by_the_port_and_followed_when_a_member_
     let _agent = rig.steering_agent();
     wait_for_steering(&rig, BRIDGE, 2);
     let path = "patch-ex-to-phy to bridge br-phy, bond bond0 of member0, member1\n";
-    prints(&rig, &["topology"], 0, path);
-    prints(&rig, &[&["doctor"], &STEER[..]].concat(), 0, path);
-    prints(&rig, &["audit"], 0, BRIDGE);
-    reaches(&rig, 1, GATEWAY_IPV6);
+    wait_for_output(&rig, &["topology"], 0, path);
+    wait_for_output(&rig, &[&["doctor"], &STEER[..]].concat(), 0, path);
+    wait_for_output(&rig, &["audit"], 0, BRIDGE);
+    wait_for_ping(&rig, 1, GATEWAY_IPV6);
     rig.wait_for_bindings(GATEWAY_IPV6.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    prints(&rig, &why, 0, "leave br-ex by patch-ex-to-phy");
+    wait_for_output(&rig, &why, 0, "leave br-ex by patch-ex-to-phy");
     follows_failing_members(&rig);
 }
 
@@ -143,16 +143,18 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
     rig.lab.bond_uplink(place, FlowSet::Legacy).unwrap();
     let _agent = rig.steering_agent();
     wait_for_steering(&rig, BRIDGE, 2);
-    reaches(&rig, 1, GATEWAY_IPV4);
+
+    wait_for_ping(&rig, 1, GATEWAY_IPV4);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    prints(&rig, &why, 0, "nothing is wrong");
+    wait_for_output(&rig, &why, 0, "nothing is wrong");
     assert_ne!(steered_replies(&rig), [0, 0]);
 
     // A host of another VLAN, and the node's own broadcast, which the switch floods to the other member.
-    let [elsewhere, here] = [[172, 18, 6, 1], [172, 18, 6, 2]].map(Into::into);
-    let other_vlan = Arp::announcement(HOST, elsewhere).frame(Mac::BROADCAST);
+    let other_vlan_ip = [172, 18, 6, 1].into();
+    let same_vlan_ip = [172, 18, 6, 2].into();
+    let other_vlan = Arp::announcement(HOST, other_vlan_ip).frame(Mac::BROADCAST);
     let other_vlan = other_vlan.tagged(Tag::customer(200)).to_bytes();
-    let probe = Arp::probe(BRIDGE_MAC, here).frame(Mac::BROADCAST);
+    let probe = Arp::probe(BRIDGE_MAC, same_vlan_ip).frame(Mac::BROADCAST);
     for (interface, frame) in [
         ("member0-sw", other_vlan),
         (BRIDGE, arp_announcement(BRIDGE_MAC, NODE_IPV4)),
@@ -171,27 +173,29 @@ fn neighbours_behind_an_access_port_are_those_of_its_vlan_and_never_the_node_its
             Err("none")
         }
     });
+
     let claims = |listed: &Value| listed["claims"].as_array().cloned().unwrap_or_default();
     let listed = eventually("a host that announces itself", || {
-        let frame = arp_announcement(HOST, here);
+        let frame = arp_announcement(HOST, same_vlan_ip);
         rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
         let listed = rig.query_json(&["neighbors"]).0;
         let listed = listed.as_array().cloned().unwrap_or_default();
         let host = listed
             .iter()
-            .find(|neighbor| neighbor["address"] == here.to_string());
+            .find(|neighbor| neighbor["address"] == same_vlan_ip.to_string());
         match host.map(claims).as_deref() {
             Some([only]) if only["port"] == UPLINK_PATCH => Ok(listed),
             _ => Err(json!(listed)),
         }
     });
+
     for neighbour in &listed {
-        assert_ne!(neighbour["address"], elsewhere.to_string());
+        assert_ne!(neighbour["address"], other_vlan_ip.to_string());
         let is_reflected =
             |claim: &Value| claim["mac"] == BRIDGE_MAC.to_string() && claim["port"].is_string();
         assert!(!claims(neighbour).iter().any(is_reflected), "{neighbour}");
     }
-    prints(&rig, &["status"], 0, "bridge br-phy, VLAN 100, bond bond0");
+    wait_for_output(&rig, &["status"], 0, "bridge br-phy, VLAN 100, bond bond0");
 }
 
 #[test]
@@ -202,6 +206,7 @@ fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
         .unwrap();
     let _agent = rig.agent(&STEER);
     wait_for_steering(&rig, BRIDGE, 2);
+
     for member in MEMBERS {
         let in_port = format!("in_port={},", lab.ofport(member).unwrap());
         assert_eq!(
@@ -209,24 +214,26 @@ fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
             4
         );
     }
-    prints(&rig, &["audit"], 0, BRIDGE);
-    reaches(&rig, 1, GATEWAY_IPV4);
+
+    wait_for_output(&rig, &["audit"], 0, BRIDGE);
+    wait_for_ping(&rig, 1, GATEWAY_IPV4);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    prints(&rig, &why, 0, "leave br-ex by bond0");
+    wait_for_output(&rig, &why, 0, "leave br-ex by bond0");
 
     lab.set_carrier(MEMBERS[0], false).unwrap();
-    prints(
+    wait_for_output(
         &rig,
         &["status"],
         0,
         "bond bond0 of member0 (no carrier), member1",
     );
+
     let neighbour = IpAddr::from([172, 18, 5, 1]);
     lab.add_external_host(neighbour).unwrap();
-    reaches(&rig, 1, neighbour);
+    wait_for_ping(&rig, 1, neighbour);
     rig.wait_for_bindings(neighbour, &[0, 1]);
-    prints(&rig, &["audit"], 0, BRIDGE);
-    prints(&rig, &why, 0, "nothing is wrong");
+    wait_for_output(&rig, &["audit"], 0, BRIDGE);
+    wait_for_output(&rig, &why, 0, "nothing is wrong");
 }
 
 #[test]
@@ -235,13 +242,14 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
     rig.lab.add_egress_gateway_bridge().unwrap();
     let mut agent = rig.steering_agent();
     wait_for_steering(&rig, EGRESS_BRIDGE, 2);
-    prints(
+
+    wait_for_output(
         &rig,
         &["topology"],
         0,
         "bridge br-ex1 (netdev, egress gateway)",
     );
-    prints(&rig, &["audit"], 0, EGRESS_BRIDGE);
+    wait_for_output(&rig, &["audit"], 0, EGRESS_BRIDGE);
 
     let mut ports: Vec<_> = rig
         .lab
@@ -253,10 +261,10 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
         EGRESS_GATEWAY_IPV4.into(),
         IpAddr::from(EGRESS_GATEWAY_IPV6),
     ] {
-        reaches(&rig, 1, gateway);
+        wait_for_ping(&rig, 1, gateway);
         eventually("a row on each second port, and on no other", || {
             // This gateway is no next hop, so a follower gets its row by using it.
-            reaches(&rig, 2, gateway);
+            wait_for_ping(&rig, 2, gateway);
             let rows = rig.lab.mac_bindings(gateway).unwrap();
             let found = rows.iter().map(|row| &row.logical_port);
             if found.eq(&ports) {
@@ -266,25 +274,26 @@ fn the_egress_gateway_bridge_is_steered_and_mirrored_as_a_group_of_its_own() {
             }
         });
         let why = ["why", "tenant-1", &gateway.to_string()];
-        prints(&rig, &why, 0, "leave br-ex1 by egress0");
+        wait_for_output(&rig, &why, 0, "leave br-ex1 by egress0");
     }
-    reaches(&rig, 1, GATEWAY_IPV4);
+
+    wait_for_ping(&rig, 1, GATEWAY_IPV4);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
     let why = ["why", "tenant-1", &GATEWAY_IPV4.to_string()];
-    prints(&rig, &why, 0, "leave br-ex by");
-    prints(&rig, &["bindings"], 0, EGRESS_BRIDGE);
-    prints(
+    wait_for_output(&rig, &why, 0, "leave br-ex by");
+    wait_for_output(&rig, &["bindings"], 0, EGRESS_BRIDGE);
+    wait_for_output(
         &rig,
         &[&["doctor"], &STEER[..]].concat(),
         0,
         "steering on br-ex1",
     );
-    prints(&rig, &["status", "--details"], 0, "mirror br-ex1");
+    wait_for_output(&rig, &["status", "--details"], 0, "mirror br-ex1");
 
     agent.kill().unwrap();
-    let theirs = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
+    let foreign = ["cookie=0xdeff105,priority=1,actions=NORMAL"];
     rig.lab
-        .ofctl_on(EGRESS_BRIDGE, &["add-flow"], &theirs)
+        .ofctl_on(EGRESS_BRIDGE, &["add-flow"], &foreign)
         .unwrap();
     let has_static_entry = || {
         let show = ["fdb/show", EGRESS_BRIDGE];
@@ -310,6 +319,7 @@ fn a_dpdk_port_behind_patched_bridges_is_steered_without_a_warning() {
     for bridge in ["br-sfc", "br-hbn"] {
         text += &format!(" -- add-br {bridge} -- set bridge {bridge} datapath_type=netdev");
     }
+
     for (bridge, port, peer) in [
         ("br-sfc", "patch-phy-to-ex", UPLINK_PATCH),
         ("br-sfc", "sfc-hbn", "hbn-sfc"),
@@ -321,21 +331,23 @@ fn a_dpdk_port_behind_patched_bridges_is_steered_without_a_warning() {
             " -- add-port {bridge} {port} -- set interface {port} type=patch options:peer={peer}"
         );
     }
+
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(text.split_whitespace()))
         .unwrap();
     let _agent = rig.steering_agent();
     wait_for_steering(&rig, BRIDGE, 0);
-    reaches(&rig, 1, GATEWAY_IPV4);
+
+    wait_for_ping(&rig, 1, GATEWAY_IPV4);
     rig.wait_for_bindings(GATEWAY_IPV4.into(), &[0, 1, 2]);
-    prints(
+    wait_for_output(
         &rig,
         &["status"],
         0,
         "note: frames of br-ex are not counted: ports of type dpdk",
     );
-    prints(&rig, &["audit"], 0, "verdict: br-ex is steered");
-    prints(
+    wait_for_output(&rig, &["audit"], 0, "verdict: br-ex is steered");
+    wait_for_output(
         &rig,
         &["why", "tenant-1", &GATEWAY_IPV4.to_string()],
         0,
@@ -344,6 +356,7 @@ fn a_dpdk_port_behind_patched_bridges_is_steered_without_a_warning() {
     let doctor = rig.run(&[&["doctor"], &STEER[..]].concat());
     let doctor = String::from_utf8_lossy(&doctor.stdout);
     assert!(doctor.contains("dpdk"), "{doctor}");
+
     let is_alarm = |line: &str| {
         line.starts_with("error") || line.starts_with("warning") && line.contains(BRIDGE)
     };

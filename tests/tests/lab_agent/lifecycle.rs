@@ -38,25 +38,29 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
             .unwrap();
     }
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
+
     let flows = rig.lab.flows("br-ex").unwrap().len();
     let mut agent = rig.steering_agent();
     let refused = rig.run(&["cleanup"]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&refused.stderr).contains(&format!("pid {}", agent.pid())));
+
     let cleanup = |arguments: &[&str]| {
         let output = rig.run(&[&["cleanup", "--output", "json"], arguments].concat());
         assert!(output.status.success(), "{output:?}");
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
-    let mut foretold = cleanup(&["--dry-run"]);
+    let mut dry_run_report = cleanup(&["--dry-run"]);
     assert_eq!(rig.our_flows().len(), FLOWS);
+
     agent.kill().unwrap();
-    assert_eq!(cleanup(&["--dry-run"]), foretold);
-    foretold["dry_run"] = false.into();
-    assert_eq!(cleanup(&[]), foretold);
+    assert_eq!(cleanup(&["--dry-run"]), dry_run_report);
+    dry_run_report["dry_run"] = false.into();
+    assert_eq!(cleanup(&[]), dry_run_report);
     assert_eq!(rig.lab.flows("br-ex").unwrap().len(), flows);
     assert_eq!(rig.lab.no_flood_ports().unwrap(), [Network(1).patch_port()]);
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
+
     let attached = rig
         .lab
         .node_netns()
@@ -65,6 +69,7 @@ fn cleanup_takes_everything_of_ours_off_and_nothing_else() {
         .output()
         .unwrap();
     assert!(attached.stdout.is_empty(), "{attached:?}");
+
     let again = rig.run(&["cleanup"]);
     assert!(
         String::from_utf8_lossy(&again.stdout).contains("nothing of ours"),
@@ -108,7 +113,7 @@ fn cleanup_puts_a_foreign_static_entry_back_if_ours_replaced_it() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
     rig.lab.add_static_fdb_entry_to(&uplink).unwrap();
-    let theirs = rig.lab.static_fdb_entry().unwrap();
+    let foreign = rig.lab.static_fdb_entry().unwrap();
     let mut agent = rig.steering_agent();
     let ours = rig.lab.static_fdb_entry().unwrap();
     assert_eq!(ours.as_deref(), Some("LOCAL"));
@@ -116,7 +121,7 @@ fn cleanup_puts_a_foreign_static_entry_back_if_ours_replaced_it() {
     for _ in 0..2 {
         let cleaned = rig.run(&["cleanup"]);
         assert!(cleaned.status.success(), "{cleaned:?}");
-        assert_eq!(rig.lab.static_fdb_entry().unwrap(), theirs);
+        assert_eq!(rig.lab.static_fdb_entry().unwrap(), foreign);
     }
 }
 
@@ -152,11 +157,11 @@ fn cleanup_takes_our_flows_off_although_the_state_file_is_damaged() {
     assert_eq!(
         std::fs::read(file.with_extension("json.damaged")).unwrap(),
         b"{",
-        "it is evidence, and is kept"
+        "the damaged file must be kept for diagnosis"
     );
     assert!(
         rig.lab.has_static_fdb_entry().unwrap(),
-        "nothing says that it is ours"
+        "without a record of its owner, the FDB entry must stay"
     );
 }
 
@@ -184,6 +189,7 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
     let flows = rig.lab.flows("br-ex").unwrap();
     let output = rig.run(&[&["agent", "--dry-run", "--output", "json"], &STEER[..]].concat());
     assert!(output.status.success(), "{output:?}");
+
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let bridge = report["bridges"]
         .as_array()
@@ -212,7 +218,7 @@ fn a_dry_run_says_what_it_would_write_and_writes_nothing() {
 }
 
 #[test]
-fn the_commands_that_look_agree_with_what_the_agent_did() {
+fn read_only_commands_agree_with_the_agents_changes() {
     let rig = Rig::start(2, &[]);
     let before = rig.run(&["flows", "--diff"]);
     assert_eq!(before.status.code(), Some(1), "{before:?}");
@@ -226,7 +232,7 @@ fn the_commands_that_look_agree_with_what_the_agent_did() {
 }
 
 #[test]
-fn a_lost_connection_is_counted_by_what_ended_it() {
+fn reconnects_are_counted_by_cause() {
     let mut rig = Rig::start(1, &[]);
     let _agent = rig.agent(&[]);
     let southbound = |status: &Value| status["databases"]["OVN_Southbound"].clone();
@@ -237,6 +243,7 @@ fn a_lost_connection_is_counted_by_what_ended_it() {
             None
         }
     });
+
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
     rig.wait_for_status("no connection", |status| {
         if southbound(status)["connected"] == false {
@@ -245,11 +252,12 @@ fn a_lost_connection_is_counted_by_what_ended_it() {
             None
         }
     });
+
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
     let causes = rig.wait_for_status("a connection again", |status| {
         let southbound = southbound(status);
         (southbound["connected"] == true).then(|| southbound["reconnects"].clone())
     });
-    let of = |cause: &str| causes[cause].as_u64().unwrap_or(0);
-    assert!(of("closed") + of("broken") >= 1, "{causes}");
+    let reconnects = |cause: &str| causes[cause].as_u64().unwrap_or(0);
+    assert!(reconnects("closed") + reconnects("broken") >= 1, "{causes}");
 }

@@ -15,7 +15,7 @@ use crate::rig::{Holder, PING, Rig, eventually, now_ms};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
 const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
-const OTHER: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
+const HOST_MAC: Mac = Mac([0x02, 0xaa, 0, 0, 0, 9]);
 
 #[test]
 fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
@@ -33,10 +33,10 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
         rig.wait_for_bindings(host, &[0, 1, 2, 3]);
     }
     // The server may report its commit to the agent after it has shown the rows to others.
-    rig.wait_for_status("no lag, and the times of both", |status| {
+    rig.wait_for_status("no lag, and a latency sample for each host", |status| {
         let mirror = &status["mirror"]["br-ex"];
-        let timed = mirror["counters"]["latency"]["count"].as_u64()?;
-        if mirror["lag_ms"].is_null() && timed >= 2 {
+        let samples = mirror["counters"]["latency"]["count"].as_u64()?;
+        if mirror["lag_ms"].is_null() && samples >= 2 {
             Some(())
         } else {
             None
@@ -51,7 +51,7 @@ fn a_new_follower_gets_every_binding_of_the_source_at_once() {
     rig.lab
         .send_from_outside(
             &[arp_reply(
-                OTHER,
+                HOST_MAC,
                 Ipv4Addr::new(172, 18, 7, 7),
                 BRIDGE_MAC,
                 NODE_IPV4,
@@ -76,11 +76,11 @@ fn a_neighbour_that_announces_another_mac_is_corrected_on_every_follower() {
     );
     rig.wait_for_bindings(IpAddr::V4(GATEWAY_IPV4), &[0, 1, 2]);
     rig.lab
-        .send_from_outside(&[arp_announcement(OTHER, GATEWAY_IPV4)], Duration::ZERO)
+        .send_from_outside(&[arp_announcement(HOST_MAC, GATEWAY_IPV4)], Duration::ZERO)
         .unwrap();
     eventually("the new MAC on every router", || {
         let rows = rig.lab.mac_bindings(IpAddr::V4(GATEWAY_IPV4)).unwrap();
-        if rows.len() == 3 && rows.iter().all(|row| row.mac == OTHER.to_string()) {
+        if rows.len() == 3 && rows.iter().all(|row| row.mac == HOST_MAC.to_string()) {
             Ok(())
         } else {
             Err(format!("{rows:?}"))
@@ -104,15 +104,16 @@ fn a_followers_row_that_vanishes_under_a_live_source_is_put_back_and_pings_go_on
 
 /// OVN learns any address from a reply, and any MAC.
 #[test]
-fn what_a_host_says_of_addresses_elsewhere_or_with_no_hosts_mac_reaches_no_follower() {
+fn bindings_outside_the_subnet_or_with_an_invalid_mac_are_not_mirrored() {
     let rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
-    let elsewhere = Ipv4Addr::new(8, 8, 8, 8);
-    let reply = |ip| arp_reply(OTHER, ip, BRIDGE_MAC, NODE_IPV4);
+    let off_subnet = Ipv4Addr::new(8, 8, 8, 8);
+    let reply = |ip| arp_reply(HOST_MAC, ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab
-        .send_from_outside(&[reply(elsewhere)], Duration::ZERO)
+        .send_from_outside(&[reply(off_subnet)], Duration::ZERO)
         .unwrap();
-    rig.wait_for_bindings(elsewhere.into(), &[0]);
+    rig.wait_for_bindings(off_subnet.into(), &[0]);
+
     for (ip, mac) in [
         ("172.18.7.8", "ff:ff:ff:ff:ff:ff"),
         ("172.18.7.9", "00:00:00:00:00:00"),
@@ -121,30 +122,42 @@ fn what_a_host_says_of_addresses_elsewhere_or_with_no_hosts_mac_reaches_no_follo
             .insert_mac_binding(Network::DEFAULT, ip, mac, now_ms())
             .unwrap();
     }
-    // What the mirror would do about them, it would do before it serves the next binding.
+
+    // The mirror works in order: once the next binding is mirrored, the rows above have been processed.
     rig.lab
         .send_from_outside(&[reply(Ipv4Addr::new(172, 18, 7, 7))], Duration::ZERO)
         .unwrap();
     rig.wait_for_bindings(HOST, &[0, 1, 2]);
-    for ip in [elsewhere, [172, 18, 7, 8].into(), [172, 18, 7, 9].into()] {
+    for ip in [off_subnet, [172, 18, 7, 8].into(), [172, 18, 7, 9].into()] {
         rig.wait_for_bindings(ip.into(), &[0]);
     }
 }
 
 #[test]
-fn a_source_row_that_goes_leaves_the_followers_rows() {
+fn deleting_a_source_row_keeps_the_followers_rows() {
     let rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.lab
-        .insert_mac_binding(Network::DEFAULT, "172.18.7.7", &OTHER.to_string(), now_ms())
+        .insert_mac_binding(
+            Network::DEFAULT,
+            "172.18.7.7",
+            &HOST_MAC.to_string(),
+            now_ms(),
+        )
         .unwrap();
     rig.wait_for_bindings(HOST, &[0, 1, 2]);
+
     rig.lab
         .delete_mac_binding(Network::DEFAULT, "172.18.7.7")
         .unwrap();
-    // What the mirror would do about it, it would do before it serves the next binding.
+    // The mirror works in order: once the next binding is mirrored, the deletion has been processed.
     rig.lab
-        .insert_mac_binding(Network::DEFAULT, "172.18.7.8", &OTHER.to_string(), now_ms())
+        .insert_mac_binding(
+            Network::DEFAULT,
+            "172.18.7.8",
+            &HOST_MAC.to_string(),
+            now_ms(),
+        )
         .unwrap();
     rig.wait_for_bindings("172.18.7.8".parse().unwrap(), &[0, 1, 2]);
     rig.wait_for_bindings(HOST, &[1, 2]);
@@ -164,6 +177,7 @@ fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
             .insert_mac_binding(Network::DEFAULT, ip, mac, now_ms())
             .unwrap();
     }
+
     rig.lab
         .insert_mac_binding(
             Network::DEFAULT,
@@ -173,6 +187,7 @@ fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
         )
         .unwrap();
     rig.wait_for_bindings(HOST, &[0, 1]);
+
     let rows = rig.lab.all_mac_bindings().unwrap();
     let followers: Vec<&str> = rows
         .iter()
@@ -193,14 +208,20 @@ fn rows_that_cannot_be_read_are_counted_and_the_good_ones_are_mirrored() {
 fn a_refreshed_source_row_fills_a_follower_that_lacks_it() {
     let rig = Rig::start(2, &[]).mirroring_to_all();
     rig.lab
-        .insert_mac_binding(Network::DEFAULT, "172.18.7.7", &OTHER.to_string(), now_ms())
+        .insert_mac_binding(
+            Network::DEFAULT,
+            "172.18.7.7",
+            &HOST_MAC.to_string(),
+            now_ms(),
+        )
         .unwrap();
     rig.lab
-        .insert_mac_binding(Network(1), "172.18.7.7", &OTHER.to_string(), now_ms())
+        .insert_mac_binding(Network(1), "172.18.7.7", &HOST_MAC.to_string(), now_ms())
         .unwrap();
     rig.wait_for_bindings(HOST, &[0, 1]);
+
     let _agent = rig.steering_agent();
-    // A start fills what is missing and leaves what is right.
+    // At startup, the mirror inserts missing rows and leaves correct rows alone.
     rig.wait_for_bindings(HOST, &[0, 1, 2]);
     let writes = &rig.status()["mirror"]["br-ex"]["counters"]["writes"];
     let written: u64 = writes
@@ -224,6 +245,7 @@ fn a_mirror_without_its_lock_forgets_unanswered_requests() {
         crate::rig::LONG_GRACE,
     ]);
     rig.wait_for_lease(true);
+
     let _holder = Holder::start(&rig, "steal");
     rig.wait_for_lease(false);
     let pod = rig.lab.pod_netns(Network(1));

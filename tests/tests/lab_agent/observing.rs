@@ -32,15 +32,15 @@ fn send_and_wait(rig: &Rig, times: usize) {
     rig.lab.send_from_outside(&sent, Duration::ZERO).unwrap();
     eventually(format_args!("{times} more of each kind"), || {
         let now = counted(rig);
-        let more: Vec<u64> = now
+        let increase: Vec<u64> = now
             .iter()
             .zip(before)
             .map(|(now, before)| now - before)
             .collect();
-        if more.iter().all(|more| *more >= times as u64) {
+        if increase.iter().all(|increase| *increase >= times as u64) {
             Ok(())
         } else {
-            Err(format!("{more:?}"))
+            Err(format!("{increase:?}"))
         }
     });
 }
@@ -62,8 +62,7 @@ fn an_observing_agent_counts_and_changes_nothing() {
 }
 
 #[test]
-fn the_datapath_goes_on_counting_and_steering_when_the_agent_is_killed_and_the_next_one_takes_over()
-{
+fn the_datapath_keeps_counting_and_steering_across_an_agent_crash_and_restart() {
     let rig = Rig::unmanaged(2, &[]);
     let mut agent = rig.steering_agent_with(&STEER_WITHOUT_LEASE);
     send_and_wait(&rig, 5);

@@ -13,13 +13,13 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    host_folders::POD,
-    rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors},
+    host_folders::POD_SCRIPT,
+    rig::{Rig, STEER, TIMEOUT, eventually, wait_for_steering_and_mirroring},
 };
 
 const SWITCH_USER: u32 = 800;
 
-/// A lab, and the folders that stand for the host's `/var/run/openvswitch` and `/var/run/ovn-ic`.
+/// A lab, and the folders that simulate the host's `/var/run/openvswitch` and `/var/run/ovn-ic`.
 struct Host {
     rig: Rig,
     switch: PathBuf,
@@ -38,12 +38,13 @@ impl Host {
                 SWITCH_USER
             );
         }
-        let names: Vec<_> = fs::read_dir(folder).unwrap().flatten().collect();
-        let [switch, ovn] = ["openvswitch", "ovn-ic"].map(|name| folder.join(name));
+        let entries: Vec<_> = fs::read_dir(folder).unwrap().flatten().collect();
+        let switch = folder.join("openvswitch");
+        let ovn = folder.join("ovn-ic");
         for folder in [&switch, &ovn, &lab.state_directory()] {
             fs::create_dir(folder).unwrap();
         }
-        for entry in names {
+        for entry in entries {
             let link = match entry.file_name().to_str().unwrap() {
                 "nb.sock" => ovn.join("ovnnb_db.sock"),
                 "sb.sock" => ovn.join("ovnsb_db.sock"),
@@ -52,24 +53,24 @@ impl Host {
             };
             symlink(entry.path(), link).unwrap();
         }
-        // The lab's ovn-controller keeps its path by the key of its chassis.
-        let own = format!(
+        // The chassis-specific key keeps the lab's ovn-controller on the real socket path.
+        let chassis_remote = format!(
             "external_ids:ovn-remote-{}={}",
             lab.chassis(),
             lab.southbound_remote()
         );
-        let usual = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
-        lab.vsctl(["set", "Open_vSwitch", ".", &own, usual])
+        let default_remote = "external_ids:ovn-remote=unix:/var/run/ovn/ovnsb_db.sock";
+        lab.vsctl(["set", "Open_vSwitch", ".", &chassis_remote, default_remote])
             .unwrap();
         Self { rig, switch, ovn }
     }
 
-    /// `neighsteer` without any flag for a socket. It sees each folder of the host at a place.
+    /// Builds a `neighsteer` command without socket flags. `mounts` has pairs of host folder and mount point.
     fn neighsteer(&self, mounts: &[(&str, &str)], capabilities: &[String]) -> Command {
         let mut command = self.rig.lab.node_netns().command("unshare");
-        command.args(["--mount", "sh", "-euc", POD, "sh"]);
-        for (folder, place) in mounts {
-            command.arg(place).arg(match *folder {
+        command.args(["--mount", "sh", "-euc", POD_SCRIPT, "sh"]);
+        for (folder, mount_point) in mounts {
+            command.arg(mount_point).arg(match *folder {
                 "/var/run/openvswitch" => self.switch.clone(),
                 "/var/run/ovn-ic" => self.ovn.clone(),
                 "/sys/fs/bpf" => self.rig.bpffs().to_owned(),
@@ -84,12 +85,12 @@ impl Host {
         command
     }
 
-    /// An agent steers and counts, and the commands beside it find nothing wrong.
-    fn works(&self, mounts: &[(&str, &str)], capabilities: &[String]) {
+    /// Asserts that an agent steers and counts, and that `doctor`, `audit` and `why` pass.
+    fn assert_agent_works(&self, mounts: &[(&str, &str)], capabilities: &[String]) {
         let mut agent = self.neighsteer(mounts, capabilities);
         agent.arg("agent").args(STEER);
         let agent = self.rig.lab.start_agent(agent).unwrap();
-        steers_and_mirrors(&self.rig, "172.18.7.1");
+        wait_for_steering_and_mirroring(&self.rig, "172.18.7.1");
         self.rig.wait_for_status("the datapath", |status| {
             if status["datapath"][0]["mode"].is_string() {
                 Some(())
@@ -124,7 +125,7 @@ fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add
     let mut agent = host.rig.lab.start_agent(agent).unwrap();
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     assert!(agent.log().contains("CAP_DAC_OVERRIDE"), "{}", agent.log());
-    host.works(&mounts, &pod.capabilities());
+    host.assert_agent_works(&mounts, &pod.capabilities());
 }
 
 #[test]
@@ -133,5 +134,5 @@ fn on_the_host_itself_the_sockets_in_ovn_ic_are_found_without_a_flag() {
     let pod = Pod::on_openshift();
     let folders = pod.host_folders().into_iter();
     let mounts: Vec<_> = folders.map(|(folder, _)| (folder, folder)).collect();
-    host.works(&mounts, &pod.capabilities());
+    host.assert_agent_works(&mounts, &pod.capabilities());
 }

@@ -7,21 +7,21 @@ use std::{
 
 use neighsteer_tests::{lab::Daemon, monitoring::http_get};
 
-use crate::rig::{Rig, STEER, TIMEOUT, eventually, steers_and_mirrors};
+use crate::rig::{Rig, STEER, TIMEOUT, eventually, wait_for_steering_and_mirroring};
 
 const HTTP: &str = "127.0.0.1:9477";
 
-fn wait_for_answer(rig: &Rig, path: &str, code: &str) {
-    wait_for_answer_at(rig, HTTP, path, code);
+fn wait_for_http_status(rig: &Rig, path: &str, code: &str) {
+    wait_for_http_status_at(rig, HTTP, path, code);
 }
 
-pub fn wait_for_answer_at(rig: &Rig, address: &str, path: &str, code: &str) {
+pub fn wait_for_http_status_at(rig: &Rig, address: &str, path: &str, code: &str) {
     eventually(format_args!("{code} of {path}"), || {
-        let answer = http_get(rig.lab.node_netns(), address, path).unwrap_or_default();
-        if answer.split(' ').nth(1) == Some(code) {
+        let response = http_get(rig.lab.node_netns(), address, path).unwrap_or_default();
+        if response.split(' ').nth(1) == Some(code) {
             Ok(())
         } else {
-            Err(answer)
+            Err(response)
         }
     });
 }
@@ -34,8 +34,8 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
     vsctl("set bridge br-ex external_ids:bridge-uplink=none");
     let mut agent = rig.agent(&[&STEER[..], &["--http", HTTP]].concat());
     agent.wait_for_log("for a chassis", TIMEOUT).unwrap();
-    wait_for_answer(&rig, "/healthz", "200");
-    wait_for_answer(&rig, "/readyz", "503");
+    wait_for_http_status(&rig, "/healthz", "200");
+    wait_for_http_status(&rig, "/readyz", "503");
 
     let chassis = rig.lab.chassis();
     let uplink = rig.lab.uplink();
@@ -43,15 +43,16 @@ fn an_agent_on_a_node_that_is_not_set_up_yet_waits_and_is_alive_but_not_ready() 
     agent
         .wait_for_log("until a bridge has an uplink", TIMEOUT)
         .unwrap();
-    wait_for_answer(&rig, "/status", "200");
-    wait_for_answer(&rig, "/readyz", "503");
+    wait_for_http_status(&rig, "/status", "200");
+    wait_for_http_status(&rig, "/readyz", "503");
+
     vsctl(&format!(
         "set bridge br-ex external_ids:bridge-uplink={uplink}"
     ));
-    steers_and_mirrors(&rig, "172.18.7.7");
-    wait_for_answer(&rig, "/readyz", "200");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
+    wait_for_http_status(&rig, "/readyz", "200");
 
-    // Its service manager starts one for the new chassis.
+    // The agent exits if the chassis changes, so that its service manager restarts it.
     vsctl("set open . external_ids:system-id=another");
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     assert!(agent.log().contains("is another now"), "{}", agent.log());
@@ -66,39 +67,43 @@ fn an_agent_waits_for_a_database_that_its_server_does_not_have_yet() {
     agent.wait_for_log("for a database", TIMEOUT).unwrap();
     let file = rig.lab.directory().join("nb.db").display().to_string();
     server(&["ovsdb-server/add-db", &file]);
-    steers_and_mirrors(&rig, "172.18.7.7");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
 
 #[test]
 fn a_probe_does_not_wait_for_idle_connections() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&["--http", HTTP]);
-    wait_for_answer(&rig, "/readyz", "200");
+    wait_for_http_status(&rig, "/readyz", "200");
     let connect = |_| {
         let mut stream = TcpStream::connect(HTTP).unwrap();
         stream.write_all(b"GET").unwrap();
         stream.set_nonblocking(true).unwrap();
         stream
     };
+
     let is_open = |stream: &TcpStream| {
         let peeked = stream.peek(&mut [0]);
         peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     };
-    // The agent keeps 128, the probe's among them. A machine that stalls may end more by their time.
-    eventually("an answer, and the end of the oldest only", || {
-        let idle = rig
-            .lab
-            .node_netns()
-            .enter(|| (0..150).map(connect).collect());
-        let idle: Vec<TcpStream> = idle.unwrap();
-        let answer = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
-        assert!(answer.contains("200 OK"), "{answer}");
-        let ended = idle.iter().take_while(|stream| !is_open(stream)).count();
-        let open = idle.iter().filter(|stream| is_open(stream)).count();
-        if (ended, open) == (23, 127) {
-            Ok(())
-        } else {
-            Err(format!("{ended} ended, {open} open"))
-        }
-    });
+    // The agent keeps 128 connections, including the probe's. Retry, because more may time out if the machine stalls.
+    eventually(
+        "a response, with only the oldest connections closed",
+        || {
+            let idle = rig
+                .lab
+                .node_netns()
+                .enter(|| (0..150).map(connect).collect());
+            let idle: Vec<TcpStream> = idle.unwrap();
+            let response = http_get(rig.lab.node_netns(), HTTP, "/healthz").unwrap();
+            assert!(response.contains("200 OK"), "{response}");
+            let closed = idle.iter().take_while(|stream| !is_open(stream)).count();
+            let open = idle.iter().filter(|stream| is_open(stream)).count();
+            if (closed, open) == (23, 127) {
+                Ok(())
+            } else {
+                Err(format!("{closed} ended, {open} open"))
+            }
+        },
+    );
 }

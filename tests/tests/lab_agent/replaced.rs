@@ -1,4 +1,4 @@
-//! Agents come and go while frames come in.
+//! The agent is upgraded, killed, rolled back and removed while frames arrive.
 
 use std::{fs, net::Ipv4Addr, time::Duration};
 
@@ -11,17 +11,17 @@ use neighsteer_tests::{
 
 use crate::rig::{COOKIE, Rig, TIMEOUT, eventually, packets};
 
-/// A neighbour that only the stream knows.
+/// The sender of the test's stream. No other frame has this MAC.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
-/// The host has got all that will come.
+/// After this long without a frame, the host's capture is complete.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// Makes what the agent attached look like another version's, which did not have these maps.
-fn hand_to(rig: &Rig, version: &str, without: &[&str]) {
+/// Makes the agent's pins look like those of another ABI version, which lacks `missing_maps`.
+fn move_pins_to_version(rig: &Rig, version: &str, missing_maps: &[&str]) {
     let versions = rig.bpffs().join("neighsteer");
     let other = versions.join(version);
     fs::rename(versions.join(format!("v{}", abi::VERSION)), &other).unwrap();
-    for map in without {
+    for map in missing_maps {
         fs::remove_file(other.join(rig.lab.uplink()).join(map)).unwrap();
     }
 }
@@ -39,14 +39,15 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
     let mut first = rig.steering_agent();
     let (sent, mut last) = in_a_stream(lab, &reply, || {
         first.terminate(TIMEOUT).unwrap();
-        hand_to(&rig, "v4", &["neighbours", "events"]);
+        move_pins_to_version(&rig, "v4", &["neighbours", "events"]);
         let mut upgraded = rig.steering_agent();
         upgraded.kill().unwrap();
         let mut restarted = rig.steering_agent();
         restarted.terminate(TIMEOUT).unwrap();
-        hand_to(&rig, "v99", &[]);
+        move_pins_to_version(&rig, "v99", &[]);
         rig.steering_agent()
     });
+
     // A stop removes the flows, so the last agent's flow has counted only the end of the stream.
     eventually(
         "every frame to be counted, and the last ones steered",
@@ -59,13 +60,17 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
         },
     );
 
-    let (more, removed) = in_a_stream(lab, &reply, || {
+    let (sent_during_cleanup, cleanup) = in_a_stream(lab, &reply, || {
         last.terminate(TIMEOUT).unwrap();
         rig.run(&["cleanup"])
     });
-    assert!(removed.status.success(), "{removed:?}");
-    let got = host.count_when_quiet(QUIET, |frame| frame == reply);
-    assert_eq!(u64::try_from(got.unwrap()).unwrap(), sent + more);
+    assert!(cleanup.status.success(), "{cleanup:?}");
+
+    let received = host.count_when_quiet(QUIET, |frame| frame == reply);
+    assert_eq!(
+        u64::try_from(received.unwrap()).unwrap(),
+        sent + sent_during_cleanup
+    );
     assert_eq!(lab.bridge_state().unwrap(), before);
     assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);
 }

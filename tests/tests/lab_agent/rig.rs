@@ -4,7 +4,7 @@ use neighsteer_tests::lab::BRIDGE;
 pub use neighsteer_tests::rig::*;
 
 /// Waits until bridges are steered, and a next hop's binding is mirrored.
-pub fn steers_and_mirrors(rig: &Rig, neighbour: &str) {
+pub fn wait_for_steering_and_mirroring(rig: &Rig, neighbour: &str) {
     rig.wait_for_status("steering", |status| {
         if is_steered(status, bridge(status, BRIDGE)?) {
             Some(())

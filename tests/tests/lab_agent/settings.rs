@@ -17,13 +17,20 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     fs::write(&file, "check-interval = 5\n").unwrap();
     let path = file.display().to_string();
     let mut agent = rig.agent(&["--config", &path]);
-    let steers =
-        |wanted: bool| move |status: &Value| (status["steering_gate"] == wanted).then_some(());
-    rig.wait_for_status("an agent that observes", steers(false));
+    let wait_for_gate = |what: &str, is_on: bool| {
+        rig.wait_for_status(what, |status| {
+            if status["steering_gate"] == is_on {
+                Some(())
+            } else {
+                None
+            }
+        });
+    };
+    wait_for_gate("an agent that observes", false);
 
     fs::write(&file, GATES).unwrap();
     agent.signal(Signal::SIGHUP).unwrap();
-    rig.wait_for_status("an agent that steers", steers(true));
+    wait_for_gate("an agent that steers", true);
     rig.wait_for_status("its flows", |status| {
         if status["steering"][0]["flows"] == FLOWS {
             Some(())
@@ -36,11 +43,13 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     agent.signal(Signal::SIGHUP).unwrap();
     let fault = "colour is not a setting of the agent; invalid value 'some' for '--mirror <auto|all|asked>'";
     agent.wait_for_log(fault, TIMEOUT).unwrap();
-    rig.wait_for_status("the same agent", steers(true));
+    wait_for_gate("the same agent", true);
 
-    // These can be read, but no agent would start with them.
-    let theirs = "cookie=0xdeff105,priority=500,ip,nw_dst=192.0.2.1,actions=drop";
-    rig.lab.ofctl_on("br-ex", &["add-flow"], &[theirs]).unwrap();
+    // These settings parse, but an agent could not start with them.
+    let foreign = "cookie=0xdeff105,priority=500,ip,nw_dst=192.0.2.1,actions=drop";
+    rig.lab
+        .ofctl_on("br-ex", &["add-flow"], &[foreign])
+        .unwrap();
     for (setting, fault) in [
         (
             "nodes = 'kubernetes'\nkubeconfig = '/nowhere'",
@@ -51,7 +60,7 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
         fs::write(&file, format!("{GATES}{setting}\n")).unwrap();
         agent.signal(Signal::SIGHUP).unwrap();
         agent.wait_for_log(fault, TIMEOUT).unwrap();
-        rig.wait_for_status("the same agent", steers(true));
+        wait_for_gate("the same agent", true);
     }
     assert_eq!(
         agent
@@ -113,8 +122,8 @@ fn signals_during_a_reload_are_neither_lost_nor_deadly() {
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
-/// `neighsteer config show` with these flags, variables and file: the settings that are not at their defaults as
-/// `name=value`, or `None` if it exits with 2; and its standard error.
+/// Runs `neighsteer config show` with these flags, variables and file. Returns the non-default settings as
+/// `name=value` (`None` on exit code 2), and the standard error.
 fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>, String) {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("config.toml"), file).unwrap();
@@ -135,20 +144,26 @@ fn show(flags: &str, variables: &str, file: impl AsRef<[u8]>) -> (Option<String>
         .lines()
         .skip(1)
         .filter(|row| !row.ends_with("default"));
-    let settings = rows.map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("="));
-    let settings = (output.status.code() != Some(2))
-        .then(|| settings.into_iter().collect::<Vec<_>>().join(" "));
-    (settings, String::from_utf8(output.stderr).unwrap())
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    if output.status.code() == Some(2) {
+        return (None, stderr);
+    }
+
+    let settings: Vec<_> = rows
+        .map(|row| row.split_whitespace().take(2).collect::<Vec<_>>().join("="))
+        .collect();
+    (Some(settings.join(" ")), stderr)
 }
 
-fn quiet(settings: &str) -> (Option<String>, String) {
+fn without_warnings(settings: &str) -> (Option<String>, String) {
     (Some(settings.to_owned()), String::new())
 }
 
 #[test]
 fn config_show_names_the_gates_that_steer_sets() {
-    let expected =
-        quiet("steer=true enable-network-segmentation=true disable-udn-arp-ndp-flood=true");
+    let expected = without_warnings(
+        "steer=true enable-network-segmentation=true disable-udn-arp-ndp-flood=true",
+    );
     assert_eq!(show("--steer", "", ""), expected);
     assert_eq!(show("", "NEIGHSTEER_STEER=yes", "steer = false"), expected);
     assert_eq!(show("", "", "steer = true"), expected);
@@ -156,12 +171,14 @@ fn config_show_names_the_gates_that_steer_sets() {
 
 #[test]
 fn a_setting_reads_the_same_in_each_usual_spelling() {
-    let expected = quiet("enable-network-segmentation=true check-interval=120 mirror-neighbours=9");
+    let expected =
+        without_warnings("enable-network-segmentation=true check-interval=120 mirror-neighbours=9");
     let flags = "--enable-network-segmentation=yes --check-interval 2m --mirror-neighbors 9";
     assert_eq!(show(flags, "", ""), expected);
     let variables = "NEIGHSTEER_ENABLE_NETWORK_SEGMENTATION=On NEIGHSTEER_CHECK_INTERVAL=120s \
                      NEIGHSTEER_MIRROR_NEIGHBORS=9 NEIGHSTEER_HTTP=";
     assert_eq!(show("", variables, ""), expected);
+
     let plain = "enable-network-segmentation = true\ncheck-interval = 120\nmirror-neighbours = 9\n";
     let utf16 = [0xfeff]
         .into_iter()
@@ -182,8 +199,12 @@ fn a_setting_reads_the_same_in_each_usual_spelling() {
     ] {
         assert_eq!(show("", "", &file), expected, "{}", file.escape_ascii());
     }
+
     let context = show("--kube-context lab", "", "kubeconfig = '/file'");
-    assert_eq!(context, quiet("kubeconfig=/file kube-context=lab"));
+    assert_eq!(
+        context,
+        without_warnings("kubeconfig=/file kube-context=lab")
+    );
 }
 
 #[test]
@@ -257,10 +278,10 @@ fn a_variable_that_has_no_effect_is_named_unless_it_is_of_kubernetes_or_the_lab(
         );
         assert!(error.contains(warning), "{error}");
     }
-    let of_others = "NEIGHSTEER_SERVICE_HOST=10.96.0.9 NEIGHSTEER_PORT=tcp://10.96.0.9:9478 \
+    let unrelated_variables = "NEIGHSTEER_SERVICE_HOST=10.96.0.9 NEIGHSTEER_PORT=tcp://10.96.0.9:9478 \
                      NEIGHSTEER_METRICS_SERVICE_HOST=10.96.0.8 NEIGHSTEER_METRICS_PORT_9478_TCP_PORT=9478 \
                      NEIGHSTEER_LAB_MEMBER=/lab NEIGHSTEER_TREES=/trees";
-    assert_eq!(show("", of_others, ""), quiet(""));
+    assert_eq!(show("", unrelated_variables, ""), without_warnings(""));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What an agent finds at its start, and goes on in spite of.
+//! The agent starts despite leftover state, missing capabilities, full file systems and late databases.
 
 use std::{
     fs::{self, File},
@@ -18,10 +18,10 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use crate::rig::{
     COOKIE, FLOWS, Rig, STEER, STEER_WITHOUT_LEASE, TIMEOUT, eventually, gateway_reply, packets,
-    steers_and_mirrors,
+    wait_for_steering_and_mirroring,
 };
 
-fn steered_by_mac(rig: &Rig, sent: usize) -> u64 {
+fn send_and_count_replies(rig: &Rig, sent: usize) -> u64 {
     let frames = vec![gateway_reply(); sent];
     rig.lab.send_from_outside(&frames, Duration::ZERO).unwrap();
     packets(rig, "arp-reply", "steer-arp")
@@ -34,14 +34,16 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
     let mac = BRIDGE_MAC.to_string();
     let attached = rig.datapath(&["attach", &uplink, "--bridge-mac", &mac]);
     assert!(attached.status.success(), "{attached:?}");
-    let counted = || match steered_by_mac(&rig, 1) {
+
+    let counted = || match send_and_count_replies(&rig, 1) {
         0 => Err("none".to_owned()),
         counted => Ok(counted),
     };
     let mut before = eventually("frames to be counted", counted);
     let versions = rig.bpffs().join("neighsteer");
     let ours = versions.join(format!("v{}", abi::VERSION));
-    // Version 2 had the same counters and no checks; a later one may have more than this one knows.
+
+    // Version 2 has the same counters but no checks. A later version may have unknown maps.
     for (other, neighbour) in [("v2", "172.18.7.2"), ("v9", "172.18.7.9")] {
         let other = versions.join(other);
         fs::rename(&ours, &other).unwrap();
@@ -55,7 +57,7 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
             .unwrap()
         }
         let mut agent = rig.agent(&STEER);
-        steers_and_mirrors(&rig, neighbour);
+        wait_for_steering_and_mirroring(&rig, neighbour);
         let status = rig.status();
         assert!(status["datapath"][0]["mode"].is_string(), "{status}");
         assert!(!other.exists());
@@ -68,7 +70,7 @@ fn pins_of_other_versions_are_taken_over_at_start_with_their_counters() {
 
 /// Older agents could steer by a mark that their program set.
 #[test]
-fn flows_by_mark_of_an_older_agent_give_way_to_those_by_headers() {
+fn mark_based_flows_of_an_older_agent_are_replaced() {
     let rig = Rig::unmanaged(1, &[]);
     for flow in [
         "priority=52,in_port=1,pkt_mark=0x6e730034,actions=load:0->NXM_NX_PKT_MARK[],output:2,NORMAL",
@@ -88,60 +90,65 @@ fn flows_by_mark_of_an_older_agent_give_way_to_those_by_headers() {
     );
 }
 
-/// The agent steers and mirrors, and `status` names what its datapath lacks.
-pub fn goes_on_without(rig: &Rig, neighbour: &str, lacks: &str) {
-    steers_and_mirrors(rig, neighbour);
+/// Asserts that the agent steers and mirrors, and `status` names what its datapath lacks.
+pub fn assert_steers_without_datapath(rig: &Rig, neighbour: &str, expected_error: &str) {
+    wait_for_steering_and_mirroring(rig, neighbour);
     let status = rig.status();
     let error = status["datapath"][0]["error"].as_str().unwrap_or_default();
-    assert!(error.contains(lacks), "{status}");
+    assert!(error.contains(expected_error), "{status}");
     let output = rig.status_command().output().unwrap();
     assert_eq!(output.status.code(), Some(1));
 }
 
 #[test]
-fn where_no_program_can_be_attached_steering_and_mirroring_go_on() {
+fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
     let rig = Rig::start(1, &[]);
     let file = rig.lab.directory().join("no-bpffs");
     fs::write(&file, "").unwrap();
     let file = file.display().to_string();
     let flags = [&STEER[..], &["--bpffs", &file]].concat();
     let mut agent = rig.lab.agent(&flags).unwrap();
-    goes_on_without(&rig, "172.18.7.1", "bpffs");
+    assert_steers_without_datapath(&rig, "172.18.7.1", "bpffs");
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
     let mut agent = rig.lab.agent_with_capabilities(&[], &flags).unwrap();
-    goes_on_without(&rig, "172.18.7.2", "CAP_BPF");
-    let said = agent
+    assert_steers_without_datapath(&rig, "172.18.7.2", "CAP_BPF");
+    let warnings = agent
         .log()
         .matches("cannot attach the eBPF program; continuing")
         .count();
-    assert_eq!(said, 1, "{}", agent.log());
+    assert_eq!(warnings, 1, "{}", agent.log());
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
 #[test]
 fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapath_is_missing() {
-    let mut all = Pod::of_the_chart().capabilities();
+    let mut capabilities = Pod::of_the_chart().capabilities();
     let rig = Rig::start(1, &[]);
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--bpffs", &pins]].concat();
+
     // Only the probe of `why` needs NET_RAW.
-    for (nth, missing) in all
+    for (index, missing) in capabilities
         .iter()
         .filter(|capability| *capability != "net_raw")
         .enumerate()
     {
-        let others: Vec<String> = all
+        let others: Vec<String> = capabilities
             .iter()
             .filter(|capability| *capability != missing)
             .cloned()
             .collect();
         let mut agent = rig.lab.agent_with_capabilities(&others, &flags).unwrap();
-        goes_on_without(&rig, &format!("172.18.7.{nth}"), "CAP_BPF");
+        assert_steers_without_datapath(&rig, &format!("172.18.7.{index}"), "CAP_BPF");
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
-    let mut agent = rig.lab.agent_with_capabilities(&all, &flags).unwrap();
-    steers_and_mirrors(&rig, "172.18.7.8");
+
+    let mut agent = rig
+        .lab
+        .agent_with_capabilities(&capabilities, &flags)
+        .unwrap();
+    wait_for_steering_and_mirroring(&rig, "172.18.7.8");
     rig.wait_for_status("the datapath", |status| {
         if status["datapath"][0]["mode"].is_string() {
             Some(())
@@ -155,31 +162,38 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
     let remote = rig.lab.ovs_remote();
     let socket = remote.strip_prefix("unix:").unwrap();
     chown(socket, Some(65_534), Some(65_534)).unwrap();
-    let impatient = [&flags[..], &["--startup-timeout", "1"]].concat();
-    let mut agent = rig.lab.agent_with_capabilities(&all, &impatient).unwrap();
+    let short_timeout = [&flags[..], &["--startup-timeout", "1"]].concat();
+    let mut agent = rig
+        .lab
+        .agent_with_capabilities(&capabilities, &short_timeout)
+        .unwrap();
     assert!(!agent.wait(TIMEOUT).unwrap().success());
     assert!(agent.log().contains("CAP_DAC_OVERRIDE"), "{}", agent.log());
-    all.push("dac_override".to_owned());
-    let _agent = rig.lab.agent_with_capabilities(&all, &flags).unwrap();
-    steers_and_mirrors(&rig, "172.18.7.9");
+
+    capabilities.push("dac_override".to_owned());
+    let _agent = rig
+        .lab
+        .agent_with_capabilities(&capabilities, &flags)
+        .unwrap();
+    wait_for_steering_and_mirroring(&rig, "172.18.7.9");
 }
 
 #[test]
 fn an_uplink_with_the_xdp_program_of_others_is_taken_once_that_is_gone() {
     let rig = Rig::start(1, &[]);
     let uplink = rig.lab.uplink();
-    let theirs = rig.bpffs().join("theirs");
-    fs::create_dir(&theirs).unwrap();
-    let theirs = theirs.display().to_string();
+    let foreign = rig.bpffs().join("theirs");
+    fs::create_dir(&foreign).unwrap();
+    let foreign = foreign.display().to_string();
     let run = |arguments: &[&str]| {
         let mut command = rig.lab.neighsteer(arguments).unwrap();
-        let output = command.args(["--bpffs", &theirs]).output().unwrap();
+        let output = command.args(["--bpffs", &foreign]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
     run(&["attach", &uplink, "--hook", "xdp"]);
     let flags = ["--datapath", "xdp", "--check-interval", "1"];
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
-    goes_on_without(&rig, "172.18.7.1", "another XDP program");
+    assert_steers_without_datapath(&rig, "172.18.7.1", "another XDP program");
     run(&["detach", &uplink]);
     rig.wait_for_status("the datapath", |status| {
         if status["datapath"][0]["mode"].is_string() {
@@ -190,10 +204,10 @@ fn an_uplink_with_the_xdp_program_of_others_is_taken_once_that_is_gone() {
     });
 }
 
-/// A small file system of its own as state directory.
-struct Small(PathBuf);
+/// A small tmpfs that is mounted on the state directory.
+struct SmallTmpfs(PathBuf);
 
-impl Small {
+impl SmallTmpfs {
     fn mount(rig: &Rig, options: &str) -> Self {
         let path = rig.lab.state_directory();
         fs::create_dir(&path).unwrap();
@@ -210,7 +224,7 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallTmpfs {
     fn drop(&mut self) {
         umount2(&self.0, MntFlags::MNT_DETACH).unwrap();
     }
@@ -219,10 +233,10 @@ impl Drop for Small {
 #[test]
 fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
     let rig = Rig::start(1, &[]);
-    let small = Small::mount(&rig, "size=64k");
-    let filler = small.fill();
+    let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
+    let filler = tmpfs.fill();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
-    rig.wait_for_status("word of it", |status| {
+    rig.wait_for_status("the error about the full file system", |status| {
         let bridges = status["steering"].as_array()?;
         let mut errors = bridges
             .iter()
@@ -235,33 +249,35 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
     });
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
-    // What could not be recorded is not on the bridge either.
+    // The agent makes no change to the bridge that it cannot record in its state file.
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
     fs::remove_file(filler).unwrap();
-    steers_and_mirrors(&rig, "172.18.7.8");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.8");
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 }
 
 #[test]
-fn an_agent_without_room_for_its_lock_waits_and_says_so_once() {
+fn an_agent_without_space_for_its_lock_waits_and_logs_once() {
     let rig = Rig::start(1, &[]);
-    // One for the root.
-    let small = Small::mount(&rig, "nr_inodes=1");
+    // The root directory uses the only inode.
+    let tmpfs = SmallTmpfs::mount(&rig, "nr_inodes=1");
     let mut agent = rig.agent(&STEER);
     agent
         .wait_for_log("starts when there is free space", TIMEOUT)
         .unwrap();
+
     let make_room = |inodes: &str| {
         let kind = Some("tmpfs");
-        mount(kind, &small.0, kind, MsFlags::MS_REMOUNT, Some(inodes)).unwrap();
+        mount(kind, &tmpfs.0, kind, MsFlags::MS_REMOUNT, Some(inodes)).unwrap();
     };
-    // One for its lock, and none for its socket.
+    // Add an inode for the lock file, but none for the socket.
     make_room("nr_inodes=2");
-    let word = "do not work until there is free space";
-    agent.wait_for_log(word, TIMEOUT).unwrap();
+    let message = "do not work until there is free space";
+    agent.wait_for_log(message, TIMEOUT).unwrap();
+
     make_room("nr_inodes=100");
-    steers_and_mirrors(&rig, "172.18.7.7");
-    assert_eq!(agent.log().matches(word).count(), 1);
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
+    assert_eq!(agent.log().matches(message).count(), 1);
     assert_eq!(
         agent
             .log()
@@ -276,27 +292,27 @@ fn an_agent_without_room_for_its_lock_waits_and_says_so_once() {
 fn a_damaged_state_file_is_put_aside_and_keeps_no_agent_from_starting() {
     let rig = Rig::start(1, &[]);
     let state = rig.lab.state_directory().join("state.json");
-    let aside = state.with_extension("json.damaged");
+    let backup = state.with_extension("json.damaged");
     let mut agent = rig.steering_agent();
     assert!(agent.terminate(TIMEOUT).unwrap().success());
     let text = fs::read(&state).unwrap();
     for damaged in [&text[..text.len() / 2], b"[\"other\"]", &[0, 159, 146, 150]] {
         fs::write(&state, damaged).unwrap();
         let mut agent = rig.steering_agent();
-        let said = agent.log().matches("damaged state file").count();
-        assert_eq!(said, 1, "{}", agent.log());
+        let warnings = agent.log().matches("damaged state file").count();
+        assert_eq!(warnings, 1, "{}", agent.log());
         assert!(
             agent.log().contains("count as another program's"),
             "{}",
             agent.log()
         );
-        assert_eq!(fs::read(&aside).unwrap(), damaged);
+        assert_eq!(fs::read(&backup).unwrap(), damaged);
         assert!(agent.terminate(TIMEOUT).unwrap().success());
     }
     drop(fs::remove_file(&state));
     fs::create_dir(&state).unwrap();
     let _agent = rig.steering_agent();
-    assert!(aside.is_dir() && !state.is_dir());
+    assert!(backup.is_dir() && !state.is_dir());
 }
 
 #[test]
@@ -304,17 +320,22 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
     let rig = Rig::unmanaged(1, &[]);
     // OVN-Kubernetes would need the static FDB entry too.
     rig.remove_manager();
-    let small = Small::mount(&rig, "size=64k");
+    let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     let mut agent = rig.steering_agent();
-    let filler = small.fill();
+    let filler = tmpfs.fill();
     let pause = || rig.query(&["pause"]).output().unwrap();
     let paused = pause();
     assert!(paused.status.success(), "{paused:?}");
-    let said = String::from_utf8_lossy(&paused.stderr);
-    assert!(said.contains("is lost when the agent restarts"), "{said}");
+
+    let stderr = String::from_utf8_lossy(&paused.stderr);
+    assert!(
+        stderr.contains("is lost when the agent restarts"),
+        "{stderr}"
+    );
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
-    // The next change is written with it.
+
+    // Once there is space, the next `pause` saves the paused state.
     fs::remove_file(filler).unwrap();
     let again = pause();
     assert!(
@@ -330,7 +351,7 @@ fn an_agent_is_paused_although_its_file_system_is_full() {
 #[test]
 fn cleanup_removes_our_flows_although_a_full_file_system_keeps_the_record_of_a_deleted_bridge() {
     let rig = Rig::unmanaged(1, &[]);
-    let small = Small::mount(&rig, "size=64k");
+    let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     rig.steering_agent_with(&STEER_WITHOUT_LEASE)
         .kill()
         .unwrap();
@@ -340,7 +361,7 @@ fn cleanup_removes_our_flows_although_a_full_file_system_keeps_the_record_of_a_d
         "no_flood_set": ["patch-x"], "no_flood_cleared": [], "static_fdb": []
     }}});
     fs::write(file, state.to_string()).unwrap();
-    small.fill();
+    tmpfs.fill();
     let cleaned = rig.run(&["cleanup"]);
     assert_eq!(cleaned.status.code(), Some(2), "{cleaned:?}");
     assert_eq!(rig.our_flows(), Vec::<String>::new());
@@ -362,8 +383,8 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
         agent.wait_for_log("for a database", TIMEOUT).unwrap();
         let status = rig.status_command().output().unwrap();
         assert_eq!(status.status.code(), Some(2));
-        let said = String::from_utf8_lossy(&status.stderr);
-        assert!(said.contains("waits for a database"), "{said}");
+        let stderr = String::from_utf8_lossy(&status.stderr);
+        assert!(stderr.contains("waits for a database"), "{stderr}");
         rig.lab.start_daemon(daemon).unwrap();
         rig.wait_for_status("a start", |status| {
             if status["mirror"]["br-ex"]["synced"] == true {
@@ -410,19 +431,20 @@ fn locks_that_any_user_can_take_keep_no_agent_from_starting() {
         file.try_lock().unwrap();
     }
     let _agent = rig.agent(&STEER);
-    steers_and_mirrors(&rig, "172.18.7.7");
+    wait_for_steering_and_mirroring(&rig, "172.18.7.7");
 }
 
 #[test]
 fn sockets_that_lie_in_the_switchs_folder_are_found_by_their_usual_names() {
     let rig = Rig::start(1, &[]);
-    let usual = |remote: String| {
+    let default_remote = |remote: String| {
         let name = Path::new(&remote).file_name().unwrap().to_owned();
         let path = Path::new("/var/run/ovn").join(name);
         assert!(!path.exists());
         format!("unix:{}", path.display())
     };
-    let southbound = usual(rig.lab.southbound_remote());
+
+    let southbound = default_remote(rig.lab.southbound_remote());
     let remote = format!("external_ids:ovn-remote={southbound}");
     rig.lab
         .vsctl(["set", "Open_vSwitch", ".", &remote])
@@ -432,13 +454,14 @@ fn sockets_that_lie_in_the_switchs_folder_are_found_by_their_usual_names() {
         command
             .args(arguments)
             .args(["--ovs-db", &rig.lab.ovs_remote()])
-            .args(["--ovn-nb", &usual(rig.lab.northbound_remote())])
+            .args(["--ovn-nb", &default_remote(rig.lab.northbound_remote())])
             .args(["--ovs-rundir", &rig.lab.directory().display().to_string()]);
         command
     };
+
     let output = bindings(&["--output", "json"]).output().unwrap();
     assert_ne!(output.status.code(), Some(2), "{output:?}");
-    // It connects as the agent does.
+    // `--watch` connects in the same way as the agent.
     let mut watching = bindings(&["--watch"])
         .stdout(Stdio::piped())
         .spawn()

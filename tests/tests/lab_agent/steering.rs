@@ -63,7 +63,7 @@ fn no_flood_is_set_on_followers_and_only_there() {
 }
 
 #[test]
-fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_agent() {
+fn flows_flags_and_the_fdb_entry_are_restored_after_a_restart_of_vswitchd() {
     let mut rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
     rig.wait_for_status("all flows", |status| {
@@ -73,6 +73,7 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
             None
         }
     });
+
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     eventually("the flows of ovnkube-node", || {
         rig.lab.set_flows(FlowSet::Base)
@@ -86,11 +87,11 @@ fn what_a_restart_of_vswitchd_takes_away_comes_back_without_a_restart_of_the_age
             return Err("no bridge".to_owned());
         };
         let flows: Vec<_> = flows.into_iter().filter(|flow| is_planned(flow)).collect();
-        let entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
-        if flows.len() == FLOWS && flags.len() == 2 && entry {
+        let has_fdb_entry = rig.lab.has_static_fdb_entry().unwrap_or(false);
+        if flows.len() == FLOWS && flags.len() == 2 && has_fdb_entry {
             Ok(())
         } else {
-            Err(format!("{flows:?} {flags:?} {entry}"))
+            Err(format!("{flows:?} {flags:?} {has_fdb_entry}"))
         }
     });
 }
@@ -106,7 +107,8 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
             None
         }
     });
-    let written = || {
+
+    let write_counters = || {
         let status = rig.status();
         let steering = &status["steering"][0];
         let writes = status["mirror"]["br-ex"]["counters"]["transaction"]["count"].clone();
@@ -117,10 +119,11 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
             writes,
         )
     };
+
     let checks = || rig.status()["steering"][0]["checks"].as_u64().unwrap();
-    // What the routers announce at their start is new, and is mirrored; after that nothing is.
+    // The routers' startup announcements are mirrored. After that, nothing needs to be written.
     eventually("two checks that write nothing", || {
-        let before = written();
+        let before = write_counters();
         let first = checks();
         rig.wait_for_status("two more checks", |status| {
             if status["steering"][0]["checks"].as_u64()? >= first + 2 {
@@ -129,7 +132,7 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
                 None
             }
         });
-        let after = written();
+        let after = write_counters();
         if after == before {
             Ok(())
         } else {
@@ -142,16 +145,17 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
 fn flows_of_others_are_neither_deleted_nor_overwritten() {
     let rig = Rig::unmanaged(1, &[]);
     let switch = rig.lab.management_remote("br-ex");
-    let theirs = format!(
+    let foreign = format!(
         "cookie=0xdeff105,table=0,priority=52,in_port=1,dl_dst={BRIDGE_MAC},arp,actions=NORMAL"
     );
     let added = rig
         .lab
         .tool("ovs-ofctl")
-        .args(["add-flow", &switch, &theirs])
+        .args(["add-flow", &switch, &foreign])
         .status()
         .unwrap();
     assert!(added.success());
+
     let before = rig.lab.flows("br-ex").unwrap();
     let _agent = rig.agent(&STEER);
     let status = rig.wait_for_status("standing down", |status| {
@@ -168,13 +172,14 @@ fn flows_of_others_are_neither_deleted_nor_overwritten() {
 }
 
 #[test]
-fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirrored() {
+fn with_the_gate_off_leftover_steering_is_removed_and_nothing_is_mirrored() {
     let rig = Rig::unmanaged(2, &[]);
     rig.remove_manager();
     for network in rig.lab.udns() {
         rig.lab.set_no_flood(network, false).unwrap();
     }
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
+
     rig.steering_agent_with(&STEER_WITHOUT_LEASE)
         .kill()
         .unwrap();
@@ -191,6 +196,7 @@ fn with_the_gate_off_a_former_runs_flows_flags_and_entry_go_and_nothing_is_mirro
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(no_flood(&rig.lab), Vec::<String>::new());
     assert!(!rig.lab.has_static_fdb_entry().unwrap());
+
     rig.lab
         .send_from_outside(&[gateway_reply()], Duration::ZERO)
         .unwrap();

@@ -1,4 +1,4 @@
-//! `neighsteer bindings`: what a watching process sees, and rows that a group takes along.
+//! `neighsteer bindings`: the output of `--watch`, and the rows of routers that move to another bridge.
 
 use std::{
     fs::{self, File},
@@ -21,13 +21,13 @@ const HOST: &str = "172.18.7.7";
 const WATCH: [&str; 4] = ["bindings", "--watch", "--output", "json"];
 
 /// A watching process; dropping it kills it.
-struct Watching {
+struct Watcher {
     child: Child,
     stdout: PathBuf,
     stderr: PathBuf,
 }
 
-impl Watching {
+impl Watcher {
     fn start(rig: &Rig) -> Self {
         let path = |name: &str| rig.lab.directory().join(name);
         let stdout = path("watch.out");
@@ -43,7 +43,7 @@ impl Watching {
         }
     }
 
-    /// The records so far; a line that is still being written is left for later.
+    /// Returns the records so far; a line that is still being written is left for later.
     fn records(&self) -> Vec<Value> {
         let text = fs::read_to_string(&self.stdout).unwrap();
         let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
@@ -53,7 +53,7 @@ impl Watching {
             .collect()
     }
 
-    fn said(&self) -> String {
+    fn read_stderr(&self) -> String {
         fs::read_to_string(&self.stderr).unwrap()
     }
 
@@ -63,49 +63,49 @@ impl Watching {
             if wanted(&records) {
                 Ok(())
             } else {
-                Err(format!("{records:#?}\n{}", self.said()))
+                Err(format!("{records:#?}\n{}", self.read_stderr()))
             }
         });
     }
 
     fn wait_for_line(&self, what: &str) {
         eventually(what, || {
-            let said = self.said();
-            if said.contains(what) {
+            let stderr = self.read_stderr();
+            if stderr.contains(what) {
                 Ok(())
             } else {
-                Err(said)
+                Err(stderr)
             }
         });
     }
 
-    fn ended(&mut self) -> Option<i32> {
-        ended(&mut self.child)
+    fn wait_for_exit(&mut self) -> Option<i32> {
+        wait_for_exit(&mut self.child)
     }
 }
 
-impl Drop for Watching {
+impl Drop for Watcher {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-/// The exit code of a process that is about to end.
-fn ended(child: &mut Child) -> Option<i32> {
-    let status = wait_until(TIMEOUT, "its end", || {
-        child.try_wait().unwrap().ok_or("it runs".to_owned())
+/// Waits for a process to exit, and returns its exit code.
+fn wait_for_exit(child: &mut Child) -> Option<i32> {
+    let status = wait_until(TIMEOUT, "the process to exit", || {
+        child.try_wait().unwrap().ok_or("still running".to_owned())
     });
     status.unwrap().code()
 }
 
-fn about<'a>(records: &'a [Value], ip: &str) -> Vec<&'a Value> {
+fn records_for<'a>(records: &'a [Value], ip: &str) -> Vec<&'a Value> {
     records.iter().filter(|record| record["ip"] == ip).collect()
 }
 
-/// Whether the last word about a neighbour is that so many followers, which are all, have it.
-fn all_have(records: &[Value], ip: &str, followers: u64) -> bool {
-    about(records, ip).last().is_some_and(|last| {
+/// Returns whether the latest record for `ip` has `followers` followers, all with the right row.
+fn is_fully_mirrored(records: &[Value], ip: &str, followers: u64) -> bool {
+    records_for(records, ip).last().is_some_and(|last| {
         last["event"] != "gone"
             && last["followers"]["right"] == followers
             && last["followers"]["total"] == followers
@@ -113,53 +113,60 @@ fn all_have(records: &[Value], ip: &str, followers: u64) -> bool {
 }
 
 #[test]
-fn whoever_watches_sees_bindings_come_and_go_through_new_groups_and_lost_connections() {
+fn a_watch_reports_added_and_removed_bindings_across_group_changes_and_reconnects() {
     let mut rig = Rig::start(2, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
-    let mut watching = Watching::start(&rig);
-    watching.wait("the bridge as it is", |records| {
+    let mut watcher = Watcher::start(&rig);
+    watcher.wait("the initial group record", |records| {
         let first = records.first();
         first.is_some_and(|record| record["event"] == "group" && record["follower_count"] == 2)
     });
 
     rig.source_learns(HOST);
-    watching.wait("both followers right", |records| all_have(records, HOST, 2));
-    let records = watching.records();
-    let first = about(&records, HOST)[0];
+    watcher.wait("both followers right", |records| {
+        is_fully_mirrored(records, HOST, 2)
+    });
+    let records = watcher.records();
+    let first = records_for(&records, HOST)[0];
     assert_eq!(first["event"], "learnt");
     assert_eq!(first["bridge"], "br-ex");
     assert_eq!(first["mac"], "02:aa:00:00:00:09");
 
     rig.lab.delete_mac_binding(Network::DEFAULT, HOST).unwrap();
-    watching.wait("its end", |records| {
-        about(records, HOST)
+    watcher.wait("the binding's removal", |records| {
+        records_for(records, HOST)
             .last()
             .is_some_and(|last| last["event"] == "gone" && last["followers"]["keeping"] == 2)
     });
 
     rig.lab.add_udn(3).unwrap();
-    watching.wait("a third follower", |records| {
+    watcher.wait("a third follower", |records| {
         records.iter().any(|record| record["follower_count"] == 3)
     });
     rig.source_learns("172.18.7.8");
-    watching.wait("all three right", |records| {
-        all_have(records, "172.18.7.8", 3)
+    watcher.wait("all three right", |records| {
+        is_fully_mirrored(records, "172.18.7.8", 3)
     });
 
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
-    watching.wait_for_line("lost OVN_Southbound");
+    watcher.wait_for_line("lost OVN_Southbound");
     rig.lab.start_daemon(Daemon::Southbound).unwrap();
-    watching.wait_for_line("OVN_Southbound is back");
+    watcher.wait_for_line("OVN_Southbound is back");
     rig.source_learns("172.18.7.9");
-    watching.wait("all three right once more", |records| {
-        all_have(records, "172.18.7.9", 3)
+    watcher.wait("all three right once more", |records| {
+        is_fully_mirrored(records, "172.18.7.9", 3)
     });
-    let said = watching.said();
-    assert_eq!(said.matches("lost OVN_Southbound").count(), 1, "{said}");
+    let stderr = watcher.read_stderr();
+    assert_eq!(stderr.matches("lost OVN_Southbound").count(), 1, "{stderr}");
 
-    let pid = Pid::from_raw(i32::try_from(watching.child.id()).unwrap());
+    let pid = Pid::from_raw(i32::try_from(watcher.child.id()).unwrap());
     kill(pid, Signal::SIGTERM).unwrap();
-    assert_eq!(watching.ended(), Some(0), "{}", watching.said());
+    assert_eq!(
+        watcher.wait_for_exit(),
+        Some(0),
+        "{}",
+        watcher.read_stderr()
+    );
 }
 
 #[test]
@@ -178,12 +185,12 @@ fn a_watch_ends_when_it_is_interrupted_or_nobody_reads_although_nothing_happens(
         } else {
             drop(reader);
         }
-        assert_eq!(ended(&mut child), Some(0));
+        assert_eq!(wait_for_exit(&mut child), Some(0));
     }
 }
 
 #[test]
-fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_learned_elsewhere() {
+fn a_group_that_moves_to_another_bridge_keeps_its_rows_marked_as_learned_elsewhere() {
     let rig = Rig::start(3, &[]).mirroring_to_all();
     let _agent = rig.steering_agent();
     rig.source_learns(HOST);
@@ -199,6 +206,7 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
             None
         }
     });
+
     let report = wait_until(Duration::from_secs(60), "the report", || {
         let output = rig.run(&["bindings", "--output", "json"]);
         let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -210,18 +218,21 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
         }
     })
     .unwrap();
-    let of_bridge = |bridge: &str| {
+    let group_on = |bridge: &str| {
         let mut bridges = report.as_array().unwrap().iter();
         bridges.find(|group| group["bridge"] == bridge).unwrap()
     };
-    let moved = of_bridge(UPLINK_BRIDGE);
+    let moved = group_on(UPLINK_BRIDGE);
     assert_eq!(moved["source"], Network(2).external_port(), "{moved}");
-    let binding = moved["bindings"].as_array().unwrap().iter();
-    let binding = binding
-        .clone()
+
+    let binding = moved["bindings"]
+        .as_array()
+        .unwrap()
+        .iter()
         .find(|binding| binding["ip"] == HOST)
         .unwrap();
     assert_eq!(binding["learned_on"], "br-ex", "{report:#}");
+
     let followers = moved["followers"].as_array().unwrap();
     assert_eq!(followers.len(), 1, "{moved}");
     assert_eq!(followers[0]["port"], Network(3).external_port());
@@ -232,7 +243,7 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_and_they_are_said_to_be_l
             .any(|record| record["ip"] == HOST && record["bridge"] == "br-ex"),
         "{report:#}"
     );
-    assert_eq!(of_bridge("br-ex")["learned_elsewhere"], 0, "{report:#}");
+    assert_eq!(group_on("br-ex")["learned_elsewhere"], 0, "{report:#}");
 
     // The routers that moved still have the same rows.
     let after = rig.lab.mac_bindings(HOST.parse().unwrap()).unwrap();

@@ -14,14 +14,14 @@ use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 5;
 /// The table, priority and match of the steering flow for ARP by the uplink.
-const FIND_ARP: &str = "priority=52,arp,in_port=";
+const ARP_FLOW_MATCH: &str = "priority=52,arp,in_port=";
 
-/// A node with today's fan-out flows, which nothing replaces.
+/// Starts a node with today's fan-out flows, which nothing replaces.
 fn node() -> Rig {
     Rig::on(Lab::builder().manager(false).udns(UDNS).start().unwrap())
 }
 
-/// The findings about the bridge; the exit code must fit them.
+/// Returns the findings of `audit` for the bridge, and checks that the exit code matches them.
 fn findings(rig: &Rig) -> Vec<Value> {
     let (audits, code) = rig.json_and_code(&["audit"]);
     assert_eq!(audits[0]["bridge"], BRIDGE, "{audits}");
@@ -30,7 +30,7 @@ fn findings(rig: &Rig) -> Vec<Value> {
     findings
 }
 
-/// The only finding.
+/// Asserts that there is exactly one finding, and returns it.
 fn only_finding(rig: &Rig) -> Value {
     let findings = findings(rig);
     assert_eq!(findings.len(), 1, "{findings:#?}");
@@ -46,7 +46,7 @@ fn ofctl(rig: &Rig, command: &str, flow: &str) {
     );
 }
 
-/// Lets an agent steer the bridge, and kills it: what it has set stays.
+/// Lets an agent steer the bridge and then kills it, which leaves its flows and flags in place.
 fn steer(rig: &Rig) {
     // Lasting flows would expire during the test.
     let mut agent = rig.agent(&[STEER[0], STEER[1], "--no-lasting-flows"]);
@@ -60,9 +60,9 @@ fn steer(rig: &Rig) {
     agent.kill().unwrap();
 }
 
-fn arp_reply(rig: &Rig, more: &[&str]) -> (Value, Option<i32>) {
+fn arp_reply(rig: &Rig, extra_arguments: &[&str]) -> (Value, Option<i32>) {
     let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
-    rig.json_and_code(&[&["trace", "--arp-reply", "--from", &from], more].concat())
+    rig.json_and_code(&[&["trace", "--arp-reply", "--from", &from], extra_arguments].concat())
 }
 
 fn kinds(findings: &[Value]) -> Vec<&str> {
@@ -73,9 +73,9 @@ fn kinds(findings: &[Value]) -> Vec<&str> {
 }
 
 fn routers(trace: &Value) -> Vec<&str> {
-    let sights = trace["seen_by"].as_array().unwrap().iter();
-    sights
-        .filter_map(|sight| sight["router"].as_str())
+    let receivers = trace["seen_by"].as_array().unwrap().iter();
+    receivers
+        .filter_map(|receiver| receiver["router"].as_str())
         .collect()
 }
 
@@ -86,7 +86,7 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
     the_topology_is_shown(&rig, &secondary.patch_port());
     todays_flows_fan_out(&rig);
 
-    // Over today's flows, which stay; then without them.
+    // Steer first on top of the fan-out flows, and then without them.
     steer(&rig);
     steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 2);
     rig.lab.set_flows(FlowSet::Base).unwrap();
@@ -99,10 +99,11 @@ fn a_node_is_audited_from_todays_flows_to_tampered_steering() {
             "follower-no-flood"
         ]
     );
+
     steer(&rig);
     steered_frames_reach_the_source_alone(&rig, &secondary.patch_port(), 1);
     tampering_is_found(&rig);
-    garbage_is_no_frame(&rig);
+    invalid_trace_input_is_rejected(&rig);
 
     rig.lab.stop_daemon(Daemon::Vswitchd).unwrap();
     let output = rig.run(&["audit"]);
@@ -121,7 +122,7 @@ fn a_router_that_gets_a_frame_by_output_and_by_the_flood_counts_once() {
         .lab
         .networks()
         .map(|network| format!("output:{},", rig.lab.ofport(&network.patch_port()).unwrap()));
-    let outputs: String = ports.into_iter().collect();
+    let outputs: String = ports.collect();
     let flow = format!("priority=13,arp,dl_dst=ff:ff:ff:ff:ff:ff,actions={outputs}NORMAL");
     ofctl(&rig, "add-flow", &flow);
     let broadcast = &rig.json(&["audit"])[0]["lookups"][1];
@@ -139,12 +140,13 @@ fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names
             routers(&trace).len(),
         )
     };
+
     let host = format!("169.254.0.2/{BRIDGE_MAC}");
     let gateway = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
-    let of_host = || resubmits(&["--from", &host, "--in-port", "LOCAL"]);
+    let host_reply_resubmits = || resubmits(&["--from", &host, "--in-port", "LOCAL"]);
     steer(&rig);
     let (outside, _) = resubmits(&["--from", &gateway]);
-    let (inside, routers) = of_host();
+    let (inside, routers) = host_reply_resubmits();
     assert!(inside <= outside, "{inside} and {outside}");
     assert_eq!(routers, 1);
 
@@ -153,7 +155,8 @@ fn the_hosts_reply_costs_no_more_resubmits_than_one_from_outside_and_audit_names
         "del-flows",
         &format!("priority=16,arp,dl_dst={BRIDGE_MAC}"),
     );
-    assert!(of_host().0 > outside);
+    assert!(host_reply_resubmits().0 > outside);
+
     let findings = findings(&rig);
     assert_eq!(kinds(&findings), ["missing-flow", "fan-out"]);
     let fan_out = &findings[1];
@@ -229,11 +232,11 @@ fn on_a_released_bridge_floods_are_fan_outs_and_a_no_flood_flag_is_named_with_it
                     format!("{command:?} on {release}, no-flood: {no_flood}"),
                     || {
                         let output = rig.run(command);
-                        let has_cure = String::from_utf8_lossy(&output.stdout)
+                        let has_advice = String::from_utf8_lossy(&output.stdout)
                             .contains("mod-port br-ex PORT flood");
-                        let fits =
-                            has_cure == no_flood && output.status.code() == Some(no_flood.into());
-                        if fits {
+                        let is_expected =
+                            has_advice == no_flood && output.status.code() == Some(no_flood.into());
+                        if is_expected {
                             Ok(())
                         } else {
                             Err(format!("{output:?}"))
@@ -257,12 +260,14 @@ fn the_topology_is_shown(rig: &Rig, secondary: &str) {
         .unwrap();
     let (topology, code) = rig.json_and_code(&["topology"]);
     assert_eq!(code, Some(0));
+
     let group = &topology["groups"][0];
     assert_eq!(group["source"]["name"], Network::DEFAULT.gateway_router());
     assert_eq!(group["followers"].as_array().unwrap().len(), 5);
     assert_eq!(group["secondary"][0]["name"], secondary);
     assert_eq!(group["bridge_mac"], BRIDGE_MAC.to_string());
     assert_eq!(topology["skipped"][0]["object"], "GR_elsewhere");
+
     let output = rig.run(&["topology"]);
     let text = String::from_utf8(output.stdout).unwrap();
     let elsewhere = "1 router";
@@ -286,6 +291,7 @@ fn todays_flows_fan_out(rig: &Rig) {
         ],
         "{findings:#?}"
     );
+
     let fan_outs: Vec<_> = findings[1..]
         .iter()
         .map(|finding| {
@@ -299,7 +305,8 @@ fn todays_flows_fan_out(rig: &Rig) {
             )
         })
         .collect();
-    // By number to the UDNs, to the default network by number or by the flood.
+
+    // The flows reach UDNs by explicit outputs, and the default network by an output or by flooding.
     assert_eq!(
         fan_outs,
         [
@@ -310,17 +317,20 @@ fn todays_flows_fan_out(rig: &Rig) {
             (1, 14, 5, 6)
         ]
     );
+
     let (trace, code) = arp_reply(rig, &[]);
     assert_eq!(code, Some(1), "{trace}");
     assert_eq!(trace["classifier"]["decision"], "steer-arp");
     assert_eq!(trace["disagreements"][0]["disagreement"], "not-steered");
     assert_eq!(trace["disagreements"][0]["priority"], 10);
+
     let mut expected: Vec<String> = rig
         .lab
         .networks()
         .map(|network| network.gateway_router())
         .collect();
     expected.sort();
+
     let mut seen = routers(&trace);
     seen.sort_unstable();
     assert_eq!(seen, expected);
@@ -332,7 +342,8 @@ fn todays_flows_fan_out(rig: &Rig) {
     );
 }
 
-/// The source gets `copies` of a broadcast: beside master's flows two, as from those flows themselves.
+/// Asserts that only the source gets steered frames. It gets `copies` copies of a broadcast: two with the flows of
+/// OVN-Kubernetes master, which deliver two on their own as well.
 fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usize) {
     let source = Network::DEFAULT.gateway_router();
     let from_v6 = format!("{GATEWAY_IPV6}/{GATEWAY_MAC}");
@@ -350,7 +361,7 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usi
             assert_eq!(trace["in_port"], in_port);
             let step = &trace["translation"]["visits"][0]["steps"][0];
             assert_eq!(step["priority"], 52, "{trace}");
-            // Behind the router's learning: the host, and nothing else.
+            // After the router has learned the MAC, the only output is to the host.
             let actions = trace["translation"]["datapath_actions"][0]
                 .as_str()
                 .unwrap();
@@ -359,6 +370,7 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usi
             assert_eq!(trace["translation"]["over_limit"], false);
         }
     }
+
     let from = format!("{GATEWAY_IPV4}/{GATEWAY_MAC}");
     let gratuitous = GATEWAY_IPV4.to_string();
     let (announced, code) = rig.json_and_code(&[
@@ -387,7 +399,10 @@ fn steered_frames_reach_the_source_alone(rig: &Rig, secondary: &str, copies: usi
 
 fn tampering_is_found(rig: &Rig) {
     let flows = rig.lab.flows(BRIDGE).unwrap();
-    let arp = flows.iter().find(|flow| flow.contains(FIND_ARP)).unwrap();
+    let arp = flows
+        .iter()
+        .find(|flow| flow.contains(ARP_FLOW_MATCH))
+        .unwrap();
     let (matched, _) = arp.split_once(" actions=").unwrap();
     let (_, matched) = matched.split_once(", ").unwrap();
     ofctl(rig, "del-flows", matched);
@@ -440,7 +455,7 @@ fn tampering_is_found(rig: &Rig) {
     assert_eq!(findings(rig), [Value::Null; 0]);
 }
 
-fn garbage_is_no_frame(rig: &Rig) {
+fn invalid_trace_input_is_rejected(rig: &Rig) {
     for (arguments, wanted) in [
         (&["trace", "--hex", "zz"][..], "--hex is not a frame in hex"),
         (&["trace", "--hex", "0242ac12000g"], "column 12"),

@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, unshare};
 
 use crate::rig::eventually;
 
-const NODE: &str = "
+const SETUP_SCRIPT: &str = "
     mount --make-rprivate /
     mount -t bpf bpf /sys/fs/bpf
     echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
@@ -30,21 +30,24 @@ fn shell(script: &str) -> String {
     )
 }
 
-/// The gateway's ARP reply and NA.
+/// Sends the gateway's ARP reply and NA to an interface.
 fn receive(interface: &str) {
     let gateway = Mac([0x52, 0x54, 0, 0x12, 0x34, 0x56]);
     let node = Mac([2, 0x42, 0xac, 0x12, 0, 3]);
-    let [from, to] = [1, 3].map(|host| Ipv4Addr::new(172, 18, 0, host));
+    let from = Ipv4Addr::new(172, 18, 0, 1);
+    let to = Ipv4Addr::new(172, 18, 0, 3);
     let socket = PacketSocket::open(&format!("to-{interface}")).unwrap();
     socket.send(&arp_reply(gateway, from, node, to)).unwrap();
-    let [from, to] = ["fd00:18::1", "fd00:18::3"].map(|text| text.parse().unwrap());
+
+    let from = "fd00:18::1".parse().unwrap();
+    let to = "fd00:18::3".parse().unwrap();
     let packet = Ndp::advertisement(from, true, gateway).packet(from, to);
     socket
         .send(&packet.frame(gateway, node).to_bytes())
         .unwrap();
 }
 
-/// A hash map has no order.
+/// Sorts the lines, because the dump of a hash map has no fixed order.
 fn sorted(text: &str) -> Vec<&str> {
     let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
@@ -58,9 +61,10 @@ fn the_manuals_examples_print_what_it_shows_and_it_names_every_pin() {
     // The log needs another build.
     let (examples, _) = page.split_once("## The program's log").unwrap();
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
-    shell(NODE);
+    shell(SETUP_SCRIPT);
     let mut script = "";
     let mut compared = 0;
+
     for block in examples.split("```").skip(1).step_by(2) {
         let (language, text) = block.split_once('\n').unwrap();
         if language == "console" {

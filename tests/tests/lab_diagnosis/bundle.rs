@@ -30,7 +30,7 @@ const SECRET: &str = "s3cr3t-v4lue";
 /// The exit code and the JSON.
 type Answer = (Option<i32>, Value);
 
-/// A command on the node, with JSON output.
+/// Builds a command on the node, with JSON output.
 fn command(rig: &Rig, line: &str) -> Command {
     let mut command = rig.lab.neighsteer(&["--output=json"]).unwrap();
     command.envs(rig.lab.shell_environment());
@@ -43,7 +43,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Without what differs by design: ages, and why no probe was sent.
+/// Runs a command and removes the fields that differ by design in a bundle: ages, and why no probe was sent.
 fn answer(mut command: Command) -> Answer {
     fn clean(value: &mut Value) {
         match value {
@@ -52,9 +52,15 @@ fn answer(mut command: Command) -> Answer {
                 if fields.get("part").is_some_and(|part| part == "wire") {
                     fields.remove("advice");
                 }
-                fields.values_mut().for_each(clean);
+                for field in fields.values_mut() {
+                    clean(field);
+                }
             }
-            Value::Array(values) => values.iter_mut().for_each(clean),
+            Value::Array(values) => {
+                for item in values {
+                    clean(item);
+                }
+            }
             Value::String(text) => *text = text.replace("this is a bundle", "--passive is given"),
             _ => {}
         }
@@ -73,7 +79,7 @@ impl Laptop {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        // A file that this process had open for writing might be busy when it is run.
+        // Copy in another process: running a file that this process had open for writing can fail with ETXTBSY.
         let mut install = Command::new("install");
         install.arg(binary().unwrap()).arg(folder.path());
         assert!(install.status().unwrap().success());
@@ -105,27 +111,27 @@ impl Laptop {
         answer(command)
     }
 
-    /// Records until the node is at rest, and these commands say the same of it and of the bundle.
+    /// Records bundles until these commands give the same output for the bundle as for the live node.
     fn same_answers(&self, rig: &Rig, flags: &str, lines: &[(&str, i32)]) -> Vec<Answer> {
-        let (for_all, _) = flags.split_once("--address").unwrap_or((flags, ""));
+        let (common_flags, _) = flags.split_once("--address").unwrap_or((flags, ""));
         wait_until(TIMEOUT, "the same answers", || {
             let warnings = self.record(rig, flags)?;
-            // A daemon that stalls costs a part.
+            // If a daemon stalls, the bundle lacks a part, so retry.
             let is_stall =
                 |line: &str| line.contains("bundle lacks") && !line.contains("no agent answers");
             if warnings.lines().any(is_stall) {
                 return Err(warnings);
             }
             let answers = lines.iter().map(|(line, code)| {
-                let live = answer(command(rig, &format!("{line} {for_all}")));
+                let live = answer(command(rig, &format!("{line} {common_flags}")));
                 let recorded = self.read(line);
                 let text = &live.1;
                 let other = &recorded.1;
-                let differs = format!("{line}: {:?} {text}, {:?} {other}", live.0, recorded.0);
+                let difference = format!("{line}: {:?} {text}, {:?} {other}", live.0, recorded.0);
                 if live == recorded && live.0 == Some(*code) {
                     Ok(live)
                 } else {
-                    Err(differs)
+                    Err(difference)
                 }
             });
             answers.collect::<Result<_, String>>()
@@ -133,7 +139,7 @@ impl Laptop {
         .unwrap()
     }
 
-    /// What `tar` unpacks of these files, or of all.
+    /// Returns the content of the bundle's files that match `pattern`.
     fn unpacked(&self, pattern: &str) -> Vec<u8> {
         let mut tar = Command::new("tar");
         tar.arg("-xzOf").arg(self.file());
@@ -143,7 +149,7 @@ impl Laptop {
     }
 }
 
-/// Has two hosts claim one address until that is an incident, and a pod reach the gateway.
+/// Pings the gateway from a pod, and makes two hosts claim one address until an incident opens.
 fn cause_traffic(rig: &Rig) {
     let address = Ipv4Addr::new(172, 18, 0, 9);
     let other = Ipv4Addr::new(172, 18, 0, 77);
@@ -207,7 +213,11 @@ fn a_user_without_privileges_gets_the_live_answers_from_a_bundle_after_the_lab_h
         other.record(&rig, "")?;
         let live = answer(command(&rig, "incidents --all"));
         let is_same = live == other.read("incidents --all") && live.1.is_object();
-        is_same.then(|| live.clone()).ok_or(live.1.to_string())
+        if is_same {
+            Ok(live)
+        } else {
+            Err(live.1.to_string())
+        }
     })
     .unwrap();
     assert!(incidents.1.to_string().contains("address-disputed"));
@@ -233,6 +243,7 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
             .insert_mac_binding(Network(network), "172.18.0.9", mac, now_ms());
         inserted.unwrap();
     }
+
     let ports = rig.lab.openflow_ports().unwrap();
     let port = ports[&Network(1).patch_port()];
     let flow = format!("priority=900,ip,in_port={port},nw_dst=8.8.8.8,actions=drop");
@@ -245,10 +256,11 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
     ];
     laptop.same_answers(&rig, "", &lines);
     assert!(!laptop.unpacked("*/mac-bindings-later.jsonl").is_empty());
+
     let (code, error) = laptop.read("incidents");
     assert_eq!(code, Some(2));
     assert!(error.to_string().contains("no agent answers"), "{error}");
-    // A flow tells this address from the one that was traced.
+    // A flow treats this address differently from the one that the bundle traced.
     let dropped = "why tenant-1 8.8.8.8 --passive";
     assert_eq!(laptop.read(dropped).0, Some(2));
     laptop.same_answers(&rig, "--address 8.8.8.8", &[(dropped, 1)]);
@@ -257,10 +269,16 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
     wait_until(TIMEOUT, "a bundle with the other parts", || {
         let warnings = laptop.record(&rig, "")?;
         assert!(warnings.contains("rows/southbound.jsonl"), "{warnings}");
-        let is_rest_there = !warnings.contains("switch/") && !warnings.contains("northbound.jsonl");
-        if is_rest_there { Ok(()) } else { Err(warnings) }
+        let has_other_parts =
+            !warnings.contains("switch/") && !warnings.contains("northbound.jsonl");
+        if has_other_parts {
+            Ok(())
+        } else {
+            Err(warnings)
+        }
     })
     .unwrap();
+
     let flows = String::from_utf8(laptop.unpacked("*/br-ex.flows")).unwrap();
     assert!(flows.contains("nw_dst=8.8.8.8"), "{flows}");
     let (code, error) = laptop.read("topology");
@@ -272,6 +290,7 @@ fn a_bundle_of_a_node_without_an_agent_has_its_faults_and_names_what_could_not_b
     fs::write(&file, "kept").unwrap();
     assert_eq!(answer(command(&rig, &to_file)).0, Some(2));
     assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
+
     fs::remove_file(&file).unwrap();
     rig.lab.stop_daemon(Daemon::OvsDatabase).unwrap();
     let (code, error) = answer(command(&rig, &to_file));
@@ -292,16 +311,16 @@ fn a_bundle_of_a_dpu_knows_its_representor() {
     }
 }
 
-/// Whether there are documents, and each object at the top of them has the name in this field.
+/// Checks that `text` has JSON objects, and that each top-level object has the node's name in `field`.
 fn names_the_node(text: &str, field: &str) -> Result<(), String> {
     let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
-    let objects = documents
+    let objects: Vec<_> = documents
         .map_while(Result::ok)
         .flat_map(|document| match document {
             Value::Array(objects) => objects,
             object => vec![object],
-        });
-    let objects: Vec<_> = objects.into_iter().collect();
+        })
+        .collect();
     let is_named = !objects.is_empty() && objects.iter().all(|object| object[field] == NODE);
     if is_named {
         Ok(())
@@ -310,7 +329,7 @@ fn names_the_node(text: &str, field: &str) -> Result<(), String> {
     }
 }
 
-/// The commands that `--help` lists.
+/// Returns the commands that `--help` lists.
 fn all_commands(binary: &Path) -> BTreeSet<String> {
     let help = Command::new(binary).arg("--help").output().unwrap().stdout;
     let help = String::from_utf8(help).unwrap();
@@ -329,10 +348,11 @@ fn every_command_and_route_with_json_names_the_node() {
     let flags = ["--node-name", NODE, "--http", HTTP];
     let mut agent = rig.steering_agent_with(&[&STEER[..], &flags].concat());
     cause_traffic(&rig);
+
     // `classify` reads captures of any node, and the others print no JSON.
-    let mut walked = BTreeSet::from(["classify", "top", "help"].map(String::from));
-    let mut walk = |line: &str, field, variable: Option<&str>| {
-        walked.extend(line.split(' ').next().map(String::from));
+    let mut checked = BTreeSet::from(["classify", "top", "help"].map(String::from));
+    let mut check = |line: &str, field, variable: Option<&str>| {
+        checked.extend(line.split(' ').next().map(String::from));
         wait_until(TIMEOUT, line, || {
             let mut command = command(&rig, line);
             command.envs(variable.map(|node| ("NEIGHSTEER_NODE_NAME", node)));
@@ -342,7 +362,8 @@ fn every_command_and_route_with_json_names_the_node() {
         })
         .unwrap();
     };
-    // Only the agent has the name.
+
+    // These commands must get the node's name from the agent.
     for line in [
         "status",
         "stats",
@@ -363,10 +384,11 @@ fn every_command_and_route_with_json_names_the_node() {
         "pause",
         "resume",
     ] {
-        walk(line, "node", None);
+        check(line, "node", None);
     }
-    // The released `node` of these two is something else.
-    walk("neighbors", "node_name", None);
+
+    // In these two commands, the released field `node` has another meaning.
+    check("neighbors", "node_name", None);
     let watch = lab.start_agent(command(&rig, "bindings --watch")).unwrap();
     wait_until(TIMEOUT, "bindings --watch", || {
         names_the_node(&watch.log(), "node_name")
@@ -383,6 +405,7 @@ fn every_command_and_route_with_json_names_the_node() {
     });
     let routes = routes.unwrap();
     let mut json_routes = 0;
+
     for path in routes
         .split([' ', ',', '\n'])
         .filter(|word| word.starts_with('/'))
@@ -398,7 +421,7 @@ fn every_command_and_route_with_json_names_the_node() {
             }
             match path {
                 _ if !is_json => return Ok(0),
-                // Its keys are bridges.
+                // The keys of this object are bridge names.
                 "/rates" => {}
                 "/neighbors" => names_the_node(body, "node_name")?,
                 _ => names_the_node(body, "node")?,
@@ -416,7 +439,7 @@ fn every_command_and_route_with_json_names_the_node() {
         &format!("attach {uplink}"),
         &format!("detach {uplink}"),
     ] {
-        walk(line, "node", Some(NODE));
+        check(line, "node", Some(NODE));
     }
-    assert_eq!(walked, all_commands(&binary().unwrap()));
+    assert_eq!(checked, all_commands(&binary().unwrap()));
 }

@@ -1,10 +1,10 @@
-//! What `neighsteer doctor` says of OVN, and of the tables that can fill.
+//! The checks of `neighsteer doctor` for OVN and for tables that can fill up.
 
 use neighsteer_tests::lab::{Daemon, Network};
 
 use crate::rig::{Rig, STEER, now_ms};
 
-/// The verdict on ovn-northd, and what was found.
+/// Returns the verdict and the finding of the ovn-northd check.
 fn northd(rig: &Rig) -> [String; 2] {
     let checks = rig.json(&["doctor"]);
     let check = checks
@@ -27,12 +27,13 @@ fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_co
     let [verdict, found] = northd(&rig);
     assert_eq!(verdict, "error", "{found}");
 
-    // As where it runs in a container of its own.
+    // Without a PID file, northd appears to run in another container.
     let pid_file = rig.lab.directory().join("ovn-northd.pid");
     std::fs::remove_file(pid_file).unwrap();
     let [verdict, found] = northd(&rig);
     assert_eq!(verdict, "warning", "{found}");
     assert!(found.contains("is not known"), "{found}");
+
     let now = now_ms() / 1000;
     let heartbeat = format!("options:e2e_timestamp={now}");
     rig.nbctl(&["set", "NB_Global", ".", &heartbeat]);
@@ -50,13 +51,15 @@ fn a_dead_northd_is_an_error_and_one_that_cannot_be_seen_is_judged_by_what_it_co
     assert!(found.contains("ovnkube"), "{found}");
 }
 
-/// The verdict of a check, and what was found with the advice; `None` if there is no such check.
+/// Returns a check's verdict and its finding with the advice, or `None` if there is no such check.
 fn check(rig: &Rig, flags: &[&str], name: &str) -> Option<(String, String)> {
     let checks = rig.json(&[&["doctor"], flags].concat());
     let mut checks = checks.as_array().unwrap().iter();
     let check = checks.find(|check| check["check"] == name)?;
-    let [verdict, found, advice] =
-        ["verdict", "found", "advice"].map(|key| check[key].as_str().unwrap_or_default());
+    let field = |key: &str| check[key].as_str().unwrap_or_default();
+    let verdict = field("verdict");
+    let found = field("found");
+    let advice = field("advice");
     println!("{verdict} {name}: {found}; {advice}");
     Some((verdict.to_owned(), format!("{found}; {advice}")))
 }
@@ -86,7 +89,8 @@ fn the_hosts_neighbour_tables_have_their_entries_their_limit_and_the_interface_w
             "{arguments}"
         );
     };
-    // While it is down, the kernel adds no entry of its own.
+
+    // The interface stays down, so the kernel adds no entries of its own.
     ip("link add busy0 type veth peer name busy1".to_owned());
     let enable = || std::fs::write("/proc/sys/net/ipv6/conf/busy0/disable_ipv6", "0");
     rig.lab.node_netns().enter(enable).unwrap().unwrap();
@@ -124,6 +128,7 @@ fn the_tables_of_a_bridge_have_their_figures_and_an_option_that_lets_rows_grow_i
         verdict == "ok" && found.contains(" of 8192 entries"),
         "{found}"
     );
+
     let (verdict, found) = check(&rig, &[], "MAC bindings on br-ex").unwrap();
     assert!(
         verdict == "ok" && found.contains("the router with most is GR_"),

@@ -32,6 +32,7 @@ fn compare(lab: &Lab, file: &Path) -> usize {
     let results: Vec<Value> = serde_json::from_str(&results).unwrap();
     let layouts = layouts(schema_text.as_bytes(), "", &request).unwrap();
     assert_eq!(results.len(), layouts.len());
+
     for (layout, result) in layouts.iter().zip(&results) {
         let expected = result["rows"].as_array().unwrap().iter().map(|row| {
             let uuid: Uuid = row["_uuid"][1].as_str().unwrap().parse().unwrap();
@@ -43,20 +44,15 @@ fn compare(lab: &Lab, file: &Path) -> usize {
                     let written: Datum = serde_json::from_value(row[&**column].clone()).unwrap();
                     kind.conform(written).unwrap()
                 });
-            (uuid, values.into_iter().collect::<Vec<_>>())
+            (uuid, values.collect::<Vec<_>>())
         });
-        let rows = snapshot.rows(&layout.table);
-        let rows = rows.map(|(uuid, row)| {
-            (
-                uuid,
-                row.iter()
-                    .map(|(_, value)| value.clone())
-                    .collect::<Vec<_>>(),
-            )
+        let rows = snapshot.rows(&layout.table).map(|(uuid, row)| {
+            let values: Vec<_> = row.iter().map(|(_, value)| value.clone()).collect();
+            (uuid, values)
         });
         assert_eq!(
-            rows.into_iter().collect::<BTreeMap<_, _>>(),
-            expected.into_iter().collect::<BTreeMap<_, _>>(),
+            rows.collect::<BTreeMap<_, _>>(),
+            expected.collect::<BTreeMap<_, _>>(),
             "{}",
             layout.table
         );

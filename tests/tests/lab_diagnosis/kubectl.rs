@@ -23,25 +23,24 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 const HTTP: &str = "127.0.0.1:9477";
 
-/// Two nodes, whose agent is the same. A viewer may forward ports, and the other user may exec.
-fn plugin(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
-    let (rig, of_ports) = (Arc::clone(rig), Arc::clone(rig));
+/// Builds a cluster of two nodes that share the lab's agent. A viewer may port-forward; any other user may exec.
+fn plugin_for(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
+    let rig = Arc::clone(rig);
+    let port_forward_rig = Arc::clone(&rig);
     let mut cluster = Cluster::new(move |_, words| {
-        // The lab's pods have no names of Kubernetes.
-        let words = words[1..]
+        // The lab's pods have no Kubernetes names, so use the network's name.
+        let words: Vec<_> = words[1..]
             .iter()
-            .map(|&word| if word == "shop/web" { "default" } else { word });
-        let mut command = rig
-            .lab
-            .neighsteer(&words.into_iter().collect::<Vec<_>>())
-            .unwrap();
+            .map(|&word| if word == "shop/web" { "default" } else { word })
+            .collect();
+        let mut command = rig.lab.neighsteer(&words).unwrap();
         command.envs(rig.lab.shell_environment());
         command.env("NEIGHSTEER_BPFFS", rig.bpffs());
         command.output().unwrap().into()
     });
     cluster.ports = Arc::new(move |_, port, request| {
         let request = request.replace("shop%2Fweb", "default");
-        let answer = of_ports.lab.node_netns().enter(|| {
+        let answer = port_forward_rig.lab.node_netns().enter(|| {
             let mut agent = TcpStream::connect(("127.0.0.1", port))?;
             let mut answer = String::new();
             agent.write_all(request.as_bytes())?;
@@ -65,6 +64,7 @@ fn plugin(rig: &Arc<Rig>, is_viewer: bool) -> Plugin {
         verb: verb.to_owned(),
         resource: resource.to_owned(),
     })));
+
     for node in ["node-1", "node-2"] {
         cluster.add_agent(node, |pod| {
             let settings = format!("http = \"{HTTP}\"");
@@ -81,7 +81,8 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     let rig = Arc::new(Rig::build(Lab::builder().meter(false), 2, &[0]));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath=xdp", "--http", HTTP]);
-    let (plugin, viewer) = (plugin(&rig, false), plugin(&rig, true));
+    let plugin = plugin_for(&rig, false);
+    let viewer = plugin_for(&rig, true);
     let expect = |before: &dyn Fn(), arguments: &str, code, texts: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             before();
@@ -116,12 +117,14 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     );
     expect(&|| {}, "pause --node node-1", 0, &["node-1: ", "paused"]);
     expect(&|| {}, "resume --node node-1", 0, &["node-1: "]);
+
     let view = |arguments: &str, code, texts: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
             viewer.run(arguments).fits(code, texts)
         })
         .unwrap();
     };
+
     view("status", 0, &["observing 0 0"]);
     view("neighbors 172.18.0.1", 0, &["same MAC: 2 of 2 nodes"]);
     let passive = [
@@ -133,12 +136,11 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     view("why shop/web 172.18.0.1 --passive", 0, &passive);
 
     let dispute = || {
-        let claims =
-            (0..30).map(|number| arp_announcement(Mac([0x52, 0, 0, 0, 0, number % 2]), SHARED));
+        let claims: Vec<_> = (0..30)
+            .map(|number| arp_announcement(Mac([0x52, 0, 0, 0, 0, number % 2]), SHARED))
+            .collect();
         let pace = Duration::from_millis(100);
-        rig.lab
-            .send_from_outside(&claims.into_iter().collect::<Vec<_>>(), pace)
-            .unwrap();
+        rig.lab.send_from_outside(&claims, pace).unwrap();
     };
     expect(
         &dispute,
@@ -146,6 +148,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
         1,
         &["on 2 of 2 nodes: br-ex: ", "(address-disputed, began"],
     );
+
     let claimants = ["duplicate: claimed by 52:00:00:00:00:00, 52:00:00:00:00:01"];
     expect(&dispute, "neighbors 52:00:00:00:00:01", 1, &claimants);
     let viewed = viewer.run("neighbors 52:00:00:00:00:01");
@@ -153,6 +156,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
         viewed.stdout.contains("172.18.0.9 on br-ex is at "),
         "{viewed:?}"
     );
+
     let viewed = viewer.run("incidents --all");
     assert!(viewed.stdout.contains("(address-disputed, "), "{viewed:?}");
     plugin
@@ -164,6 +168,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
     let mut nodes = recorded["nodes"].as_object().unwrap().values();
     assert_eq!(nodes.next().unwrap()["are_problems_known"], true);
     assert!(plugin.folder.path().join("case/node-1.tar.gz").is_file());
+
     let version = status["nodes"]["node-1"]["ovn_version"].as_str();
     assert!(
         version.is_some_and(|version| version.contains(".03.") || version.contains(".09.")),

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use crate::rig::{Rig, STEER, TIMEOUT, eventually};
 
 pub(crate) const HTTP: &str = "127.0.0.1:9477";
-const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
-const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+const DUPLICATE_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
+const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 fn name_network(lab: &Lab, network: u16, name: &str) {
@@ -52,17 +52,21 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
     let macs = [1, 2, 3].map(|last| Mac([2, 0, 0, 0, 9, last]));
     let longest = "fd00:18::aaaa:bbbb:cccc:dddd".parse().unwrap();
     let frames = [
-        arp_announcement(macs[0], SHARED),
-        arp_announcement(macs[1], SHARED),
+        arp_announcement(macs[0], DUPLICATE_IP),
+        arp_announcement(macs[1], DUPLICATE_IP),
         unsolicited_advertisement(macs[2], longest),
         // Duplicate address detection.
         neighbor_solicitation(macs[2], Ipv6Addr::UNSPECIFIED, longest),
     ];
-    let expected = json!([[NOBODY, SHARED], [NOBODY, SHARED], ["team-a/blue"]]);
+    let expected = json!([
+        [UNUSED_IP, DUPLICATE_IP],
+        [UNUSED_IP, DUPLICATE_IP],
+        ["team-a/blue"]
+    ]);
     wait_until(TIMEOUT * 2, format_args!("marks on {expected}"), || {
         lab.send_from_outside(&frames, Duration::from_millis(100))
             .unwrap();
-        lab.ping(Network(1), NOBODY.into(), Duration::from_secs(1))
+        lab.ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
             .unwrap();
         let marked = [".hosts .marked", "tbody .marked", ".networks .marked"];
         let marked = json!(marked.map(|selector| texts(&mut browser, selector)));
@@ -97,6 +101,7 @@ fn the_page_names_node_and_networks_marks_what_incidents_are_about_and_fits_a_ph
             Err(format!("{count}: {state}"))
         }
     });
+
     let rows = texts(&mut browser, "tbody tr").to_string();
     assert!(!rows.contains("this node"), "{rows}");
     let links = texts(&mut browser, "a[href*=troubleshooting]").to_string();

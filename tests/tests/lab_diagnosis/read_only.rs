@@ -1,5 +1,5 @@
-//! What only looks writes nothing: databases, forwarding tables, flows, port flags, qdiscs and pinned
-//! maps are the same before and after each command, on both pairs of versions.
+//! Read-only commands write nothing: databases, forwarding tables, flows, port flags, qdiscs and pinned
+//! maps are the same before and after, on both tested versions of OVN.
 
 use std::{
     collections::BTreeSet,
@@ -25,10 +25,10 @@ use serde_json::Value;
 use crate::rig::{Rig, STEER, eventually};
 
 const UDNS: u16 = 3;
-/// What traces say that the gateway's address is at.
+/// The MAC that the traced frames claim for the gateway.
 const FORGED: Mac = Mac([0x02, 0xee, 0, 0, 0, 1]);
-/// A host that really speaks, behind all that was traced.
-const SPEAKER: (Mac, Ipv4Addr) = (Mac([0x02, 0xbb, 0, 0, 0, 1]), Ipv4Addr::new(172, 18, 9, 1));
+/// The sender of a real ARP reply, which is sent after all traces to mark their end.
+const MARKER_HOST: (Mac, Ipv4Addr) = (Mac([0x02, 0xbb, 0, 0, 0, 1]), Ipv4Addr::new(172, 18, 9, 1));
 /// An IGMP report, which a bridge that snoops on multicast learns a member from.
 const JOIN: &str = "01005e010203 02ee00000002 0800 4600002000000000010200000a000001ef010203 \
                     94040000 1600f8faef010203";
@@ -40,16 +40,16 @@ fn rig(version: OvnVersion) -> Rig {
         .age_threshold(86_400)
         .manager(false);
     let rig = Rig::build(builder, UDNS, &[]);
-    // Its kernel repeats MLDv2 reports for seconds (RFC 3810, section 6.1): the bridge would learn from
-    // them while a command looks.
-    let silent = format!("net/ipv6/conf/{EXTERNAL_INTERFACE}/disable_ipv6");
-    rig.lab.external_netns().sysctl(&silent, "1").unwrap();
+    // The external host repeats MLDv2 reports for seconds (RFC 3810, section 6.1). Disable its IPv6, or the
+    // bridge would learn from them while a command runs.
+    let disable_ipv6 = format!("net/ipv6/conf/{EXTERNAL_INTERFACE}/disable_ipv6");
+    rig.lab.external_netns().sysctl(&disable_ipv6, "1").unwrap();
     let snooping = ["set", "bridge", BRIDGE, "mcast_snooping_enable=true"];
     rig.lab.vsctl(snooping).unwrap();
     rig
 }
 
-/// The rows of a database, without the counters of interfaces.
+/// Returns the rows of a database, without the counters of interfaces.
 fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
     let mut command = lab.tool("ovsdb-client");
     command.args(["--format=json", "dump", remote, database]);
@@ -69,16 +69,17 @@ fn rows(lab: &Lab, remote: &str, database: &str) -> Vec<String> {
     rows
 }
 
-/// All that could have been written, a line each.
+/// Returns all state that a command could have changed, one item per line.
 fn state(rig: &Rig) -> BTreeSet<String> {
     let lab = &rig.lab;
     let mut lines = BTreeSet::new();
-    let mut add = |what: &str, found: Vec<String>| {
-        lines.extend(found.into_iter().map(|line| format!("{what}: {line}")));
+    let mut add = |label: &str, found: Vec<String>| {
+        lines.extend(found.into_iter().map(|line| format!("{label}: {line}")));
     };
-    let all = |text: String| text.lines().map(str::to_owned).collect::<Vec<_>>();
+    let to_lines = |text: String| text.lines().map(str::to_owned).collect::<Vec<_>>();
+
     // The last column is an age.
-    let timeless = |text: String| {
+    let without_age = |text: String| {
         let lines = text.lines().map(str::trim_end);
         let columns = lines.filter_map(|line| Some(line.rsplit_once(' ')?.0.trim().to_owned()));
         columns.collect::<Vec<_>>()
@@ -90,16 +91,18 @@ fn state(rig: &Rig) -> BTreeSet<String> {
     ] {
         add(database, rows(lab, &remote, database));
     }
+
     let appctl = |arguments: &[&str]| lab.appctl(Daemon::Vswitchd, arguments).unwrap();
     for bridge in [BRIDGE, "br-int"] {
         add(bridge, lab.flows(bridge).unwrap());
-        add(bridge, timeless(appctl(&["fdb/show", bridge])));
+        add(bridge, without_age(appctl(&["fdb/show", bridge])));
         let mut ports = lab.tool("ovs-ofctl");
         ports.args(["dump-ports-desc", &lab.management_remote(bridge)]);
-        add(bridge, all(stdout(&mut ports)));
+        add(bridge, to_lines(stdout(&mut ports)));
     }
-    add("multicast", timeless(appctl(&["mdb/show", BRIDGE])));
-    add("tunnels", all(appctl(&["tnl/neigh/show"])));
+
+    add("multicast", without_age(appctl(&["mdb/show", BRIDGE])));
+    add("tunnels", to_lines(appctl(&["tnl/neigh/show"])));
     let uplink = lab.uplink();
     for arguments in [
         &["tc", "qdisc", "show"][..],
@@ -109,15 +112,16 @@ fn state(rig: &Rig) -> BTreeSet<String> {
     ] {
         let mut command = lab.node_netns().command(arguments[0]);
         command.args(&arguments[1..]);
-        add(arguments[0], all(stdout(&mut command)));
+        add(arguments[0], to_lines(stdout(&mut command)));
     }
+
     add("pins", pins(rig.bpffs()));
-    let kept = fs::read_to_string(lab.state_directory().join("state.json"));
-    add("state", kept.into_iter().collect());
+    let state_file = fs::read_to_string(lab.state_directory().join("state.json"));
+    add("state", state_file.into_iter().collect());
     lines
 }
 
-/// The pinned objects, maps with their numbers.
+/// Lists the pinned objects, with the ID of each map.
 fn pins(folder: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -136,8 +140,8 @@ fn pins(folder: &Path) -> Vec<String> {
     found
 }
 
-/// Runs a command that looks; it must have found something to say.
-fn look(rig: &Rig, mut command: Command) {
+/// Runs a read-only command, and asserts that it prints a result.
+fn run_read_only(rig: &Rig, mut command: Command) {
     let output = command.output().unwrap();
     assert!(
         matches!(output.status.code(), Some(0 | 1)) && !output.stdout.is_empty(),
@@ -146,7 +150,7 @@ fn look(rig: &Rig, mut command: Command) {
     );
 }
 
-/// Each kind and form of frame, by the ports that frames come in by.
+/// Traces each kind of frame from each kind of ingress port, and in each input format.
 fn trace(rig: &Rig) {
     let from_v4 = format!("{GATEWAY_IPV4}/{FORGED}");
     let from_v6 = format!("{GATEWAY_IPV6}/{FORGED}");
@@ -160,37 +164,41 @@ fn trace(rig: &Rig) {
             ("--ra", &from_v6),
         ] {
             let arguments = ["trace", message, "--from", from, "--in-port", in_port];
-            look(rig, rig.command(&arguments));
+            run_read_only(rig, rig.command(&arguments));
         }
     }
+
     let to_all = ["trace", "--na", "--from", &from_v6, "--to", "ff02::1"];
-    look(rig, rig.command(&to_all));
+    run_read_only(rig, rig.command(&to_all));
     let in_vlan = ["trace", "--arp-reply", "--from", &from_v4, "--vlan", "5"];
-    look(rig, rig.command(&in_vlan));
-    look(rig, rig.command(&["trace", "--hex", JOIN]));
-    let frames = corpus::load().unwrap().into_iter();
-    let frames = frames.map(|entry| entry.case.on_the_wire());
-    let frames = frames.filter(|frame| frame.len() >= 14);
-    let lines: String = frames.map(|frame| hex(&frame) + "\n").collect();
+    run_read_only(rig, rig.command(&in_vlan));
+    run_read_only(rig, rig.command(&["trace", "--hex", JOIN]));
+    let lines: String = corpus::load()
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.case.on_the_wire())
+        .filter(|frame| frame.len() >= 14)
+        .map(|frame| hex(&frame) + "\n")
+        .collect();
     let file = rig.lab.directory().join("corpus.hex");
     fs::write(&file, lines).unwrap();
     let mut by_stdin = rig.command(&["trace", "--each"]);
     by_stdin.stdin(File::open(&file).unwrap());
-    look(rig, by_stdin);
+    run_read_only(rig, by_stdin);
     let file = file.display().to_string();
-    look(rig, rig.command(&["trace", "--each", "--pcap", &file]));
+    run_read_only(rig, rig.command(&["trace", "--each", "--pcap", &file]));
 }
 
-/// Lets a host speak until these networks have its row.
-fn speak(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
+/// Sends an ARP reply from a host, and waits until these networks have its row.
+fn learn_host(rig: &Rig, mac: Mac, ip: Ipv4Addr, networks: &[u16]) {
     let frame = arp_reply(mac, ip, BRIDGE_MAC, NODE_IPV4);
     rig.lab.send_from_outside(&[frame], Duration::ZERO).unwrap();
     rig.wait_for_bindings(IpAddr::V4(ip), networks);
 }
 
-/// What is other than before `look`. The `learners` get a row from a new host's reply.
-fn written(rig: &Rig, learners: &[u16], look: impl FnOnce()) -> Vec<String> {
-    speak(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
+/// Returns the state that changed while `action` ran. `learners` are the networks that learn from a new host's reply.
+fn changes_during(rig: &Rig, learners: &[u16], action: impl FnOnce()) -> Vec<String> {
+    learn_host(rig, GATEWAY_MAC, GATEWAY_IPV4, &[0, 1, 2, 3]);
     eventually("the four bindings to be flows", || {
         let is_binding =
             |flow: &&String| flow.contains("table=66") && flow.contains(&GATEWAY_MAC.to_string());
@@ -198,26 +206,28 @@ fn written(rig: &Rig, learners: &[u16], look: impl FnOnce()) -> Vec<String> {
         let bindings = flows.iter().filter(is_binding).count();
         if bindings == 4 { Ok(()) } else { Err(bindings) }
     });
+
     let before = state(rig);
-    look();
-    // OVN takes frames in order: it has learned what there was to learn.
-    let (speaker, ip) = SPEAKER;
-    speak(rig, speaker, ip, learners);
+    action();
+    // OVN processes frames in order. Once it has learned the marker, it has seen any frame that a trace leaked.
+    let (marker_mac, ip) = MARKER_HOST;
+    learn_host(rig, marker_mac, ip, learners);
     let after = state(rig);
-    let speaker = speaker.to_string();
-    let routers = BRIDGE_MAC.to_string();
+    let marker_mac = marker_mac.to_string();
+    let router_mac = BRIDGE_MAC.to_string();
     let is_expected = |line: &str| {
         // Routers announce themselves to each other for a while.
         let is_binding =
             line.starts_with("OVN_Southbound: \"MAC_Binding") || line.starts_with("br-int");
-        // The bridge takes such an announcement for a question, and remembers who asked for the node's address and
+        // The bridge treats such an announcement as an ARP request, and learns flows for the node's address and
         // the routers' masquerade addresses.
         let is_announced = |last: u8| line.contains(&format!("arp_spa=0.0.0.{last}/0.0.3.255"));
-        let is_memory = line.starts_with("br-ex: cookie=0x6e656967")
+        let is_learned_flow = line.starts_with("br-ex: cookie=0x6e656967")
             && line.contains("table=52")
             && [3, 11, 13, 15].into_iter().any(is_announced);
-        line.contains(&speaker) || is_memory || is_binding && line.contains(&routers)
+        line.contains(&marker_mac) || is_learned_flow || is_binding && line.contains(&router_mac)
     };
+
     let differing = before.symmetric_difference(&after);
     differing
         .filter(|line| !is_expected(line))
@@ -228,11 +238,11 @@ fn written(rig: &Rig, learners: &[u16], look: impl FnOnce()) -> Vec<String> {
 fn nothing_is_written_without_an_agent(version: OvnVersion) {
     let rig = rig(version);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    let written = written(&rig, &[0, 1, 2, 3], || {
-        look_at_everything(&rig);
+    let changes = changes_during(&rig, &[0, 1, 2, 3], || {
+        run_all_read_only_commands(&rig);
         trace(&rig);
     });
-    assert_eq!(written, [""; 0]);
+    assert_eq!(changes, [""; 0]);
 }
 
 fn nothing_is_written_beside_an_agent(version: OvnVersion) {
@@ -245,18 +255,18 @@ fn nothing_is_written_beside_an_agent(version: OvnVersion) {
             None
         }
     });
-    let written = written(&rig, &[0], || {
-        look_at_everything(&rig);
-        look(&rig, rig.status_command());
+    let changes = changes_during(&rig, &[0], || {
+        run_all_read_only_commands(&rig);
+        run_read_only(&rig, rig.status_command());
         let mut stats = rig.lab.neighsteer(&["stats", "--bpffs"]).unwrap();
         stats.arg(rig.bpffs());
-        look(&rig, stats);
+        run_read_only(&rig, stats);
         trace(&rig);
     });
-    assert_eq!(written, [""; 0]);
+    assert_eq!(changes, [""; 0]);
 }
 
-fn look_at_everything(rig: &Rig) {
+fn run_all_read_only_commands(rig: &Rig) {
     let dry_run = ["agent", "--dry-run"];
     for arguments in [
         &["audit"][..],
@@ -270,26 +280,26 @@ fn look_at_everything(rig: &Rig) {
         &dry_run,
         &[&dry_run, &STEER[..]].concat(),
     ] {
-        look(rig, rig.command(arguments));
+        run_read_only(rig, rig.command(arguments));
     }
 }
 
 #[test]
-fn looking_at_todays_flows_writes_nothing_on_ovn_23_03() {
+fn commands_write_nothing_without_an_agent_on_ovn_23_03() {
     nothing_is_written_without_an_agent(OvnVersion::V23_03);
 }
 
 #[test]
-fn looking_at_todays_flows_writes_nothing_on_ovn_25_03() {
+fn commands_write_nothing_without_an_agent_on_ovn_25_03() {
     nothing_is_written_without_an_agent(OvnVersion::V25_03);
 }
 
 #[test]
-fn looking_beside_an_agent_writes_nothing_on_ovn_23_03() {
+fn commands_write_nothing_with_an_agent_on_ovn_23_03() {
     nothing_is_written_beside_an_agent(OvnVersion::V23_03);
 }
 
 #[test]
-fn looking_beside_an_agent_writes_nothing_on_ovn_25_03() {
+fn commands_write_nothing_with_an_agent_on_ovn_25_03() {
     nothing_is_written_beside_an_agent(OvnVersion::V25_03);
 }

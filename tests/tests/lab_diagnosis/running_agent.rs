@@ -8,8 +8,8 @@ use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Network};
 
 use crate::rig::{PING, Rig, eventually};
 
-/// The output of a command that gets only the state directory, once it ends with 0.
-fn plain(rig: &Rig, line: &str) -> String {
+/// Runs a command with only the state directory set until it exits with 0, and returns its output.
+fn successful_output(rig: &Rig, line: &str) -> String {
     let mut command = rig
         .lab
         .neighsteer(&line.split(' ').collect::<Vec<_>>())
@@ -32,7 +32,7 @@ fn commands_take_the_agents_settings_unless_a_flag_overrides_them() {
     let rig = Rig::start(2, &[1]);
     let _agent = rig.steering_agent_with(&["--steer", "--no-lasting-flows"]);
     rig.lab.ping(Network(1), GATEWAY_IPV4.into(), PING).unwrap();
-    for (line, has, lacks) in [
+    for (line, expected, unexpected) in [
         ("doctor", "steering: on", "the agent observes"),
         (
             "doctor --steer=false",
@@ -54,39 +54,41 @@ fn commands_take_the_agents_settings_unless_a_flag_overrides_them() {
         ),
         ("cleanup --dry-run", "flooding turned on again", "restored"),
     ] {
-        let text = plain(&rig, line);
+        let text = successful_output(&rig, line);
         assert!(
-            text.contains(has) && !text.contains(lacks),
+            text.contains(expected) && !text.contains(unexpected),
             "{line}: {text}"
         );
     }
 }
 
 #[test]
-fn status_and_cleanup_count_the_flows_that_they_say() {
+fn status_and_cleanup_report_correct_flow_counts() {
     let rig = Rig::start(2, &[]);
     let _agent = rig.steering_agent();
-    let listed = |cookie: Cookie| {
+    let count_flows = |cookie: Cookie| {
         let flows = rig.lab.flows(BRIDGE).unwrap().into_iter();
         flows
             .filter(|flow| flow.starts_with(&format!("cookie={cookie}")))
             .count()
     };
-    let steering = listed(COOKIE) / 2;
-    let status = plain(&rig, "status --details");
-    let words = format!(
-        " {steering} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl lists a lasting flow twice)"
+
+    let steering = count_flows(COOKIE) / 2;
+    let status = successful_output(&rig, "status --details");
+    let expected = format!(
+        " {steering} steering flows with the cookie {COOKIE} (without fallback flows; ovs-ofctl \
+         lists a lasting flow twice)"
     );
-    assert!(status.contains(&words), "{status}");
+    assert!(status.contains(&expected), "{status}");
 
     let mut fallback = rig.lab.whole_flows(BRIDGE).unwrap();
     let cookies =
         [FALLBACK_COOKIE, OVERRIDE_COOKIE, LEASE_COOKIE].map(|cookie| format!("cookie={cookie}"));
     fallback.retain(|flow| cookies.iter().any(|cookie| flow.starts_with(cookie)));
-    let cleanup = plain(&rig, "cleanup --dry-run");
+    let cleanup = successful_output(&rig, "cleanup --dry-run");
     let all = format!("{BRIDGE}: {} flows deleted", steering + fallback.len());
-    for words in [&*all, "unlike `status`, this counts fallback"] {
-        assert!(cleanup.contains(words), "{words}: {cleanup}");
+    for expected in [&*all, "unlike `status`, this counts fallback"] {
+        assert!(cleanup.contains(expected), "{expected}: {cleanup}");
     }
 }
 
@@ -96,7 +98,7 @@ fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
     let used = rig.lab.southbound_remote();
     let others = (0..8).map(|number| format!("{used}.never{number},"));
     let mut agent = rig.lab.neighsteer(&["agent", "--datapath=none"]).unwrap();
-    let remotes = others.into_iter().collect::<String>() + &used;
+    let remotes = others.collect::<String>() + &used;
     let flags = rig.lab.agent_flags();
     agent.args(
         flags
@@ -110,6 +112,7 @@ fn a_lost_database_is_named_by_the_socket_that_was_in_use() {
         .stderr(std::fs::File::create(&log).unwrap());
     let mut agent = agent.spawn().unwrap();
     rig.wait_for_status("an agent", |status| status["pid"].as_u64());
+
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
     let error = rig.wait_for_status("a failed reconnect", |status| {
         let error = status["databases"]["OVN_Southbound"]["last_error"].as_str()?;
@@ -133,7 +136,7 @@ fn audit_and_doctor_say_that_they_trace_only_eight_followers() {
     let rig = Rig::start(12, &[]);
     let _agent = rig.steering_agent();
     for command in ["audit", "doctor"] {
-        let text = plain(&rig, command);
+        let text = successful_output(&rig, command);
         assert!(text.contains("only 8 of 12 followers"), "{text}");
     }
     let flow = "table=9,priority=999,arp,arp_op=2,actions=drop";

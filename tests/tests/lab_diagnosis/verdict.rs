@@ -1,4 +1,4 @@
-//! The verdict, against what one announcement and ordinary requests really do to a node.
+//! Compares the verdict with the measured effect of gratuitous ARP and ordinary requests on a node.
 
 use std::{
     net::Ipv4Addr,
@@ -21,7 +21,7 @@ use crate::{
     rig::{Rig, eventually, now_ms},
 };
 
-const LOGGED: &str = "over 4096 resubmit actions";
+const RESUBMIT_WARNING: &str = "over 4096 resubmit actions";
 const NEW_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
 
 fn node(release: Release, udns: u16) -> Rig {
@@ -35,13 +35,13 @@ fn verdict(rig: &Rig) -> Value {
     audits[0]["verdict"].clone()
 }
 
-/// The verdict's limit and room for the frames that routers must get.
+/// Returns the verdict's limit and room for the frames that routers must get.
 fn resubmit_limit(rig: &Rig) -> (String, u16) {
     let verdict = verdict(rig);
     serde_json::from_value(serde_json::json!([verdict["limit"], verdict["room"]])).unwrap()
 }
 
-fn begins_with(rig: &Rig, words: &str) {
+fn wait_for_audit_prefix(rig: &Rig, words: &str) {
     eventually(words, || {
         let text = String::from_utf8(rig.run(&["audit"]).stdout).unwrap();
         if text.starts_with(words) {
@@ -60,21 +60,25 @@ fn the_predicted_networks_fit_and_no_more(release: Release) {
     let mut rig = node(release, 0);
     let (limit, without_udns) = resubmit_limit(&rig);
     assert_eq!(limit, "below");
+
     add_udn(&mut rig, 1);
     let (_, room) = resubmit_limit(&rig);
     let words = "verdict: br-ex does not need steering: it has room for about 23 more networks";
-    begins_with(&rig, words);
-    let most = 1 + room;
-    assert!(without_udns.abs_diff(most) <= 1, "{without_udns}, {most}");
+    wait_for_audit_prefix(&rig, words);
+    let max_udns = 1 + room;
+    assert!(
+        without_udns.abs_diff(max_udns) <= 1,
+        "{without_udns}, {max_udns}"
+    );
     drop(rig);
 
-    let mut rig = node(release, most);
+    let mut rig = node(release, max_udns);
     assert_eq!(resubmit_limit(&rig), ("near".to_owned(), 0));
-    add_udn(&mut rig, most + 1);
+    add_udn(&mut rig, max_udns + 1);
     assert_eq!(resubmit_limit(&rig), ("over".to_owned(), 0));
-    begins_with(&rig, "verdict: br-ex needs steering\n");
+    wait_for_audit_prefix(&rig, "verdict: br-ex needs steering\n");
     let _agent = rig.steering_agent();
-    begins_with(&rig, "verdict: br-ex is steered\n");
+    wait_for_audit_prefix(&rig, "verdict: br-ex is steered\n");
 }
 
 #[test]
@@ -87,7 +91,7 @@ fn the_predicted_room_is_right_if_flows_flood() {
     the_predicted_networks_fit_and_no_more(Release::V1_3);
 }
 
-/// The packets that have reached OVN's meters.
+/// Counts the packets that have reached OVN's meters.
 fn metered(lab: &Lab) -> u64 {
     let stats = lab
         .ofctl_on("br-int", &["-O", "OpenFlow15", "meter-stats"], &[])
@@ -98,8 +102,8 @@ fn metered(lab: &Lab) -> u64 {
     counts.map(|count| count.parse::<u64>().unwrap()).sum()
 }
 
-/// Gives each router a row for each of so many addresses, and announces another MAC once for each. Returns how many
-/// packets the meter may have regained meanwhile, or what has disturbed the trial.
+/// Gives each router a row for `addresses` IPs, and sends one gratuitous ARP with a new MAC for each IP. Returns how
+/// many packets the meter may have regained meanwhile, or the reason why the trial is invalid.
 fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
     let ips: Vec<_> = (1..=addresses)
         .map(|host| Ipv4Addr::new(172, 18, addresses, host))
@@ -111,6 +115,7 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
                 .unwrap();
         }
     }
+
     lab.sync().unwrap();
     let frames: Vec<_> = ips
         .iter()
@@ -122,7 +127,7 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
         if metered(lab) == before {
             Ok(before)
         } else {
-            Err("frames use it")
+            Err("frames still reach the meter")
         }
     });
     let began = Instant::now();
@@ -131,6 +136,7 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
     let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap();
     let regained = (rate * elapsed_ms).div_ceil(1_000);
     let copies = (lab.networks().count() * frames.len()) as u64;
+
     // After v1.3, the default network's router gets a second copy.
     if metered(lab) > before + copies + u64::from(addresses) {
         // New routers announce themselves for half a minute.
@@ -142,16 +148,17 @@ fn announce(lab: &Lab, addresses: u8, rate: u64) -> Result<u64, &'static str> {
     }
 }
 
-/// Moves so many addresses, and compares the rows that follow with the verdict. Returns whether all have followed.
-fn all_follow(lab: &Lab, addresses: u8, need: &Value) -> bool {
-    let [routers, rate, at_once] =
-        ["routers", "meter_rate", "addresses_at_once"].map(|field| need[field].as_u64().unwrap());
+/// Moves `addresses` IPs to a new MAC, and compares the updated rows with the verdict. Returns whether all were updated.
+fn all_rows_update(lab: &Lab, addresses: u8, need: &Value) -> bool {
+    let routers = need["routers"].as_u64().unwrap();
+    let rate = need["meter_rate"].as_u64().unwrap();
+    let at_once = need["addresses_at_once"].as_u64().unwrap();
     let regained = wait_until(Duration::from_secs(90), "an undisturbed trial", || {
         announce(lab, addresses, rate)
     })
     .unwrap();
     let mut last = None;
-    let followed = eventually("rows that no longer change", || {
+    let updated = eventually("rows that no longer change", || {
         // ovn-controller delays each row that it learns from a broadcast at random, and shows no queue.
         control_plane::wait_for_refill();
         lab.sync().unwrap();
@@ -164,18 +171,14 @@ fn all_follow(lab: &Lab, addresses: u8, need: &Value) -> bool {
         if is_settled { Ok(new) } else { Err(new) }
     });
     let rows = routers * u64::from(addresses);
-    let result = format!("{routers} routers, {addresses} addresses: {followed} of {rows} rows");
+    let result = format!("{routers} routers, {addresses} addresses: {updated} of {rows} rows");
     println!("{result}");
     assert!(
-        (rate.min(rows)..=rate + regained).contains(&followed),
+        (rate.min(rows)..=rate + regained).contains(&updated),
         "{result}"
     );
-    assert_eq!(
-        followed == rows,
-        u64::from(addresses) <= at_once,
-        "{result}"
-    );
-    followed == rows
+    assert_eq!(updated == rows, u64::from(addresses) <= at_once, "{result}");
+    updated == rows
 }
 
 #[test]
@@ -183,8 +186,9 @@ fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss
     let rig = node(Release::V1_3, 17);
     let need = verdict(&rig)["need"].clone();
     assert_eq!(need["step"], "heal", "{need}");
-    assert!(all_follow(&rig.lab, 1, &need));
-    assert!(!all_follow(&rig.lab, 2, &need));
+    assert!(all_rows_update(&rig.lab, 1, &need));
+    assert!(!all_rows_update(&rig.lab, 2, &need));
+
     let agent = rig.agent(&[]);
     let wait_for = |answer| {
         rig.wait_for_status(answer, |status| {
@@ -196,8 +200,9 @@ fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss
         })
     };
     wait_for("no");
-    assert!(!all_follow(&rig.lab, 16, &need));
+    assert!(!all_rows_update(&rig.lab, 16, &need));
     wait_for("yes");
+
     for name in ["audit", "doctor"] {
         let mut command = rig.command(&[name]);
         command.env("NEIGHSTEER_STATE_DIR", rig.lab.state_directory());
@@ -207,6 +212,7 @@ fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss
             "{text}"
         );
     }
+
     let log = agent.log();
     assert!(
         log.lines()
@@ -223,18 +229,20 @@ fn send(lab: &Lab, frames: &[Vec<u8>]) {
     lab.sync_datapath().unwrap();
 }
 
-/// Whether ovs-vswitchd has logged the resubmit limit after the gateway's requests for the node.
+/// Returns whether ovs-vswitchd has logged the resubmit limit after the gateway's requests for the node.
 fn logs_limit_after_requests(lab: &Lab) -> bool {
     let broadcast = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
     let unicast = [&BRIDGE_MAC.0, &broadcast[6..]].concat();
     let solicitation = neighbor_solicitation(GATEWAY_MAC, GATEWAY_IPV6, NODE_IPV6);
     send(lab, &[broadcast, unicast, solicitation]);
-    lab.daemon_log(Daemon::Vswitchd).unwrap().contains(LOGGED)
+    lab.daemon_log(Daemon::Vswitchd)
+        .unwrap()
+        .contains(RESUBMIT_WARNING)
 }
 
-/// `NEIGHSTEER_LAB_UDNS=5,20,30,45,100` selects other sizes than `usual`.
-fn the_verdict_agrees_with_an_experiment(release: Release, usual: &str) {
-    let sizes = std::env::var("NEIGHSTEER_LAB_UDNS").unwrap_or_else(|_| usual.to_owned());
+/// `NEIGHSTEER_LAB_UDNS=5,20,30,45,100` selects other sizes than `default_sizes`.
+fn the_verdict_agrees_with_an_experiment(release: Release, default_sizes: &str) {
+    let sizes = std::env::var("NEIGHSTEER_LAB_UDNS").unwrap_or_else(|_| default_sizes.to_owned());
     for udns in sizes.split(',').map(|size| size.parse().unwrap()) {
         let rig = node(release, udns);
         let verdict = verdict(&rig);
@@ -242,11 +250,11 @@ fn the_verdict_agrees_with_an_experiment(release: Release, usual: &str) {
         let text = verdict["description"].as_str().unwrap();
         assert_eq!(
             need["answer"] == "yes",
-            !all_follow(&rig.lab, 1, need),
+            !all_rows_update(&rig.lab, 1, need),
             "{text}"
         );
         let is_logged = logs_limit_after_requests(&rig.lab);
-        assert_eq!(text.contains(LOGGED), is_logged, "{text}");
+        assert_eq!(text.contains(RESUBMIT_WARNING), is_logged, "{text}");
     }
 }
 
@@ -266,7 +274,7 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     control_plane::set(&rig.lab, 4).unwrap();
     let verdict = verdict(&rig);
     assert_eq!(verdict["need"]["answer"], "yes", "{verdict}");
-    assert!(!all_follow(&rig.lab, 1, &verdict["need"]));
+    assert!(!all_rows_update(&rig.lab, 1, &verdict["need"]));
     let words = verdict["description"].as_str().unwrap();
     assert!(words.contains("only 4 of 6 gateway routers"), "{words}");
 
@@ -278,6 +286,7 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
             None
         }
     });
+
     let status = rig.query(&["status"]).output().unwrap();
     for output in [status, rig.run(&["doctor"])] {
         let text = String::from_utf8(output.stdout)
@@ -287,6 +296,7 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
         let advice = format!("{reasons}; to do: start the agent with --steer");
         assert!(text.contains(&advice), "{text}");
     }
+
     let mut browser = Browser::open(rig.lab.node_netns(), &format!("http://{HTTP}/")).unwrap();
     let mut reasons = verdict["need"]["reasons"].as_array().unwrap().clone();
     reasons.sort_by_key(ToString::to_string);

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Waits until `why` for the default network's pod prints a text, and returns its exit code.
-fn why_says(rig: &Rig, text: &str) -> Option<i32> {
+fn wait_for_why(rig: &Rig, text: &str) -> Option<i32> {
     eventually(text, || {
         let output = rig.run(&["why", "default", &REMOTE[1].to_string()]);
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -37,7 +37,7 @@ fn an_egress_ip_stays_with_a_host_that_replies_late_and_why_names_that_host() {
         |_| {
             misdirect_egress_ips(&rig);
             assert_ne!(
-                why_says(&rig, &format!("{OTHER_MAC} has answered for it")),
+                wait_for_why(&rig, &format!("{OTHER_MAC} has answered for it")),
                 Some(0)
             );
             rig.wait_for_status("the time of an announcement to pass", |status| {
@@ -52,14 +52,14 @@ fn an_egress_ip_stays_with_a_host_that_replies_late_and_why_names_that_host() {
 }
 
 #[test]
-fn an_observer_sends_nothing_and_why_says_that_nothing_comes_back() {
+fn an_observer_sends_nothing_and_why_reports_the_missing_replies() {
     let rig = Rig::on(Lab::builder().pods([0]).start().unwrap());
     add_egress_ips(&rig);
     let _streams = routed_streams(&rig, Network::DEFAULT);
     misdirect_egress_ips(&rig);
     // The agent has never seen an answer, as after an EgressIP's move to this node.
     let _agent = rig.agent(&[]);
-    assert_eq!(why_says(&rig, "--heal"), Some(2));
+    assert_eq!(wait_for_why(&rig, "--heal"), Some(2));
     let status = status(&rig);
     assert_eq!(
         [

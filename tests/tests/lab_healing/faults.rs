@@ -1,4 +1,4 @@
-//! Two-way traffic is back within five seconds.
+//! After each kind of stale MAC, two-way traffic recovers within five seconds.
 
 use std::time::Duration;
 
@@ -103,6 +103,7 @@ fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
             count => Err(count),
         }
     });
+
     let mut agent = healing_agent(&rig, &["--heal"]);
     let streams = routed_streams(&rig, Network(40));
     let fault = set_gateway_mac(&rig, OTHER_MAC);
@@ -111,6 +112,7 @@ fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
         .send_from_outside(&[announcement], Duration::ZERO)
         .unwrap();
     assert_back(&rig, &streams, fault);
+
     let repair = format!("repaired a stale MAC: {GATEWAY_IPV4} answers at {OTHER_MAC}");
     agent
         .wait_for_log(&repair, neighsteer_tests::rig::TIMEOUT)

@@ -14,7 +14,7 @@ use neighsteer_tests::{
 };
 use serde_json::json;
 
-/// A node with pods in three networks, and an agent with `--steer` or `--heal`.
+/// Starts a node with pods in three networks, and an agent with `--steer` or `--heal`.
 fn node(builder: Builder, flag: &str) -> (Rig, AgentProcess) {
     let rig = Rig::on(builder.pods([0, 1, 2]).start().unwrap());
     let agent = healing_agent(&rig, &[flag]);

@@ -17,11 +17,12 @@ use nix::sys::signal::Signal;
 
 use crate::{
     assert_no_incident, node,
-    wire::{Host, is_udp_for, sending, with_hosts},
+    wire::{Host, is_udp_for, while_sending, with_hosts},
 };
 
 const OWNER: Mac = Mac([2, 0xaa, 0, 0, 0, 7]);
 
+/// Returns how many probes, requests and announcements the agent has sent.
 fn frames_sent(rig: &Rig) -> [u64; 3] {
     let status = status(rig);
     ["probes", "requests", "announcements"].map(|kind| status[kind].as_u64().unwrap())
@@ -61,11 +62,12 @@ fn owners_keep_their_addresses_against_a_proxy(flag: &str) {
             .send_from_outside(&[reply(OWNER, ip)], Duration::ZERO)
             .unwrap();
     }
+
     for ip in addresses {
         rig.wait_until_known_to_all(ip);
     }
     with_hosts(&rig, &hosts, |frames| {
-        sending(&rig, Network(1), &addresses, || {
+        while_sending(&rig, Network(1), &addresses, || {
             for ip in addresses {
                 let packets = eventually("seven seconds of packets", || {
                     let packets = frames.matching(|frame| is_udp_for(frame, ip));
@@ -117,8 +119,9 @@ fn a_moved_host_gets_its_address_although_a_proxy_replies_after_it() {
         rig.lab.send_from_outside(&[old], Duration::ZERO).unwrap();
         rig.wait_until_known_to_all(ip);
     }
+
     with_hosts(&rig, &hosts, |frames| {
-        sending(&rig, Network(1), &addresses, || {
+        while_sending(&rig, Network(1), &addresses, || {
             for ip in addresses {
                 let sent_to = |mac: Mac| {
                     frames
@@ -142,7 +145,8 @@ fn a_moved_host_gets_its_address_although_a_proxy_replies_after_it() {
 fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_node() {
     let (rig, _agent) = node(Lab::builder(), "--heal");
     let lab = &rig.lab;
-    let [old, new] = [1, 2].map(|number| lab.add_peer_node(number).unwrap());
+    let old = lab.add_peer_node(1).unwrap();
+    let new = lab.add_peer_node(2).unwrap();
     let address = IpAddr::from([172, 18, 0, 70]);
     let pod = lab.pod_netns(Network(1));
     old.namespace()
@@ -157,7 +161,9 @@ fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_n
         .ip(&format!("addr del {address}/16 dev eth0\n"))
         .unwrap();
     let lines = format!(
-        "addr add {address}/16 dev eth0\nneigh replace {NODE_IPV4} lladdr {BRIDGE_MAC} dev eth0\nroute add {NODE_IPV4} dev eth0 src {address}\n"
+        "addr add {address}/16 dev eth0\n\
+         neigh replace {NODE_IPV4} lladdr {BRIDGE_MAC} dev eth0\n\
+         route add {NODE_IPV4} dev eth0 src {address}\n"
     );
     new.namespace().ip(&lines).unwrap();
     let inbound = Stream::start(
@@ -185,10 +191,11 @@ fn a_tenant_that_sends_to_many_dead_hosts_exceeds_no_limit_and_delays_no_other_t
             .unwrap();
         dead.push(ip);
     }
+
     rig.lab.sync().unwrap();
     let capture = rig.lab.capture_outside().unwrap();
     let requests = || capture.count(|frame| dead.iter().any(|ip| is_request(frame, *ip)));
-    sending(&rig, Network::DEFAULT, &dead, || {
+    while_sending(&rig, Network::DEFAULT, &dead, || {
         let start = Instant::now();
         healing::move_host(&rig, Network(1));
         let count = requests();

@@ -1,4 +1,4 @@
-//! When healing is on, and where a repair shows.
+//! The conditions for healing, and how a repair is reported.
 
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
             .unwrap();
         (runtime.block_on(ApiServer::start()).unwrap(), runtime)
     };
+
     let (server, runtime) = rig.lab.node_netns().enter(start_server).unwrap();
     let (_serving, ended) = tokio::sync::oneshot::channel::<()>();
     std::thread::spawn(move || runtime.block_on(ended));

@@ -12,7 +12,7 @@ use neighsteer_tests::{
 
 use crate::node;
 
-/// A host that only the default network has used.
+/// Adds a host that only the default network has used.
 fn known_host(rig: &Rig, number: u8) -> PeerNode {
     let host = rig.lab.add_peer_node(number).unwrap();
     rig.ping(Network::DEFAULT, host.ipv4().into());

@@ -65,7 +65,7 @@ pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames
     let serve = |stop: &AtomicBool| {
         let mut replies: Vec<(Instant, Vec<u8>)> = Vec::new();
         while !stop.load(Ordering::Relaxed) {
-            for (_, reply) in replies.extract_if(.., |(at, _)| *at <= Instant::now()) {
+            for (_, reply) in replies.extract_if(.., |(due, _)| *due <= Instant::now()) {
                 socket.send(&reply).unwrap();
             }
             let Some(frame) = socket
@@ -75,7 +75,9 @@ pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames
                 continue;
             };
             for host in hosts.iter().filter(|host| is_request(&frame, host.ip)) {
-                if frame[0] & 1 == 1 || (frame.starts_with(&host.mac.0) && !host.ignores_unicast) {
+                let is_multicast = frame[0] & 1 == 1;
+                let accepts_unicast = frame.starts_with(&host.mac.0) && !host.ignores_unicast;
+                if is_multicast || accepts_unicast {
                     replies.push((Instant::now() + host.delay, reply(host.mac, host.ip)));
                 }
             }
@@ -86,7 +88,7 @@ pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames
 }
 
 /// Runs `work` while a network's pod sends UDP to each address five times a second.
-pub(crate) fn sending<T>(
+pub(crate) fn while_sending<T>(
     rig: &Rig,
     network: Network,
     addresses: &[IpAddr],
@@ -103,15 +105,16 @@ pub(crate) fn sending<T>(
             for address in addresses {
                 socket.send_to(b"x", (*address, 9)).unwrap();
             }
-            // The rate of the packets.
+            // Five packets a second.
             thread::sleep(Duration::from_millis(200));
         }
     };
     beside(send, work).1
 }
 
-/// Whether a frame is UDP for an address.
+/// Returns whether a frame is UDP for an address.
 pub(crate) fn is_udp_for(frame: &[u8], ip: IpAddr) -> bool {
+    // Compare the EtherType, the IP protocol (17 is UDP) and the destination address.
     match ip {
         IpAddr::V4(ip) => {
             frame[12..14] == [8, 0] && frame[23] == 17 && frame[30..34] == ip.octets()

@@ -6,23 +6,23 @@ use neighsteer_tests::lab::OvnVersion;
 use serde_json::Value;
 
 #[test]
-fn the_demo_keeps_its_promises_on_a_small_node_and_prints_data() {
-    the_demo_keeps_its_promises_on(OvnVersion::default());
+fn the_demo_succeeds_on_a_small_node_and_prints_json() {
+    check_demo(OvnVersion::default());
 }
 
 #[test]
-fn the_demo_keeps_its_promises_on_the_newest_pair_too() {
-    the_demo_keeps_its_promises_on(OvnVersion::newest());
+fn the_demo_succeeds_on_the_newest_ovn() {
+    check_demo(OvnVersion::newest());
 }
 
-fn the_demo_keeps_its_promises_on(ovn: OvnVersion) {
+fn check_demo(ovn: OvnVersion) {
     let ovn = &ovn.to_string();
     let output = Command::new(env!("CARGO_BIN_EXE_neighsteer-lab"))
         .args(["demo", "--udns", "5", "--output", "json", "--ovn", ovn])
         .output()
         .unwrap();
-    let messages = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{messages}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["udns"], 5);
     assert_eq!(report["ovnkube"], "v1.3");
@@ -30,10 +30,10 @@ fn the_demo_keeps_its_promises_on(ovn: OvnVersion) {
     assert_eq!(report["steered"]["arp_reply"]["routers_that_learn"], 1);
     assert_eq!(report["steered"]["routers_with_binding"], 6);
     assert_eq!(report["steered"]["together"]["connections"], 30);
-    // Progress goes to standard error, line by line where that is no terminal.
+    // Progress goes to standard error, line by line if that is not a terminal.
     assert!(
-        messages.contains(&format!("bringing up OVN {ovn} with 5 UDNs")),
-        "{messages}"
+        stderr.contains(&format!("bringing up OVN {ovn} with 5 UDNs")),
+        "{stderr}"
     );
     let running = report["versions"]["ovn"].as_str().unwrap();
     assert!(running.starts_with(ovn), "{report}");

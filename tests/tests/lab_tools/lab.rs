@@ -18,29 +18,29 @@ use nix::unistd::Pid;
 const TOOL: &str = env!("CARGO_BIN_EXE_neighsteer-lab");
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a lab left on the machine: processes, namespaces, its directory.
-fn remains(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
+/// Lists the processes, namespaces and directory that a lab has left on the machine.
+fn leftovers(lab_id: &str, directory: &Path, processes: &[u32]) -> Vec<String> {
     let namespaces = Command::new("ip").args(["netns", "list"]).output().unwrap();
     let namespaces = String::from_utf8(namespaces.stdout).unwrap();
-    let mut remains: Vec<String> = namespaces
+    let mut leftovers: Vec<String> = namespaces
         .lines()
         .filter(|line| line.contains(lab_id))
         .map(str::to_owned)
         .collect();
-    // One that no parent has waited for yet is gone all the same.
-    let runs = |pid: &&u32| {
+    // A zombie process counts as exited.
+    let is_running = |pid: &&u32| {
         fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
     };
-    remains.extend(
+    leftovers.extend(
         processes
             .iter()
-            .filter(runs)
+            .filter(is_running)
             .map(|pid| format!("process {pid}")),
     );
     if directory.exists() {
-        remains.push(directory.display().to_string());
+        leftovers.push(directory.display().to_string());
     }
-    remains
+    leftovers
 }
 
 fn processes(lab: &Lab) -> Vec<u32> {
@@ -66,6 +66,7 @@ fn a_pod_of_the_default_network_reaches_the_outside_over_both_families() {
 
 #[test]
 fn a_node_has_masquerade_rows_permanent_entries_and_the_shared_meter_unless_turned_off() {
+    // Returns the masquerade rows, the permanent neighbour entries, and whether the meter exists.
     let counts = |lab: &Lab| {
         let mut neighbours = lab.node_netns().command("ip");
         let neighbours = neighbours.args(["neigh", "show", "nud", "permanent"]);
@@ -139,7 +140,7 @@ fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
         .ping(Network(1), GATEWAY_IPV4.into(), TIMEOUT)
         .unwrap();
     assert!(learned.is_some());
-    // OVN may let the packet go before it has committed the rows.
+    // OVN may forward the packet before it has committed the rows.
     wait_until(TIMEOUT, "a binding on both routers", || {
         let rows = first.mac_bindings(GATEWAY_IPV4.into()).unwrap().len();
         if rows == 2 { Ok(()) } else { Err(rows) }
@@ -152,7 +153,7 @@ fn two_labs_at_once_do_not_know_of_each_other_and_leave_nothing() {
         let directory = lab.directory().to_owned();
         let processes = processes(&lab);
         drop(lab);
-        assert_eq!(remains(&id, &directory, &processes), Vec::<String>::new());
+        assert_eq!(leftovers(&id, &directory, &processes), Vec::<String>::new());
     }
 }
 
@@ -181,19 +182,25 @@ fn signal_while_starting(signal: Signal) -> (ExitStatus, String, PathBuf, u32) {
 }
 
 #[test]
-fn what_a_killed_owner_left_is_taken_down() {
+fn down_removes_the_lab_of_a_killed_owner() {
     let (_, id, directory, vswitchd) = signal_while_starting(Signal::SIGKILL);
     assert!(directory.exists());
     let down = Command::new(TOOL).args(["down", &id]).output().unwrap();
     assert!(down.status.success(), "{down:?}");
-    assert_eq!(remains(&id, &directory, &[vswitchd]), Vec::<String>::new());
+    assert_eq!(
+        leftovers(&id, &directory, &[vswitchd]),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
 fn an_interrupted_owner_leaves_nothing() {
     let (status, id, directory, vswitchd) = signal_while_starting(Signal::SIGINT);
     assert_eq!(status.code(), Some(1));
-    assert_eq!(remains(&id, &directory, &[vswitchd]), Vec::<String>::new());
+    assert_eq!(
+        leftovers(&id, &directory, &[vswitchd]),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
@@ -217,11 +224,11 @@ fn ends_with_the_panic_of_its_owner(version: OvnVersion) {
     });
     assert!(owner.join().is_err());
     let (id, directory, processes) = receiver.recv().unwrap();
-    assert_eq!(remains(&id, &directory, &processes), Vec::<String>::new());
+    assert_eq!(leftovers(&id, &directory, &processes), Vec::<String>::new());
 }
 
 #[test]
-fn a_udn_comes_and_goes_while_the_lab_runs() {
+fn a_udn_can_be_added_and_removed_while_the_lab_runs() {
     let mut lab = Lab::builder().udns(1).start().unwrap();
     let network = lab.add_udn(7).unwrap();
     lab.add_pod(network).unwrap();
@@ -275,22 +282,22 @@ fn a_restarted_switch_has_lost_flows_flags_and_static_entries() {
 #[test]
 fn a_request_for_the_nodes_address_is_answered_by_the_default_router_and_the_host_only() {
     let lab = Lab::builder().udns(3).start().unwrap();
-    let is_answer =
+    let is_reply =
         |frame: &[u8]| frame.starts_with(&GATEWAY_MAC.0) && frame.get(20..22) == Some(&[0, 2]);
-    // Today's flows hand the request to the default router twice: by name and by flooding.
+    // The legacy flows send the request to the default router twice: by explicit output and by flooding.
     for (flows, expected) in [(FlowSet::Legacy, 3), (FlowSet::Base, 2)] {
         lab.set_flows(flows).unwrap();
         let capture = lab.capture_outside().unwrap();
-        let question = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
-        lab.send_from_outside(&[question], Duration::ZERO).unwrap();
-        wait_until(TIMEOUT, "an answer", || match capture.count(is_answer) {
+        let request = who_has(GATEWAY_MAC, GATEWAY_IPV4, NODE_IPV4);
+        lab.send_from_outside(&[request], Duration::ZERO).unwrap();
+        wait_until(TIMEOUT, "an answer", || match capture.count(is_reply) {
             0 => Err("none"),
             _ => Ok(()),
         })
         .unwrap();
         let quiet = Duration::from_secs(1);
-        let answers = capture.count_when_quiet(quiet, is_answer).unwrap();
-        assert_eq!(answers, expected, "{flows:?}: {:02x?}", capture.frames());
+        let replies = capture.count_when_quiet(quiet, is_reply).unwrap();
+        assert_eq!(replies, expected, "{flows:?}: {:02x?}", capture.frames());
     }
 }
 

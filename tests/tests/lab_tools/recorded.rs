@@ -1,5 +1,5 @@
-//! Each bridge of the lab against the recording of a real node. Both are copied to a switch with dummy ports, on which
-//! a trace ends at the patch ports.
+//! Compares each bridge of the lab with the recording of a real node. Both are copied to a switch with dummy ports,
+//! on which a trace ends at the patch ports.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -75,7 +75,7 @@ fn add_service(lab: &Lab, network: Network) {
 }
 
 fn compare(lab: &Lab, real: &Bridge) {
-    let ours = Bridge::of(lab).deliveries();
+    let ours = Bridge::from_lab(lab).deliveries();
     let real = real.deliveries();
     assert_eq!(ours.len(), real.len());
     assert!(real.values().any(|ports| ports.len() > 6), "{real:?}");
@@ -99,10 +99,10 @@ struct Port {
     no_flood: bool,
 }
 
-/// All that decides which ports a frame reaches.
+/// The state of a bridge that decides which ports a frame reaches.
 struct Bridge {
     flows: String,
-    /// Without the host's port.
+    /// All ports except the host's.
     ports: Vec<Port>,
     /// The tag of the host's port.
     access_vlan: Option<u16>,
@@ -140,7 +140,7 @@ impl Bridge {
         }
     }
 
-    fn of(lab: &Lab) -> Self {
+    fn from_lab(lab: &Lab) -> Self {
         let no_flood = lab.no_flood_ports().unwrap();
         let port = |name: &str| {
             let role = match lab.networks().find(|network| network.patch_port() == name) {
@@ -175,7 +175,7 @@ impl Bridge {
         }
     }
 
-    /// The switch with this bridge, and the roles of its ports by name.
+    /// Starts a dummy switch with this bridge. Also returns the roles of its ports by name.
     fn build(&self) -> (DummySwitch, BTreeMap<String, Role>) {
         let switch = DummySwitch::start().unwrap();
         let mac = BRIDGE_MAC.to_string();
@@ -212,7 +212,7 @@ impl Bridge {
         (switch, roles)
     }
 
-    /// What becomes of each kind of frame from each kind of port, untagged and on VLAN 100.
+    /// Traces each kind of frame from each kind of port, untagged and on VLAN 100.
     fn deliveries(&self) -> BTreeMap<String, Delivery> {
         let (switch, roles) = self.build();
         let senders: BTreeMap<_, _> = roles.iter().map(|(name, role)| (*role, name)).collect();
@@ -235,7 +235,7 @@ impl Bridge {
     }
 }
 
-/// Every kind of ARP and NDP, to all, to the node and to another host.
+/// Returns flow matches for every kind of ARP and NDP, to all, to the node and to another host.
 fn frames() -> Vec<String> {
     let node = BRIDGE_MAC.to_string();
     let other = "02:aa:00:00:00:63";
@@ -254,6 +254,7 @@ fn frames() -> Vec<String> {
             ));
         }
     }
+
     for (mac, ip) in [
         ("33:33:00:00:00:01", "ff02::1"),
         ("33:33:ff:00:00:03", "ff02::1:ff00:3"),

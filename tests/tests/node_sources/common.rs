@@ -1,4 +1,4 @@
-//! A feed of a server, and what is waited for.
+//! Helpers that start a mock API server and a node feed, and wait for their state.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Short, so that tests are quick.
+/// Returns timeouts with short retry delays, so that tests are quick.
 pub fn timeouts() -> Timeouts {
     Timeouts {
         backoff: Backoff {
@@ -42,7 +42,7 @@ pub fn follow_with(server: &ApiServer, timeouts: Timeouts) -> NodeFeed {
     sources::start_with(config, timeouts).unwrap()
 }
 
-/// As an API server has them, with much that is of no interest.
+/// Builds a realistic Node object, including fields that the agent ignores.
 pub fn node(name: &str, address: &str, mac: &str) -> Value {
     let config = json!({"default": {
         "mode": "shared", "bridge-id": "breth0", "mac-address": mac,
@@ -78,8 +78,8 @@ pub fn uplink_state(name: &str, bridge: &str) -> Value {
     })
 }
 
-/// A server with these nodes.
-pub async fn serving(nodes: &[&str]) -> ApiServer {
+/// Starts a server with these nodes.
+pub async fn server_with_nodes(nodes: &[&str]) -> ApiServer {
     let server = ApiServer::start().await.unwrap();
     for (number, name) in nodes.iter().enumerate() {
         server.put(NODES, node(name, &format!("10.0.0.{number}"), MAC));
@@ -87,7 +87,7 @@ pub async fn serving(nodes: &[&str]) -> ApiServer {
     server
 }
 
-/// The first address of each node by its name.
+/// Returns the first address of each node by its name.
 pub fn addresses(inventory: &Inventory) -> BTreeMap<String, String> {
     let nodes = inventory.nodes.iter();
     nodes
@@ -98,8 +98,12 @@ pub fn addresses(inventory: &Inventory) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Waits for an inventory that is as wanted.
-pub async fn becomes(feed: &mut NodeFeed, what: &str, wanted: impl Fn(&Inventory) -> bool) {
+/// Waits until the inventory satisfies `wanted`.
+pub async fn wait_for_inventory(
+    feed: &mut NodeFeed,
+    what: &str,
+    wanted: impl Fn(&Inventory) -> bool,
+) {
     let reached = async {
         loop {
             if feed.inventory().is_some_and(|inventory| wanted(&inventory)) {
@@ -115,9 +119,9 @@ pub async fn becomes(feed: &mut NodeFeed, what: &str, wanted: impl Fn(&Inventory
     }
 }
 
-pub async fn has_nodes(feed: &mut NodeFeed, names: &[&str]) {
+pub async fn wait_for_nodes(feed: &mut NodeFeed, names: &[&str]) {
     let what = format!("nodes {names:?}");
-    becomes(feed, &what, |inventory| {
+    wait_for_inventory(feed, &what, |inventory| {
         inventory
             .nodes
             .keys()
@@ -127,9 +131,9 @@ pub async fn has_nodes(feed: &mut NodeFeed, names: &[&str]) {
     .await;
 }
 
-/// Waits until the source says something of itself.
-pub async fn says(feed: &NodeFeed, what: &str, wanted: impl Fn(&SourceStatus) -> bool) {
-    until(
+/// Waits until the feed's status satisfies `wanted`.
+pub async fn wait_for_status(feed: &NodeFeed, what: &str, wanted: impl Fn(&SourceStatus) -> bool) {
+    wait_until(
         what,
         || wanted(&feed.status()),
         || format!("{:#?}", feed.status()),
@@ -137,27 +141,31 @@ pub async fn says(feed: &NodeFeed, what: &str, wanted: impl Fn(&SourceStatus) ->
     .await;
 }
 
-/// Waits until something is so.
-pub async fn until(what: &str, is_so: impl Fn() -> bool, seen: impl Fn() -> String) {
+/// Polls until `condition` holds. Panics with `describe_state` after the deadline.
+pub async fn wait_until(
+    what: &str,
+    condition: impl Fn() -> bool,
+    describe_state: impl Fn() -> String,
+) {
     let waited = async {
-        while !is_so() {
+        while !condition() {
             sleep(Duration::from_millis(5)).await;
         }
     };
     if timeout(DEADLINE, waited).await.is_err() {
-        panic!("wanted {what}, got {}", seen());
+        panic!("wanted {what}, got {}", describe_state());
     }
 }
 
-/// Waits until both kinds, or nodes only, are watched.
-pub async fn watched(server: &ApiServer, watches: usize) {
-    let is_so = || server.watches() == watches;
-    let seen = || format!("{} watches: {:#?}", server.watches(), server.recorded());
-    until(&format!("{watches} watches"), is_so, seen).await;
+/// Waits until the server has this many watches: 1 for Nodes only, 2 with UplinkStates.
+pub async fn wait_for_watches(server: &ApiServer, watches: usize) {
+    let condition = || server.watches() == watches;
+    let describe_state = || format!("{} watches: {:#?}", server.watches(), server.recorded());
+    wait_until(&format!("{watches} watches"), condition, describe_state).await;
 }
 
-/// Nothing was requested but lists and watches of the two kinds.
-pub fn only_lists_and_watches(server: &ApiServer) {
+/// Asserts that the client only listed and watched Nodes and UplinkStates.
+pub fn assert_only_lists_and_watches(server: &ApiServer) {
     let recorded = server.recorded();
     assert!(!recorded.is_empty());
     for request in recorded {
@@ -169,8 +177,8 @@ pub fn only_lists_and_watches(server: &ApiServer) {
     }
 }
 
-/// How many requests for this path were answered with this status; `word` is in their query.
-pub fn count(server: &ApiServer, path: &str, word: &str, status: u16) -> usize {
+/// Counts the requests for `path` that have `word` in their query and got this HTTP status.
+pub fn count_requests(server: &ApiServer, path: &str, word: &str, status: u16) -> usize {
     let recorded = server.recorded();
     let requests = recorded.iter().filter(|request| {
         request.path == path && request.query.contains(word) && request.status == status

@@ -1,4 +1,4 @@
-//! The Kubernetes source against an API server of the tests' own.
+//! Tests the Kubernetes source against a mock API server.
 
 mod common;
 mod events;

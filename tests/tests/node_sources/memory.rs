@@ -1,5 +1,4 @@
-//! What following a large cluster costs, in a process where nothing else happens: the server is
-//! another one.
+//! The memory cost of watching a large cluster. The client and the API server each run in their own process.
 
 use std::{
     env,
@@ -19,18 +18,18 @@ use nix::sys::resource::{UsageWho, getrusage};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-const NODES_THERE: usize = 500;
-/// Says to the test's own program that it is the server.
+const NODE_COUNT: usize = 500;
+/// If this variable is set, the test binary acts as the API server.
 const IS_SERVER: &str = "NEIGHSTEER_TEST_API_SERVER";
 const TEST: &str = "memory::five_hundred_nodes_cost_less_than_eight_megabytes";
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A line of the process's memory, in bytes.
+/// Returns a memory field of this process's `/proc` status, in bytes.
 fn memory(line: &str) -> u64 {
     memory_bytes(std::process::id(), line).unwrap()
 }
 
-/// As large as nodes are in clusters that have run for a while: some 25 KiB.
+/// Builds a Node of about 25 KiB, the usual size in a long-running cluster.
 fn node(number: usize, mac: u8) -> Value {
     let images: Vec<Value> = (0..50)
         .map(|image| {
@@ -66,12 +65,12 @@ fn node(number: usize, mac: u8) -> Value {
     })
 }
 
-/// The server, until its standard input ends. A line on it changes every node.
+/// Runs the API server until standard input closes. Each newline on it changes every node.
 async fn serve() {
     let server = ApiServer::start().await.unwrap();
     let mut mac = 0;
     let put_all = |mac| {
-        for number in 0..NODES_THERE {
+        for number in 0..NODE_COUNT {
             server.put(NODES, node(number, mac));
         }
     };
@@ -91,7 +90,7 @@ async fn serve() {
     }
 }
 
-/// This program as the server, and its kubeconfig.
+/// Starts the test binary as the API server. Returns the process and the path of its kubeconfig.
 fn server() -> (Child, PathBuf) {
     let mut child = own_process::command(TEST)
         .env(IS_SERVER, "1")
@@ -106,13 +105,13 @@ fn server() -> (Child, PathBuf) {
             line.strip_prefix("kubeconfig ").map(PathBuf::from)
         })
         .unwrap();
-    // Its other lines are of no interest, but must go somewhere.
+    // Drain the remaining output, so that the server can keep writing.
     std::thread::spawn(move || lines.for_each(drop));
     (child, kubeconfig)
 }
 
-/// Waits until the last node has this MAC's byte.
-async fn reaches(feed: &mut NodeFeed, mac: u8) {
+/// Waits until the fourth byte of the last node's MAC is `mac`.
+async fn wait_for_mac(feed: &mut NodeFeed, mac: u8) {
     let reached = async {
         loop {
             let inventory = feed.changed().await.unwrap();
@@ -142,30 +141,34 @@ async fn five_hundred_nodes_cost_less_than_eight_megabytes() {
         context: None,
     };
     let mut feed = sources::start_with(config, Timeouts::default()).unwrap();
-    reaches(&mut feed, 0).await;
-    let listed = memory("RssAnon").saturating_sub(before);
+    wait_for_mac(&mut feed, 0).await;
+
+    let after_list = memory("RssAnon").saturating_sub(before);
     let peak = memory("VmHWM").saturating_sub(memory("VmRSS"));
-    println!("after the list {listed} bytes, {peak} more for a moment");
+    println!("after the list {after_list} bytes, {peak} more for a moment");
     child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
-    reaches(&mut feed, 1).await;
-    let watched = memory("RssAnon").saturating_sub(before);
+    wait_for_mac(&mut feed, 1).await;
+
+    let after_update = memory("RssAnon").saturating_sub(before);
     let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
     println!(
         "{} of processor time",
         usage.user_time() + usage.system_time()
     );
-    println!("after a change of every node {watched} bytes");
-    assert_eq!(feed.inventory().unwrap().nodes.len(), NODES_THERE);
+    println!("after a change of every node {after_update} bytes");
+    assert_eq!(feed.inventory().unwrap().nodes.len(), NODE_COUNT);
+
     let status = feed.status();
     assert_eq!(
         (status.nodes.lists, status.nodes.failures),
         (1, 0),
         "{status:?}"
     );
+
     drop(child.stdin.take());
     child.wait().unwrap();
     assert!(
-        listed.max(watched) < 8_000_000,
-        "{listed}, then {watched} bytes"
+        after_list.max(after_update) < 8_000_000,
+        "{after_list}, then {after_update} bytes"
     );
 }

@@ -1,4 +1,4 @@
-//! A server that starts says for a while that it cannot answer yet.
+//! An API server that is starting responds with 503 or 429 for a while.
 
 use std::{
     fs::{self, File},
@@ -12,13 +12,17 @@ use neighsteer_tests::apiserver::{Fault, NODES, Verb};
 use tempfile::TempDir;
 use tracing::subscriber::DefaultGuard;
 
-use crate::common::{follow, follow_with, has_nodes, says, serving, timeouts, watched};
+use crate::common::{
+    follow, follow_with, server_with_nodes, timeouts, wait_for_nodes, wait_for_status,
+    wait_for_watches,
+};
 
 /// The warnings of this test, whose tasks all run on its own thread.
 struct Warnings {
     directory: TempDir,
     _guard: DefaultGuard,
-    /// With one subscriber alone, tracing caches what the first thread at a `warn!` wants: that may be another test's.
+    /// With a single subscriber, tracing caches the interest of the first thread that reaches a `warn!`, which may
+    /// belong to another test.
     _second: tracing::Dispatch,
 }
 
@@ -37,7 +41,7 @@ impl Warnings {
         }
     }
 
-    /// The warnings about nodes.
+    /// Returns the warnings about nodes.
     fn logged(&self) -> Vec<String> {
         let text = fs::read_to_string(path(self.directory.path())).unwrap();
         let lines = text.lines().filter(|line| line.contains("Node"));
@@ -52,24 +56,24 @@ fn path(directory: &Path) -> PathBuf {
 #[tokio::test]
 async fn a_server_that_starts_is_waited_for_without_a_warning() {
     let warnings = Warnings::start();
-    let server = serving(&["a"]).await;
+    let server = server_with_nodes(&["a"]).await;
     for status in [503, 429, 503, 503, 503, 429] {
         server.fail(NODES, Verb::List, Fault::Status(status));
     }
     let mut feed = follow(&server);
-    says(&feed, "that it waits", |status| {
+    wait_for_status(&feed, "the waiting state", |status| {
         let error = status.last_error.as_deref().unwrap_or_default();
         !status.synced && error.starts_with("waiting for it: the API server says")
     })
     .await;
-    has_nodes(&mut feed, &["a"]).await;
+    wait_for_nodes(&mut feed, &["a"]).await;
     assert_eq!((server.faults_left(), warnings.logged()), (0, vec![]));
 }
 
 #[tokio::test]
-async fn what_stays_wrong_for_long_is_one_warning() {
+async fn a_lasting_failure_logs_one_warning() {
     let warnings = Warnings::start();
-    let server = serving(&["a"]).await;
+    let server = server_with_nodes(&["a"]).await;
     for status in [503, 429, 500].repeat(4) {
         server.fail(NODES, Verb::List, Fault::Status(status));
     }
@@ -77,13 +81,13 @@ async fn what_stays_wrong_for_long_is_one_warning() {
         busy: Duration::ZERO,
         ..timeouts()
     };
-    // What is listed in between is not followed yet.
+    // A successful list between the failures does not count as recovery until a watch works.
     for _ in 0..3 {
         server.fail(NODES, Verb::Watch, Fault::Close);
     }
     let mut feed = follow_with(&server, timeouts);
-    has_nodes(&mut feed, &["a"]).await;
-    watched(&server, 1).await;
+    wait_for_nodes(&mut feed, &["a"]).await;
+    wait_for_watches(&server, 1).await;
     assert_eq!(server.faults_left(), 0);
     let logged = warnings.logged();
     assert_eq!(logged.len(), 1, "{logged:#?}");
@@ -91,12 +95,12 @@ async fn what_stays_wrong_for_long_is_one_warning() {
 }
 
 #[tokio::test]
-async fn a_server_that_says_when_to_come_again_is_left_alone_until_then() {
-    let server = serving(&["a"]).await;
+async fn the_retry_delay_of_the_server_is_respected() {
+    let server = server_with_nodes(&["a"]).await;
     server.fail(NODES, Verb::List, Fault::Later(1));
     let since = Instant::now();
     let mut feed = follow(&server);
-    has_nodes(&mut feed, &["a"]).await;
-    // By itself it would have come after some milliseconds.
+    wait_for_nodes(&mut feed, &["a"]).await;
+    // The normal backoff would have retried after a few milliseconds.
     assert!(since.elapsed() >= Duration::from_secs(1));
 }

@@ -1,18 +1,19 @@
-//! `UplinkState`s, which a server may do without.
+//! Watching `UplinkState` objects, whose CRD may not be installed.
 
 use neighsteer_tests::apiserver::{Fault, NODES, UPLINK_STATES, Verb};
 
 use crate::common::{
-    MAC, becomes, count, follow, has_nodes, node, only_lists_and_watches, says, serving, until,
-    uplink_state, watched,
+    MAC, assert_only_lists_and_watches, count_requests, follow, node, server_with_nodes,
+    uplink_state, wait_for_inventory, wait_for_nodes, wait_for_status, wait_for_watches,
+    wait_until,
 };
 
 #[tokio::test]
-async fn a_server_without_the_kind_is_retried_for_it() {
-    let server = serving(&["a"]).await;
+async fn a_missing_crd_is_retried() {
+    let server = server_with_nodes(&["a"]).await;
     let mut feed = follow(&server);
-    has_nodes(&mut feed, &["a"]).await;
-    says(&feed, "absence", |status| {
+    wait_for_nodes(&mut feed, &["a"]).await;
+    wait_for_status(&feed, "the CRD to be reported missing", |status| {
         let absent = status.uplink_states.absent.as_deref();
         status.uplink_states.current && absent.is_some_and(|why| why.contains("404"))
     })
@@ -20,90 +21,92 @@ async fn a_server_without_the_kind_is_retried_for_it() {
     assert_eq!(feed.status().last_error, None);
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
     server.serve(UPLINK_STATES, true);
-    becomes(&mut feed, "an uplink", |inventory| {
+    wait_for_inventory(&mut feed, "an uplink", |inventory| {
         inventory.uplinks.len() == 1
     })
     .await;
-    says(&feed, "presence", |status| {
+    wait_for_status(&feed, "the CRD to be found", |status| {
         status.uplink_states.absent.is_none()
     })
     .await;
-    watched(&server, 2).await;
-    only_lists_and_watches(&server);
+    wait_for_watches(&server, 2).await;
+    assert_only_lists_and_watches(&server);
 }
 
 #[tokio::test]
-async fn a_kind_that_goes_is_believed_gone_at_the_third_time() {
-    let server = serving(&["a"]).await;
+async fn uplinks_are_dropped_after_the_third_404() {
+    let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
     server.serve(UPLINK_STATES, true);
     let mut feed = follow(&server);
-    becomes(&mut feed, "an uplink", |inventory| {
+    wait_for_inventory(&mut feed, "an uplink", |inventory| {
         inventory.uplinks.len() == 1
     })
     .await;
-    watched(&server, 2).await;
-    let before = count(&server, UPLINK_STATES, "", 404);
+    wait_for_watches(&server, 2).await;
+    let before = count_requests(&server, UPLINK_STATES, "", 404);
     server.serve(UPLINK_STATES, false);
-    becomes(&mut feed, "no uplink", |inventory| {
+    wait_for_inventory(&mut feed, "no uplink", |inventory| {
         inventory.uplinks.is_empty()
     })
     .await;
-    // The watch's own, and three lists.
-    assert!(count(&server, UPLINK_STATES, "", 404) >= before + 3);
-    has_nodes(&mut feed, &["a"]).await;
+    // The watch gets a 404, and so do three lists.
+    assert!(count_requests(&server, UPLINK_STATES, "", 404) >= before + 3);
+    wait_for_nodes(&mut feed, &["a"]).await;
 }
 
 #[tokio::test]
-async fn an_answer_that_there_are_none_is_believed_at_the_third_time() {
-    let server = serving(&["a"]).await;
+async fn uplinks_are_dropped_after_the_third_empty_list() {
+    let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
     server.serve(UPLINK_STATES, true);
     let mut feed = follow(&server);
-    becomes(&mut feed, "an uplink", |inventory| {
+    wait_for_inventory(&mut feed, "an uplink", |inventory| {
         inventory.uplinks.len() == 1
     })
     .await;
-    watched(&server, 2).await;
+    wait_for_watches(&server, 2).await;
+
     for _ in 0..2 {
         server.fail(UPLINK_STATES, Verb::List, Fault::Empty);
     }
     server.fail(UPLINK_STATES, Verb::Watch, Fault::Status(410));
     server.cut();
-    until(
+    wait_until(
         "every fault",
         || server.faults_left() == 0,
         || format!("{:#?}", server.recorded()),
     )
     .await;
-    watched(&server, 2).await;
+    wait_for_watches(&server, 2).await;
     assert_eq!(feed.inventory().unwrap().uplinks.len(), 1);
+
     server.forget(UPLINK_STATES, "u");
     server.put(NODES, node("a", "10.0.0.9", MAC));
     server.compact();
-    becomes(&mut feed, "no uplink", |inventory| {
+    wait_for_inventory(&mut feed, "no uplink", |inventory| {
         inventory.uplinks.is_empty()
     })
     .await;
 }
 
 #[tokio::test]
-async fn who_may_not_see_the_kind_has_none() {
-    let server = serving(&["a"]).await;
+async fn a_forbidden_list_counts_as_no_uplinks() {
+    let server = server_with_nodes(&["a"]).await;
     server.serve(UPLINK_STATES, true);
     server.fail(UPLINK_STATES, Verb::List, Fault::Status(403));
     let mut feed = follow(&server);
-    has_nodes(&mut feed, &["a"]).await;
-    says(&feed, "presence in the end", |status| {
+    wait_for_nodes(&mut feed, &["a"]).await;
+    wait_for_status(&feed, "a successful retry", |status| {
         status.uplink_states.lists >= 2 && status.uplink_states.absent.is_none()
     })
     .await;
-    assert_eq!(count(&server, UPLINK_STATES, "", 403), 1);
+    assert_eq!(count_requests(&server, UPLINK_STATES, "", 403), 1);
 }
 
 #[tokio::test]
-async fn nothing_is_said_before_it_is_known_whether_there_are_uplinks() {
-    let server = serving(&["a"]).await;
+async fn the_first_inventory_waits_for_the_list_of_uplinks() {
+    let server = server_with_nodes(&["a"]).await;
     server.put(UPLINK_STATES, uplink_state("u", "br1"));
     server.serve(UPLINK_STATES, true);
     for _ in 0..4 {

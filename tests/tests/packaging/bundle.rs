@@ -81,8 +81,8 @@ fn a_bundle_gives_its_own_answer_in_every_form_in_which_it_arrives() {
     let path = |name: &str| folder.path().join(name);
     let unpacked = fs::read_dir(path("unpacked")).unwrap().next().unwrap();
     let answer = |path: &Path| command("incidents", path).output().unwrap();
-    let own = answer(&fixture());
-    assert_eq!(own.status.code(), Some(1));
+    let expected = answer(&fixture());
+    assert_eq!(expected.status.code(), Some(1));
     for form in [
         fixture().with_file_name("format-1.zip"),
         unpacked.unwrap().path(),
@@ -91,7 +91,7 @@ fn a_bundle_gives_its_own_answer_in_every_form_in_which_it_arrives() {
         // The copies of one recording count once.
         path(""),
     ] {
-        assert_eq!(answer(&form), own, "{form:?}");
+        assert_eq!(answer(&form), expected, "{form:?}");
     }
 }
 
@@ -123,7 +123,7 @@ fn the_path_of_each_listed_bundle_can_be_pasted_into_a_shell() {
 }
 
 /// Runs a command on the fixture after `tar` has packed it again, with a text replaced in these parts.
-fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
+fn run_on_modified_bundle(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
     let folder = tempfile::tempdir().unwrap();
     let unpacked = folder.path().join("a");
     let file = folder.path().join("a.tar.gz");
@@ -135,6 +135,7 @@ fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
     fs::create_dir(&unpacked).unwrap();
     let unpack = ["--no-same-owner", "--strip-components=1", "-xzf"];
     assert!(tar(&unpack, &fixture()).status().unwrap().success());
+
     for part in parts.iter().map(|part| unpacked.join(part)) {
         let text = fs::read_to_string(&part).unwrap();
         assert!(text.contains(from), "{part:?}");
@@ -153,13 +154,13 @@ fn changed(line: &str, parts: &[&str], (from, to): (&str, &str)) -> Output {
 
 #[test]
 fn names_from_a_bundle_are_printed_as_text() {
-    let odd = r"x\u001b[2J\ny";
+    let control_characters = r"x\u001b[2J\ny";
     for (line, part, name) in [
         ("topology", "manifest.json", "worker-7"),
         ("topology", "rows/northbound.jsonl", "tenant-1"),
         ("incidents", "agent/incidents.json", "br-ex"),
     ] {
-        let output = changed(line, &[part], (name, odd));
+        let output = run_on_modified_bundle(line, &[part], (name, control_characters));
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(text.contains(r"x\u001b[2J\u000ay"), "{text}");
         assert!(!text.contains('\x1b'), "{text}");
@@ -185,7 +186,7 @@ fn a_newer_format_and_a_damaged_part_end_with_exit_code_2_and_the_reason() {
             "part switch/br-ex.flows is damaged",
         ),
     ] {
-        let output = changed("audit", &[part], replaced);
+        let output = run_on_modified_bundle("audit", &[part], replaced);
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(error.contains(expected), "{error}");
         assert_eq!((output.status.code(), &*output.stdout), (Some(2), &[][..]));
@@ -197,7 +198,7 @@ fn the_fan_out_of_the_hosts_replies_beside_an_agent_of_0_1_0_is_explained_and_no
     let last = "cookie=0x0, priority=0, table=0, actions=NORMAL";
     let fan_out = "cookie=0xdeff105, priority=10, table=0, dl_dst=02:42:ac:12:00:03, actions=output:4,output:2,output:3,NORMAL";
     let both = format!("{last}\nn_packets=0, n_bytes=0, {fan_out}");
-    let output = changed("audit", &["switch/br-ex.flows"], (last, &both));
+    let output = run_on_modified_bundle("audit", &["switch/br-ex.flows"], (last, &both));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success() && text.contains("does not steer the host's ARP replies"),

@@ -1,4 +1,4 @@
-//! What the Helm chart renders is what Kubernetes and the agent take.
+//! Kubernetes and the agent accept the manifests that the Helm chart renders.
 
 use std::{
     collections::BTreeSet,
@@ -18,31 +18,28 @@ use neighsteer_tests::{apiserver::ApiServer, lab::binary};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-/// One for each profile, and one for what goes with any.
+/// Returns the manifest files: one for each profile, and one with the objects that suit any profile.
 fn files() -> impl Iterator<Item = PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/manifests");
     let entries = fs::read_dir(folder).unwrap();
     entries.map(|entry| entry.unwrap().path())
 }
 
-/// The objects of all profiles, each with its file's name.
+/// Returns the objects of all profiles, each with its file's name.
 fn objects() -> Vec<(String, Value)> {
-    let objects = files().flat_map(|file| {
+    let mut objects = Vec::new();
+    for file in files() {
         let name = file.file_name().unwrap().to_string_lossy().into_owned();
         let text = fs::read_to_string(&file).unwrap();
-        let documents = text
-            .split("\n---\n")
-            .map(|text| serde_saphyr::from_str(text).unwrap());
-        let documents: Vec<Value> = documents.collect();
-        documents
-            .into_iter()
-            .map(move |object| (name.clone(), object))
-    });
-    objects.collect()
+        for document in text.split("\n---\n") {
+            objects.push((name.clone(), serde_saphyr::from_str(document).unwrap()));
+        }
+    }
+    objects
 }
 
-/// What Kubernetes' own type keeps of an object: a field that it does not know is gone.
-fn kept<T: DeserializeOwned + Serialize>(object: &Value) -> Value {
+/// Round-trips an object through its Kubernetes type, which drops unknown fields.
+fn round_trip<T: DeserializeOwned + Serialize>(object: &Value) -> Value {
     serde_json::to_value(serde_json::from_value::<T>(object.clone()).unwrap()).unwrap()
 }
 
@@ -51,22 +48,22 @@ fn kubernetes_knows_every_field_of_every_object() {
     let mut kinds = BTreeSet::new();
     for (file, object) in objects() {
         let kind = object["kind"].as_str().unwrap();
-        let kept = match kind {
-            "ClusterRole" => kept::<ClusterRole>(&object),
-            "ClusterRoleBinding" => kept::<ClusterRoleBinding>(&object),
-            "ConfigMap" => kept::<ConfigMap>(&object),
-            "DaemonSet" => kept::<DaemonSet>(&object),
-            "NetworkPolicy" => kept::<NetworkPolicy>(&object),
-            "PriorityClass" => kept::<PriorityClass>(&object),
-            "Role" => kept::<Role>(&object),
-            "RoleBinding" => kept::<RoleBinding>(&object),
-            "Service" => kept::<Service>(&object),
-            "ServiceAccount" => kept::<ServiceAccount>(&object),
+        let known_fields = match kind {
+            "ClusterRole" => round_trip::<ClusterRole>(&object),
+            "ClusterRoleBinding" => round_trip::<ClusterRoleBinding>(&object),
+            "ConfigMap" => round_trip::<ConfigMap>(&object),
+            "DaemonSet" => round_trip::<DaemonSet>(&object),
+            "NetworkPolicy" => round_trip::<NetworkPolicy>(&object),
+            "PriorityClass" => round_trip::<PriorityClass>(&object),
+            "Role" => round_trip::<Role>(&object),
+            "RoleBinding" => round_trip::<RoleBinding>(&object),
+            "Service" => round_trip::<Service>(&object),
+            "ServiceAccount" => round_trip::<ServiceAccount>(&object),
             // Custom resources of the Prometheus operator.
             "PrometheusRule" | "ServiceMonitor" => continue,
             other => panic!("{file}: {other}"),
         };
-        assert_eq!(kept, object, "{file}");
+        assert_eq!(known_fields, object, "{file}");
         kinds.insert(kind.to_owned());
     }
     assert_eq!(kinds.len(), 10, "{kinds:?}");
@@ -88,8 +85,8 @@ fn the_agent_takes_the_settings_of_every_profile() {
             .arg(&file)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{name}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{name}: {printed}");
         let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
         let mode = shown
             .iter()
@@ -100,7 +97,7 @@ fn the_agent_takes_the_settings_of_every_profile() {
     assert_eq!(modes.len(), 3, "{modes:?}");
 }
 
-/// What `kubectl` says of each object.
+/// Runs `kubectl` on a file, and returns its output line for each object.
 async fn kubectl(server: &ApiServer, verb: &[&str], file: &Path) -> Vec<String> {
     let mut kubectl = tokio::process::Command::new("kubectl");
     kubectl
@@ -111,8 +108,8 @@ async fn kubectl(server: &ApiServer, verb: &[&str], file: &Path) -> Vec<String> 
         .arg(file);
     let output = kubectl.output().await.unwrap();
     assert!(output.status.success(), "{output:?}");
-    let said = String::from_utf8(output.stdout).unwrap();
-    said.lines().map(ToOwned::to_owned).collect()
+    let printed = String::from_utf8(output.stdout).unwrap();
+    printed.lines().map(ToOwned::to_owned).collect()
 }
 
 #[tokio::test]
@@ -120,7 +117,7 @@ async fn kubectl_applies_every_profile_finds_nothing_to_change_and_deletes_it() 
     let server = ApiServer::start().await.unwrap();
     let mut applied = 0;
     for file in files() {
-        // The server has no schemas: another test holds the manifests against Kubernetes' own types.
+        // The mock server has no schemas. Another test validates the manifests against the Kubernetes types.
         let apply = ["apply", "--validate=false"];
         let created = kubectl(&server, &apply, &file).await;
         assert!(

@@ -11,22 +11,22 @@ fn promtool(arguments: &[&str]) {
         .current_dir(folder())
         .output()
         .unwrap();
-    let said = [output.stdout, output.stderr].concat();
+    let printed = [output.stdout, output.stderr].concat();
     assert!(
         output.status.success(),
         "{}",
-        String::from_utf8_lossy(&said)
+        String::from_utf8_lossy(&printed)
     );
 }
 
 #[test]
-fn alerts_come_and_go_as_their_tests_say() {
+fn the_alert_rules_pass_their_promtool_tests() {
     promtool(&["check", "rules", "--lint-fatal", "rules.yaml"]);
     promtool(&["test", "rules", "rules-test.yaml"]);
 }
 
 #[test]
-fn rules_and_dashboard_ask_only_for_metrics_that_exist() {
+fn rules_and_dashboard_query_only_metrics_that_exist() {
     let known: Vec<String> = metrics::METRICS
         .iter()
         .map(|metric| {
@@ -37,17 +37,17 @@ fn rules_and_dashboard_ask_only_for_metrics_that_exist() {
             }
         })
         .collect();
-    let mut asked = 0;
+    let mut checked = 0;
     for query in queries().unwrap() {
         let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         for word in
             words.filter(|word| word.starts_with("neighsteer_") || word.starts_with("process_"))
         {
             assert!(known.iter().any(|name| name == word), "{word} in {query}");
-            asked += 1;
+            checked += 1;
         }
     }
-    assert!(asked >= 15, "{asked}");
+    assert!(checked >= 15, "{checked}");
 }
 
 #[test]
@@ -77,7 +77,8 @@ fn each_alert_names_its_node_and_the_dashboard_selects_by_node() {
     }
     let dashboard = std::fs::read(folder().join("dashboard.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_slice(&dashboard).unwrap();
-    let [node, instance] = [1, 2].map(|index| &dashboard["templating"]["list"][index]);
+    let node = &dashboard["templating"]["list"][1];
+    let instance = &dashboard["templating"]["list"][2];
     assert_eq!(node["query"], "label_values(neighsteer_build_info, node)");
     // This pattern also matches the series of a Prometheus that adds no such label.
     assert_eq!(node["allValue"], ".*");

@@ -222,6 +222,7 @@ fn the_readme_has_the_figures_of_the_committed_run() {
         };
         run.figures.iter().find(is_shown).unwrap().median
     };
+
     let large = X::Size(500);
     let with_fan_out = [variant::LEGACY, variant::REFERENCE, variant::DEFAULT];
     let with_ovn_alone = [variant::OVN_ALONE, variant::REFERENCE, variant::DEFAULT];
@@ -232,6 +233,7 @@ fn the_readme_has_the_figures_of_the_committed_run() {
             missing.push(format!("{chart}: {row}"));
         }
     };
+
     for (chart, variants, unit) in [
         ("failover", &with_fan_out[..], " ms"),
         ("ping-new-nothing", &with_ovn_alone[..], " ms"),
@@ -247,6 +249,7 @@ fn the_readme_has_the_figures_of_the_committed_run() {
         let cells: Vec<String> = variants.iter().map(cell).collect();
         expect(chart, &cells);
     }
+
     let sizes = ["50", "500", "50 with services"].map(X::from);
     for (chart, variant, digits) in [
         ("rest-agent-memory", variant::DEFAULT, 0_usize),

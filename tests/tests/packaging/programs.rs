@@ -1,4 +1,4 @@
-//! Tests start programs by name, and get those of `cargo xtask`'s trees, whatever the machine has.
+//! Programs that tests start by name come from the trees of `cargo xtask`, not from the machine's own packages.
 
 use std::{env, path::PathBuf};
 
@@ -29,6 +29,7 @@ fn a_program_that_tests_start_by_name_is_not_the_machines() {
         "ss",
         "tc",
     ];
+
     for program in programs {
         let found = find(program).unwrap_or_else(|| panic!("no {program}: cargo xtask setup"));
         let folder = found.parent().unwrap();

@@ -13,7 +13,7 @@ fn schema(name: &str) -> Value {
     serde_json::from_slice(&fs::read(format!("{CHART}/{name}")).unwrap()).unwrap()
 }
 
-/// The DaemonSet of these values, and its warnings. `None` if Helm is missing.
+/// Renders the DaemonSet with these values, and returns it with its warnings. Returns `None` if Helm is missing.
 fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, values).unwrap();
@@ -25,7 +25,9 @@ fn render(values: &str, is_upgrade: bool) -> Option<(Value, String)> {
         "--namespace=ovn-kubernetes",
     ]);
     helm.arg("--show-only=templates/daemonset.yaml");
-    helm.args(is_upgrade.then_some("--is-upgrade"));
+    if is_upgrade {
+        helm.arg("--is-upgrade");
+    }
     let output = match helm.arg("--values").arg(file.path()).output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             neighsteer_tests::skip(
@@ -74,11 +76,9 @@ fn a_key_that_a_release_did_not_know_may_have_a_value_of_any_type() {
     let known = schema("known-values.json");
     let keys = known["properties"].as_object().unwrap().keys();
     let keys = keys.filter(|key| released["properties"].get(key).is_none());
-    for value in
-        json!([null, true, false, 1.5, "a\nb: c", ["a"], [null], [{ "a": 1 }], { "a\n": [] }])
-            .as_array()
-            .unwrap()
-    {
+    let samples =
+        json!([null, true, false, 1.5, "a\nb: c", ["a"], [null], [{ "a": 1 }], { "a\n": [] }]);
+    for value in samples.as_array().unwrap() {
         let values: Value = keys
             .clone()
             .map(|key| (key.clone(), value.clone()))
@@ -88,7 +88,7 @@ fn a_key_that_a_release_did_not_know_may_have_a_value_of_any_type() {
 }
 
 #[test]
-fn each_value_of_a_released_chart_is_still_one() {
+fn each_value_of_a_released_chart_still_exists() {
     let read = |text: &str| serde_saphyr::from_str::<Value>(text).unwrap();
     let present = read(include_str!("../../../deploy/helm/neighsteer/values.yaml"));
     for former in fixtures::read("values.yaml") {
@@ -99,11 +99,12 @@ fn each_value_of_a_released_chart_is_still_one() {
 #[test]
 fn the_schema_has_each_released_key_with_its_types_and_choices() {
     let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
-    let [enforced, known] = ["values.schema.json", "known-values.json"].map(schema);
+    let enforced = schema("values.schema.json");
+    let known = schema("known-values.json");
     let is_choice = |path: &str| {
         [".enum[]", ".type", ".type[]"]
             .iter()
-            .any(|it| path.ends_with(it))
+            .any(|suffix| path.ends_with(suffix))
     };
     for former in fixtures::read("values.schema.json") {
         let unknown = lost(&read(&former), &known, is_choice);

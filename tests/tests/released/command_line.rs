@@ -22,13 +22,13 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// The flags of all releases: flag with value, variable, commands.
+/// Returns the flags of all releases: flag with value, variable, commands.
 fn released() -> Vec<(String, Option<String>, Vec<String>)> {
     let read = |line: String| {
         let mut words = line.split(' ').map(str::to_owned);
         (
             words.next().unwrap(),
-            words.next().filter(|it| it != "-"),
+            words.next().filter(|variable| variable != "-"),
             words.collect(),
         )
     };
@@ -42,7 +42,7 @@ fn each_command_accepts_its_released_flags_and_values() {
     }
     for (flag, _, commands) in released() {
         for command in commands {
-            // What stands before `--help` is checked, and nothing is run.
+            // clap validates the arguments before `--help`, and runs nothing.
             let arguments = command.split('/').chain([&*flag, "--help"]);
             let output = neighsteer(arguments).output().unwrap();
             assert!(
@@ -77,7 +77,7 @@ fn a_released_setting_is_the_same_as_a_flag_as_a_variable_and_in_the_file() {
                 .args(required_by(name))
                 .args(flag);
             let output = command
-                .envs(variable.map(|it| (it, value)))
+                .envs(variable.map(|variable| (variable, value)))
                 .output()
                 .unwrap();
             assert!(
@@ -86,13 +86,15 @@ fn a_released_setting_is_the_same_as_a_flag_as_a_variable_and_in_the_file() {
                 stderr(&output)
             );
             let shown: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-            let shown = shown.into_iter().find(|it| it["name"] == name);
+            let shown = shown.into_iter().find(|setting| setting["name"] == name);
             assert!(
-                shown.as_ref().is_none_or(|it| it["from"] != "default"),
+                shown
+                    .as_ref()
+                    .is_none_or(|setting| setting["from"] != "default"),
                 "{name}"
             );
             (
-                shown.map(|it| it["value"].clone()),
+                shown.map(|setting| setting["value"].clone()),
                 stderr(&output).lines().count(),
             )
         };
@@ -119,7 +121,7 @@ fn a_released_setting_is_the_same_as_a_flag_as_a_variable_and_in_the_file() {
     }
 }
 
-/// The flags without which the agent refuses a setting.
+/// Returns the flags without which the agent refuses a setting.
 fn required_by(name: &str) -> &'static [&'static str] {
     match name {
         "disable-udn-arp-ndp-flood" => &["--enable-network-segmentation"],
@@ -133,7 +135,7 @@ fn required_by(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// The lines of `flags.txt` for the binary.
+/// Generates the lines of `flags.txt` for the binary.
 fn flags_in_the_help() -> Vec<String> {
     let help = |command: &str| {
         let arguments = command.split_terminator('/').chain(["--help"]);
@@ -149,12 +151,13 @@ fn flags_in_the_help() -> Vec<String> {
             .to_owned()
     };
     let overview = help("");
-    let commands = overview.lines().take_while(|it| *it != "Options:");
+    let commands = overview.lines().take_while(|line| *line != "Options:");
     let commands = commands
-        .filter_map(|it| it.strip_prefix("  ")?.split_whitespace().next())
-        .filter(|it| *it != "help");
+        .filter_map(|line| line.strip_prefix("  ")?.split_whitespace().next())
+        .filter(|name| *name != "help");
     let mut flags = BTreeMap::<String, String>::new();
-    for command in commands.map(|it| it.replace("config", "config/show")) {
+
+    for command in commands.map(|name| name.replace("config", "config/show")) {
         for entry in help(&command).split("\n      --").skip(1) {
             // A flag with a short name, such as `-o, --output`, may follow: its values are not this one's.
             let entry = entry.split("\n  -").next().unwrap();
@@ -166,7 +169,7 @@ fn flags_in_the_help() -> Vec<String> {
             let listed = lines
                 .iter()
                 .filter_map(|line| line.strip_prefix("- ")?.split(':').next());
-            let listed = listed.into_iter().collect::<Vec<_>>().join("|");
+            let listed = listed.collect::<Vec<_>>().join("|");
             let entry = lines.join(" ");
             let note = |name: &str| {
                 entry
@@ -179,31 +182,35 @@ fn flags_in_the_help() -> Vec<String> {
             let name = words.next().unwrap();
             let kind = words.next().unwrap_or_default();
             let name = name.split('[').next().unwrap();
-            let kind = kind.strip_prefix('<');
-            let values = kind.map(|it| {
-                let listed = Some(&*listed).filter(|listed| !listed.is_empty());
-                note("possible values")
-                    .or(listed)
-                    .unwrap_or_else(|| examples(it.trim_end_matches('>')))
-            });
-            let values = values.map(|it| {
-                it.split(['|', ','])
-                    .map(|it| format!("={}", it.trim()))
-                    .collect::<Vec<_>>()
-            });
-            for value in values.unwrap_or_else(|| vec![String::new()]) {
+
+            let values = match kind.strip_prefix('<') {
+                Some(placeholder) => {
+                    let choices = match note("possible values") {
+                        Some(choices) => choices,
+                        None if !listed.is_empty() => &listed,
+                        None => examples(placeholder.trim_end_matches('>')),
+                    };
+                    choices
+                        .split(['|', ','])
+                        .map(|choice| format!("={}", choice.trim()))
+                        .collect()
+                }
+                None => vec![String::new()],
+            };
+            for value in values {
                 let line = format!("--{name}{value} {}", note("env").unwrap_or("-"));
                 *flags.entry(line).or_default() += &format!(" {command}");
             }
         }
     }
+
     flags
         .into_iter()
         .map(|(flag, commands)| flag + &commands)
         .collect()
 }
 
-/// Values for a placeholder of the help, with `|` between them.
+/// Returns example values for a placeholder of the help, with `|` between them.
 fn examples(placeholder: &str) -> &str {
     match placeholder {
         "ADDRESS:PORT" => "127.0.0.1:9477",

@@ -6,10 +6,11 @@ use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
 use crate::network::{Network, SERVED, plugin};
 
-/// A server whose certificate is in `ca.crt` and whose key is in `ca.key`, and its port. `other.crt` is unrelated.
+/// Starts a server with `ca.crt` and `ca.key`, and returns its port. `other.crt` is an unrelated certificate.
 fn network() -> (Network, u16) {
     let names = ["127.0.0.1", "0.0.0.0"].map(str::to_owned);
-    let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(names.clone()).unwrap());
+    let own = rcgen::generate_simple_self_signed(names.clone()).unwrap();
+    let other = rcgen::generate_simple_self_signed(names).unwrap();
     let mut network = Network::new();
     network.write("ca.crt", &own.cert.pem());
     network.write("ca.key", &own.signing_key.serialize_pem());
@@ -21,7 +22,7 @@ fn network() -> (Network, u16) {
     (network, port)
 }
 
-/// The plugin and the agent reach what is expected, print `text` once, and print no secret.
+/// Asserts that the plugin and the agent send the expected requests, print `text` once, and print no secret.
 #[track_caller]
 fn expect(network: &Network, expected: &[&str], text: &str) {
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
@@ -56,13 +57,16 @@ fn the_kubeconfigs_of_0_1_0_connect_with_a_warning() {
 #[test]
 fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
     let (network, port) = network();
-    let [certificate, key] = ["ca.crt", "ca.key"].map(|name| {
+    let encode = |name: &str| {
         let output = Command::new("base64")
             .arg("-w0")
             .arg(network.folder().join(name))
             .output();
         String::from_utf8(output.unwrap().stdout).unwrap()
-    });
+    };
+
+    let certificate = encode("ca.crt");
+    let key = encode("ca.key");
     let pem = fs::read_to_string(network.folder().join("ca.crt")).unwrap();
     network.write("marked.crt", &format!("\u{feff}{pem}"));
     network.write("indented.crt", &format!("\n{pem}").replace('\n', "\r\n  "));
@@ -71,6 +75,7 @@ fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
     let both = &*format!("{trusted}, certificate-authority: other.crt");
     let identity = format!("client-certificate-data: {certificate}, client-key-data: {key}");
     let server = format!("server: 'https://127.0.0.1:{port}'");
+
     for (cluster, user, warning) in [
         (
             "insecure-skip-tls-verify: true, certificate-authority: other.crt",
@@ -101,6 +106,7 @@ fn of_two_settings_that_exclude_each_other_the_same_one_wins_as_in_0_1_0() {
         );
         expect(&network, &[SERVED], warning);
     }
+
     network.write_config(&format!("{server}, {trusted}"), "username: a, password: b");
     expect(&network, &["login a:b"], "token is ignored");
     network.write_config(&format!("{server}, insecure-skip-tls-verify: 'false'"), "");
@@ -135,7 +141,7 @@ fn a_user_has_the_credentials_of_0_1_0_or_a_warning_says_how_to_get_them() {
             "exec gave no token",
         ),
         ("username: a, password: ''", &["login a:"], "empty password"),
-        // 0.2.0 contradicts 0.1.0 in these two, and wins.
+        // 0.1.0 and 0.2.0 differ in these two cases. The behaviour of 0.2.0 applies.
         (
             "token: old, tokenFile: token",
             &[SERVED],
@@ -181,7 +187,7 @@ fn a_pod_connects_directly_if_the_proxy_does_not_reach_the_server() {
         pod.args(["--mount", "sh", "-c", account, "sh"]);
         pod.arg(agent.get_program()).args(agent.get_args());
         let variables = [
-            // It leads to 127.0.0.1, but does not count as loopback.
+            // 0.0.0.0 connects to 127.0.0.1, but does not count as loopback.
             ("KUBERNETES_SERVICE_HOST", "0.0.0.0"),
             ("KUBERNETES_SERVICE_PORT", &port.to_string()),
             ("HTTPS_PROXY", &format!("{scheme}://127.0.0.1:{proxy}")),
@@ -202,7 +208,7 @@ fn with_a_kubeconfig_the_error_of_a_proxy_says_how_to_connect_directly() {
         &format!("server: 'https://0.0.0.0:{port}', certificate-authority: ca.crt"),
         "",
     );
-    // 0.1.0 compared NO_PROXY with the proxy's address. 0.2.0 compares it with the server's, and wins.
+    // NO_PROXY is compared with the server's address, as in 0.2.0. 0.1.0 used the proxy's address.
     let variables = [("HTTPS_PROXY", &*proxy), ("NO_PROXY", "127.0.0.1")];
     for client in [plugin(), network.agent(&["--kubeconfig=config"])] {
         let errors = network.run(client, &variables, &[]);

@@ -1,5 +1,5 @@
-//! What each release accepted, printed and stored, against today's build. Each release has a folder of fixtures, which
-//! these tests recorded from its binary: see docs/contributing/compatibility.md.
+//! Checks that this build is compatible with the input, output and stored state of each release. Each release has a
+//! folder of fixtures, which these tests recorded from its binary: see docs/contributing/compatibility.md.
 
 mod chart;
 mod command_line;

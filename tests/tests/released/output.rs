@@ -25,15 +25,16 @@ use crate::{
 
 const HTTP: &str = "127.0.0.1:9477";
 const CONTESTED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
-const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 
 type Facts = BTreeSet<String>;
 
 /// The steps of one run of the scenario.
 struct Steps<'a> {
     rig: &'a Rig,
-    /// What the releases printed, by step; while recording, what this binary prints.
+    /// The facts of the releases by step or, while recording, those of this binary.
     facts: BTreeMap<String, Facts>,
+    /// An error for each step whose output lacks a released fact.
     lost: Vec<String>,
 }
 
@@ -44,7 +45,7 @@ impl<'a> Steps<'a> {
             let mut step = String::new();
             for line in fixtures::read("output.txt")
                 .iter()
-                .flat_map(|it| it.lines())
+                .flat_map(|text| text.lines())
             {
                 match line.strip_prefix("  ") {
                     Some(comment) if comment.starts_with('#') => {}
@@ -66,18 +67,25 @@ impl<'a> Steps<'a> {
     /// Waits until the output has all facts of the releases.
     fn expect(&mut self, step: &str, observe: impl Fn() -> Facts) {
         if fixtures::recording().is_some() {
-            // Without the containers whose content implies them.
-            let all = observe();
+            // Skip objects and arrays that have content, because the content implies them.
+            let observed = observe();
             let has_content = |fact: &String| {
-                let path = fact.strip_suffix(" object").map(|it| format!("{it}."));
-                let path = path.or_else(|| fact.strip_suffix(" array").map(|it| format!("{it}[]")));
-                path.is_some_and(|path| all.iter().any(|it| it.starts_with(&path)))
+                let prefix = match fact.rsplit_once(' ') {
+                    Some((path, "object")) => format!("{path}."),
+                    Some((path, "array")) => format!("{path}[]"),
+                    _ => return false,
+                };
+                observed.iter().any(|other| other.starts_with(&prefix))
             };
-            let facts = all.iter().filter(|it| !has_content(it)).cloned().collect();
+            let facts = observed
+                .iter()
+                .filter(|fact| !has_content(fact))
+                .cloned()
+                .collect();
             self.facts.insert(step.to_owned(), facts);
             return;
         }
-        let former = self.facts.remove(step).unwrap_or_default();
+        let released = self.facts.remove(step).unwrap_or_default();
         let timeout = if self.lost.is_empty() {
             // An incident opens only after its cause has lasted.
             TIMEOUT * 3
@@ -87,23 +95,25 @@ impl<'a> Steps<'a> {
         let result = wait_until(timeout, step, || {
             let present = observe();
             let is_kept = |fact: &&String| match fact.strip_suffix("null") {
-                Some(path) => present.iter().any(|it| it.starts_with(path)),
+                Some(path) => present.iter().any(|other| other.starts_with(path)),
                 None => present.contains(*fact),
             };
-            let lost = former
+            let lost: String = released
                 .iter()
-                .filter(|it| !is_kept(it))
-                .map(|it| format!("\n  {it}"));
-            let lost: String = lost.into_iter().collect();
+                .filter(|fact| !is_kept(fact))
+                .map(|fact| format!("\n  {fact}"))
+                .collect();
             if lost.is_empty() { Ok(()) } else { Err(lost) }
         });
-        self.lost.extend(result.err().map(|it| it.to_string()));
+        if let Err(error) = result {
+            self.lost.push(error.to_string());
+        }
     }
 
-    /// A command line, in which `$NAME` stands for a value of this lab.
+    /// Checks the output of a command line, in which `$NAME` stands for a value of this lab.
     fn command(&mut self, when: &str, line: &str) {
         let lab = &self.rig.lab;
-        let line_here = line
+        let expanded = line
             .replace("$UPLINK", &lab.uplink())
             .replace("$LAB", &lab.directory().to_string_lossy());
         let bpffs = self.rig.bpffs();
@@ -112,7 +122,7 @@ impl<'a> Steps<'a> {
             command
                 .envs(lab.shell_environment())
                 .env("NEIGHSTEER_BPFFS", bpffs);
-            let output = command.args(line_here.split(' ')).output().unwrap();
+            let output = command.args(expanded.split(' ')).output().unwrap();
             let mut facts = fields(&String::from_utf8_lossy(&output.stdout));
             // What `doctor` finds depends on the machine.
             if !facts.is_empty() && line != "doctor" {
@@ -131,7 +141,7 @@ impl<'a> Steps<'a> {
             };
             let head = head
                 .lines()
-                .filter(|it| it.starts_with("HTTP/") || it.starts_with("content-type"));
+                .filter(|line| line.starts_with("HTTP/") || line.starts_with("content-type"));
             let body = if path == "/metrics" {
                 metrics(body)
             } else {
@@ -150,7 +160,7 @@ impl<'a> Steps<'a> {
             let lines = steps.flat_map(|(step, facts)| {
                 [step]
                     .into_iter()
-                    .chain(facts.into_iter().map(|it| format!("  {it}")))
+                    .chain(facts.into_iter().map(|fact| format!("  {fact}")))
             });
             return fixtures::write_lines(&folder.join("output.txt"), lines);
         }
@@ -159,7 +169,7 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// The path and the type of each value in one or more JSON documents.
+/// Returns the path and the type of each value in one or more JSON documents.
 fn fields(text: &str) -> Facts {
     let documents = serde_json::Deserializer::from_str(text).into_iter::<Value>();
     let documents: Vec<Value> = documents.map_while(Result::ok).collect();
@@ -181,15 +191,16 @@ fn fields(text: &str) -> Facts {
         .collect()
 }
 
-/// The name and type of each metric, and the names of its labels.
+/// Returns the name and type of each metric, and the names of its labels.
 fn metrics(text: &str) -> Facts {
     let mut facts = Facts::new();
     for line in text.lines() {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
             facts.insert(name_and_type.to_owned());
-        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#'))
+        } else if !line.starts_with('#')
+            && let Some((name, labels)) = line.split_once('{')
         {
-            let labels = labels.split(',').filter_map(|it| it.split_once('='));
+            let labels = labels.split(',').filter_map(|pair| pair.split_once('='));
             facts.extend(labels.map(|(label, _)| format!("{name} label {label}")));
         }
     }
@@ -205,6 +216,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     manifests.put(&peer).unwrap();
     lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
+
     // `neighbors` prints the host's entry for the gateway, which the host otherwise has only by chance.
     let gateway = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     lab.host_resolves(BRIDGE, gateway, GATEWAY_MAC).unwrap();
@@ -214,9 +226,10 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         .unwrap()
         .display()
         .to_string();
+
     // Requests for a third host, so that no gateway router learns from them.
     let claims =
-        [0xa, 0xb].map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED, NOBODY));
+        [0xa, 0xb].map(|host| frames::who_has(Mac([0x52, 0, 0, 0, 0, host]), CONTESTED, UNUSED_IP));
     fs::write(lab.directory().join("frame.hex"), frames::hex(&claims[0])).unwrap();
     rig.source_learns_next_hop("172.18.7.7");
 
@@ -243,6 +256,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         &["--nodes", manifests.directory().to_str().unwrap()],
     ]
     .concat();
+
     // The first release has no HTTP port.
     let help = lab
         .neighsteer(&["agent", "--help"])
@@ -254,12 +268,14 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     }
     let mut agent = rig.agent(&flags);
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1, 2]);
+
     let ping = || {
         lab.ping(Network(1), GATEWAY_IPV4.into(), PING)
             .unwrap()
             .ok_or("no reply")
     };
     wait_until(TIMEOUT, "a reply of the gateway", ping).unwrap();
+
     let mut watch = lab
         .neighsteer(&["bindings", "--watch", "--output=json"])
         .unwrap();
@@ -273,16 +289,23 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         }
     };
     wait_until(TIMEOUT, "the first record of bindings --watch", has_started).unwrap();
+
     rig.source_learns_next_hop("172.18.7.8");
-    // A recording has no facts to wait for.
-    let settle = || fixtures::recording().inspect(|_| thread::sleep(Duration::from_secs(10)));
-    if let Some(folder) = settle() {
+    // While recording there are no expected facts to wait for, so wait a fixed time.
+    let settle = || {
+        if fixtures::recording().is_some() {
+            thread::sleep(Duration::from_secs(10));
+        }
+    };
+    settle();
+    if let Some(folder) = fixtures::recording() {
         fs::copy(
             lab.state_directory().join("state.json"),
             folder.join("state.json"),
         )
         .unwrap();
     }
+
     for line in [
         "status",
         "stats",
@@ -294,6 +317,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     ] {
         steps.command("with an agent", line);
     }
+
     thread::scope(|scope| {
         // Two hosts claim one address until this closure ends.
         let (_running, ended) = mpsc::channel::<()>();
@@ -322,6 +346,7 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
         }
     });
     steps.expect("with an agent: bindings --watch", || fields(&watch.log()));
+
     for line in ["pause", "resume"] {
         steps.command("with an agent", line);
     }

@@ -30,25 +30,25 @@ fn a_released_state_file_is_read_whole_and_written_back_whole() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
         fs::write(&path, text).unwrap();
-        let former: Value = serde_json::from_str(text).unwrap();
+        let released: Value = serde_json::from_str(text).unwrap();
         let file = StateFile::open(directory.path()).unwrap();
         assert_eq!(file.damage(), None);
         let read = serde_json::to_value(file.state()).unwrap();
-        assert_eq!(fixtures::lost(&former, &read, |_| true), [""; 0]);
+        assert_eq!(fixtures::lost(&released, &read, |_| true), [""; 0]);
 
         file.set_paused(true).unwrap();
         let written: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(
-            fixtures::lost(&former, &written, |_| true),
+            fixtures::lost(&released, &written, |_| true),
             [".paused = false"]
         );
         // After a rollback, a release would refuse a field that it does not know.
-        let all = fixtures::read("state.json");
-        let all: Vec<Value> = all
+        let all_releases = fixtures::read("state.json");
+        let all_releases: Vec<Value> = all_releases
             .iter()
-            .map(|it| serde_json::from_str(it).unwrap())
+            .map(|text| serde_json::from_str(text).unwrap())
             .collect();
-        let unknown = fixtures::lost(&vec![written].into(), &all.into(), |_| false);
+        let unknown = fixtures::lost(&vec![written].into(), &all_releases.into(), |_| false);
         assert_eq!(unknown, [""; 0]);
     }
 }
@@ -56,7 +56,7 @@ fn a_released_state_file_is_read_whole_and_written_back_whole() {
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let mut entries: Vec<_> = fs::read_dir(folder)
         .unwrap()
-        .map(|it| it.unwrap().path())
+        .map(|entry| entry.unwrap().path())
         .collect();
     entries.sort();
     entries
@@ -66,7 +66,7 @@ fn name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// Attaches to the uplink, and returns the ABI version's folder and the interface's.
+/// Attaches to the uplink. Returns the command's output and the pin folders of the ABI version and the interface.
 fn attach(rig: &Rig) -> (Value, PathBuf, PathBuf) {
     let mac = BRIDGE_MAC.to_string();
     let output = rig.datapath(&[
@@ -86,9 +86,12 @@ fn attach(rig: &Rig) -> (Value, PathBuf, PathBuf) {
     )
 }
 
-/// A line of `pins.txt`, without the version.
+/// Returns a map's line in `pins.txt` without the version, or `None` if the pin is not a map.
 fn layout(pin: &Path) -> Option<String> {
-    if ["link", "program"].iter().any(|it| name(pin).contains(it)) {
+    if ["link", "program"]
+        .iter()
+        .any(|kind| name(pin).contains(kind))
+    {
         return None;
     }
     let map = MapInfo::from_pin(pin).unwrap();
@@ -107,10 +110,12 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
     let rig = Rig::start(1, &[]);
     if let Some(folder) = fixtures::recording() {
         let (_, version, interface) = attach(&rig);
-        let maps = entries(&interface).into_iter().filter_map(|it| layout(&it));
+        let maps = entries(&interface)
+            .into_iter()
+            .filter_map(|pin| layout(&pin));
         return fixtures::write_lines(
             &folder.join("pins.txt"),
-            maps.map(|it| format!("{} {it}", name(&version))),
+            maps.map(|line| format!("{} {line}", name(&version))),
         );
     }
     let reply = [frames::arp_reply(
@@ -120,6 +125,7 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
         NODE_IPV4,
     )];
     let counted = || packets(&rig, "arp-reply", "steer-arp");
+
     for pins in fixtures::read("pins.txt") {
         let (_, version, interface) = attach(&rig);
         let before = counted();
@@ -133,16 +139,18 @@ fn released_maps_have_todays_layout_and_their_counters_are_taken_over() {
         })
         .unwrap();
 
-        // Today's pins become the release's: its maps, in its folder.
-        let (folders, mut former): (Vec<_>, Vec<_>) =
-            pins.lines().map(|it| it.split_once(' ').unwrap()).unzip();
+        // Simulate the release's pins: keep only its maps, and move them to its folder.
+        let (folders, mut released): (Vec<_>, Vec<_>) = pins
+            .lines()
+            .map(|line| line.split_once(' ').unwrap())
+            .unzip();
         for pin in entries(&interface) {
             let Some(layout) = layout(&pin) else { continue };
-            if former.extract_if(.., |it| *it == layout).count() == 0 {
+            if released.extract_if(.., |line| *line == layout).count() == 0 {
                 fs::remove_file(pin).unwrap();
             }
         }
-        assert_eq!(former, [""; 0], "these maps have another layout now");
+        assert_eq!(released, [""; 0], "these maps have another layout now");
         fs::rename(&version, version.with_file_name(folders[0])).unwrap();
 
         let (attached, version, _) = attach(&rig);

@@ -76,7 +76,7 @@ impl Case {
     }
 }
 
-/// A database file with a text replaced in each record.
+/// Returns a database file with a text replaced in each record.
 fn replaced(file: &str, old: &str, new: &str) -> String {
     let records = file.lines().skip(1).step_by(2);
     records
@@ -84,6 +84,7 @@ fn replaced(file: &str, old: &str, new: &str) -> String {
         .collect()
 }
 
+/// Formats an OVSDB file record, with its length and SHA-1 header.
 fn record(json: &str) -> String {
     let body = format!("{json}\n");
     let hash: Vec<_> = Sha1::digest(&body)
@@ -114,6 +115,7 @@ fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit
         ],
     );
     let report = case.check(&format!("{SAMPLE} -o json")).json();
+
     for (node, answer, errors) in [
         ("worker-1", "no", 0),
         ("worker-2", "yes", 1),
@@ -124,6 +126,7 @@ fn the_sample_has_a_small_node_one_that_missed_a_failover_and_one_over_the_limit
         assert_eq!(node["bridges"][0]["need"]["meter_rate"], 25);
         assert_eq!(node["errors"].as_array().unwrap().len(), errors);
     }
+
     let older = &report["nodes"]["worker-2"]["disagreements"][0]["macs"][1];
     assert_eq!(older["networks"].as_array().unwrap().len(), 21);
     case.check(". --node worker-1")
@@ -237,6 +240,7 @@ fn a_sosreport_adds_its_log_and_its_flows() {
         tar.append_data(&mut header, format!("sosreport/{path}"), content.as_bytes())
             .unwrap();
     }
+
     let mut xz = XzWriter::new(Vec::new(), XzOptions::with_preset(0)).unwrap();
     xz.write_all(&tar.into_inner().unwrap()).unwrap();
     let xz = xz.finish().unwrap();
@@ -305,7 +309,7 @@ fn a_bundle_is_judged_like_the_databases() {
 #[test]
 fn ten_times_the_nodes_take_about_ten_times_as_long_in_the_same_memory() {
     let case = Case::new();
-    let [(few_cpu, few_bytes), (many_cpu, many_bytes)] = [4, 40].map(|nodes| {
+    let measure = |nodes: usize| {
         for database in ["nb", "sb"] {
             let file = case.read(WORKER_2, database);
             for node in 0..nodes {
@@ -322,7 +326,7 @@ fn ten_times_the_nodes_take_about_ten_times_as_long_in_the_same_memory() {
                 Ok(peak) => peak,
                 Err(_) => return Ok(()),
             };
-            Err("it runs")
+            Err("still running")
         })
         .unwrap();
         let cpu = cpu_time(child.id()).unwrap();
@@ -332,7 +336,10 @@ fn ten_times_the_nodes_take_about_ten_times_as_long_in_the_same_memory() {
             .unwrap();
         println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes >> 10);
         (cpu, bytes)
-    });
+    };
+
+    let (few_cpu, few_bytes) = measure(4);
+    let (many_cpu, many_bytes) = measure(40);
     assert!(many_cpu < (few_cpu + Duration::from_millis(20)) * 25);
     assert!(many_bytes < few_bytes + (8 << 20));
 }

@@ -137,7 +137,7 @@ fn databases_with_equally_many_routers_say_how_many_differ() {
         .expect(1, &["each has 1 that the other lacks"]);
 }
 
-/// A tar file with the databases of worker-1, and then 9,000 bytes of a log.
+/// Builds a tar file with the databases of worker-1, and then 9,000 bytes of a log.
 fn packed(case: &Case) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, content) in [
@@ -236,7 +236,9 @@ fn choosing_a_node_does_not_hide_that_its_archive_is_cut_off() {
 fn only_the_wide_output_lists_all_files_that_are_not_searched() {
     let case = Case::new();
     case.copy(WORKER_1, "n/network_logs", &[]);
-    (1..=9).for_each(|number| case.write(&format!("n/{number}.tgz"), ""));
+    for number in 1..=9 {
+        case.write(&format!("n/{number}.tgz"), "");
+    }
     case.check("n").expect(0, &["not searched: 4 more"]);
     case.check("n -o wide")
         .expect(0, &["not searched: n/9.tgz"]);

@@ -1,4 +1,4 @@
-//! The verdict from files knows the gateway mode, the IP families and the other nodes.
+//! The verdict of `check --from` depends on the gateway mode, the IP families and the other nodes.
 
 use std::fs;
 
@@ -44,13 +44,13 @@ fn the_meter_for_arp_does_not_apply_to_a_node_without_ipv4() {
 #[test]
 fn nodes_with_different_macs_for_a_gateway_get_a_warning_if_they_share_a_subnet() {
     let case = Case::new();
-    let other = [
+    let changes = [
         ("worker-1", "worker-4"),
         ("02:aa:04:0e:00:01", "02:aa:00:00:00:02"),
         ("172.18.0.3/16", "172.18.0.3/24"),
     ];
     case.copy(WORKER_1, "n/1", &[]);
-    case.copy(WORKER_1, "n/4", &other[..2]);
+    case.copy(WORKER_1, "n/4", &changes[..2]);
     case.check("n").expect(
         0,
         &[
@@ -58,7 +58,7 @@ fn nodes_with_different_macs_for_a_gateway_get_a_warning_if_they_share_a_subnet(
             "load sharing",
         ],
     );
-    case.copy(WORKER_1, "n/4", &other);
+    case.copy(WORKER_1, "n/4", &changes);
     assert_eq!(
         case.check("n -o json").json()["nodes"]["worker-4"]["warnings"],
         json!([])

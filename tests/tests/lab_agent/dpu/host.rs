@@ -1,4 +1,4 @@
-//! The host of a DPU: it observes, and that is all.
+//! On the host of a DPU, the agent only observes.
 
 use neighsteer_tests::lab::BRIDGE_MAC;
 
@@ -20,7 +20,7 @@ fn the_gate_is_refused_on_the_host_with_the_reason() {
 }
 
 #[test]
-fn an_interface_of_the_host_is_followed_when_it_comes_and_gets_another_name() {
+fn a_host_interface_is_tracked_when_it_is_added_and_renamed() {
     let rig = Rig::start(1, &[]);
     let _agent = rig.agent(&[
         "--mode",
@@ -38,6 +38,7 @@ fn an_interface_of_the_host_is_followed_when_it_comes_and_gets_another_name() {
         }
     });
     assert!(attached(&rig).is_empty());
+
     let ip = |arguments: &str| {
         let mut command = rig.lab.node_netns().command("ip");
         let status = command.args(arguments.split(' ')).status().unwrap();
@@ -46,16 +47,19 @@ fn an_interface_of_the_host_is_followed_when_it_comes_and_gets_another_name() {
     ip("link add later type veth peer name later-peer");
     ip(&format!("link set later address {BRIDGE_MAC}"));
     wait_for_attachments(&rig, &["later"]);
+
     ip("link del later");
-    eventually("the program to go with its interface", || {
-        match attached(&rig) {
+    eventually(
+        "the program to be removed with its interface",
+        || match attached(&rig) {
             none if none.is_empty() => Ok(()),
             some => Err(format!("{some:?}")),
-        }
-    });
+        },
+    );
+
     ip("link add later type veth peer name later-peer");
     wait_for_attachments(&rig, &["later"]);
-    // The next name has the pins of an interface that is gone.
+    // Rename the interface to a name that still has the pins of a deleted interface.
     ip("link add taken type veth peer name taken-peer");
     let attach = rig.datapath(&["attach", "taken"]);
     assert!(attach.status.success(), "{attach:?}");

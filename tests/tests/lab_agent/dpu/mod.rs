@@ -1,4 +1,4 @@
-//! A DPU and its host: the host is behind a representor, which comes, goes and gets other names.
+//! A DPU and its host. The host is behind a representor, which can be added, removed and renamed.
 
 mod host;
 mod modes;

@@ -15,7 +15,7 @@ const NEIGHBOUR: &str = "172.18.0.77";
 
 /// One row of the table.
 #[derive(Clone, Copy)]
-struct Cell {
+struct Case {
     mode: &'static str,
     gate: bool,
     /// Interfaces with a program; `UPLINK` is the uplink's name.
@@ -27,16 +27,16 @@ struct Cell {
 }
 
 const UPLINK: &str = "uplink";
-const ALL: &[&str] = &["db.sock", "nb.sock", "sb.sock"];
+const ALL_DATABASES: &[&str] = &["db.sock", "nb.sock", "sb.sock"];
 
 #[test]
 fn full_with_the_gate_off_observes() {
-    check(Cell {
+    check(Case {
         mode: "full",
         gate: false,
         datapath: &[UPLINK],
         flows: 0,
-        databases: ALL,
+        databases: ALL_DATABASES,
         mirrors: false,
         static_rows: false,
     });
@@ -44,12 +44,12 @@ fn full_with_the_gate_off_observes() {
 
 #[test]
 fn full_with_the_gate_on_does_everything() {
-    check(Cell {
+    check(Case {
         mode: "full",
         gate: true,
         datapath: &[UPLINK],
         flows: crate::rig::FLOWS,
-        databases: ALL,
+        databases: ALL_DATABASES,
         mirrors: true,
         static_rows: true,
     });
@@ -57,12 +57,12 @@ fn full_with_the_gate_on_does_everything() {
 
 #[test]
 fn a_dpu_with_the_gate_off_observes_both_sides() {
-    check(Cell {
+    check(Case {
         mode: "dpu",
         gate: false,
         datapath: &[UPLINK, REPRESENTOR],
         flows: 0,
-        databases: ALL,
+        databases: ALL_DATABASES,
         mirrors: false,
         static_rows: false,
     });
@@ -70,12 +70,12 @@ fn a_dpu_with_the_gate_off_observes_both_sides() {
 
 #[test]
 fn a_dpu_with_the_gate_on_does_everything_for_ipv4() {
-    check(Cell {
+    check(Case {
         mode: "dpu",
         gate: true,
         datapath: &[UPLINK, REPRESENTOR],
         flows: super::support::DPU_FLOWS,
-        databases: ALL,
+        databases: ALL_DATABASES,
         mirrors: true,
         static_rows: true,
     });
@@ -83,7 +83,7 @@ fn a_dpu_with_the_gate_on_does_everything_for_ipv4() {
 
 #[test]
 fn a_dpus_host_observes_and_opens_nothing() {
-    check(Cell {
+    check(Case {
         mode: "dpu-host",
         gate: false,
         datapath: &[UPLINK],
@@ -139,8 +139,8 @@ fn a_dpu_finds_its_hosts_node_by_the_name_in_open_vswitch() {
     }
 }
 
-fn check(cell: Cell) {
-    let rig = match cell.mode {
+fn check(case: Case) {
+    let rig = match case.mode {
         "dpu" => dpu(2, REPRESENTOR),
         _ => Rig::unmanaged(2, &[]),
     };
@@ -150,29 +150,30 @@ fn check(cell: Cell) {
     rig.lab
         .host_resolves(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
-    let agent = start(&rig, cell, &manifests.directory().display().to_string());
+    let agent = start(&rig, case, &manifests.directory().display().to_string());
     let uplink = rig.lab.uplink();
-    let datapath: Vec<&str> = cell
+    let datapath: Vec<&str> = case
         .datapath
         .iter()
         .map(|name| if *name == UPLINK { &*uplink } else { *name })
         .collect();
     wait_for_attachments(&rig, &datapath);
-    eventually(format_args!("{} flows", cell.flows), || {
+    eventually(format_args!("{} flows", case.flows), || {
         let flows = rig.our_flows();
-        if flows.len() == cell.flows {
+        if flows.len() == case.flows {
             Ok(())
         } else {
             Err(format!("{flows:?}"))
         }
     });
-    wait_for_connections(&rig, &agent, cell.databases);
+    wait_for_connections(&rig, &agent, case.databases);
+
     rig.source_learns_next_hop(NEIGHBOUR);
     let neighbour: IpAddr = NEIGHBOUR.parse().unwrap();
-    if cell.mirrors {
+    if case.mirrors {
         rig.wait_for_bindings(neighbour, &[0, 1, 2]);
     }
-    if cell.static_rows {
+    if case.static_rows {
         eventually("static bindings of the peer", || {
             let rows = rig.lab.static_bindings().unwrap();
             let ours: BTreeSet<IpAddr> = rows
@@ -183,7 +184,7 @@ fn check(cell: Cell) {
             let wanted: BTreeSet<IpAddr> = peer
                 .addresses()
                 .into_iter()
-                .filter(|ip| cell.mode == "full" || ip.is_ipv4())
+                .filter(|ip| case.mode == "full" || ip.is_ipv4())
                 .collect();
             if ours == wanted {
                 Ok(())
@@ -192,36 +193,37 @@ fn check(cell: Cell) {
             }
         });
     }
-    // What does not happen is looked at once all that does has: each part has had its turn by then.
-    if !cell.mirrors {
+
+    // Check the disabled features last, when every part of the agent has had time to run.
+    if !case.mirrors {
         rig.wait_for_bindings(neighbour, &[0]);
         let status = rig.status();
         assert!(status["mirror_lock"].is_null(), "{status}");
     }
-    if !cell.static_rows {
+    if !case.static_rows {
         let masquerade = rig.lab.masquerade_bindings().unwrap();
         assert_eq!(rig.lab.static_bindings().unwrap(), masquerade);
     }
-    assert_eq!(rig.our_flows().len(), cell.flows);
-    assert_eq!(attached(&rig).len(), cell.datapath.len());
-    wait_for_connections(&rig, &agent, cell.databases);
+    assert_eq!(rig.our_flows().len(), case.flows);
+    assert_eq!(attached(&rig).len(), case.datapath.len());
+    wait_for_connections(&rig, &agent, case.databases);
 }
 
-fn start(rig: &Rig, cell: Cell, nodes: &str) -> AgentProcess {
+fn start(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
     let sysfs = rig.lab.sysfs().display().to_string();
     let uplink = rig.lab.uplink();
-    let mut flags = vec!["--mode", cell.mode, "--sysfs", &sysfs, "--nodes", nodes];
+    let mut flags = vec!["--mode", case.mode, "--sysfs", &sysfs, "--nodes", nodes];
     flags.extend(["--node-gather", "10"]);
-    if cell.mode == "dpu-host" {
+    if case.mode == "dpu-host" {
         flags.extend(["--host-interface", &uplink]);
     }
-    if cell.gate {
+    if case.gate {
         flags.extend(STEER);
     }
     let agent = rig.agent(&flags);
     rig.wait_for_status("an agent of that mode", |status| {
         let gate = status["steering_gate"].as_bool()?;
-        if status["mode"] == cell.mode && gate == cell.gate {
+        if status["mode"] == case.mode && gate == case.gate {
             Some(())
         } else {
             None
@@ -230,7 +232,7 @@ fn start(rig: &Rig, cell: Cell, nodes: &str) -> AgentProcess {
     agent
 }
 
-/// The databases among the servers that the agent is connected to: these, and no others.
+/// Waits until the agent is connected to exactly these databases.
 fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
     let wanted: BTreeSet<&str> = wanted.iter().copied().collect();
     eventually(format_args!("connections to {wanted:?}"), || {
@@ -252,6 +254,7 @@ fn wait_for_connections(rig: &Rig, agent: &AgentProcess, wanted: &[&str]) {
             Err(format!("{databases:?} of {connections:?}"))
         }
     });
+
     if wanted.is_empty() {
         // No bridge or control socket either.
         let connections = rig.lab.connections(agent.pid()).unwrap();

@@ -1,4 +1,4 @@
-//! The representor: found, followed, and where the shared address leads.
+//! The agent finds and tracks the host's representor, and points the static FDB entry at it.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -15,16 +15,16 @@ use crate::rig::{Rig, STEER, eventually, now_ms};
 
 const REPRESENTOR: &str = "pf0hpf";
 
-/// The host sends ARP requests for the gateway until it gets a reply, with frames of ours and by `arping`.
-fn host_is_answered(rig: &Rig) {
+/// Asserts that the host gets ARP replies from the gateway, both with `arping` and with crafted requests.
+fn assert_host_gets_replies(rig: &Rig) {
     let host = rig.lab.host_netns();
     let gateway = GATEWAY_IPV4.to_string();
-    // One answer is all it waits for.
+    // `arping` exits after the first reply.
     let arguments = ["-I", HOST_INTERFACE, "-c", "1", "-w", "10", &gateway];
     let output = host.command("arping").args(arguments).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let capture = rig.lab.capture(&host, HOST_INTERFACE).unwrap();
-    let is_answer = |frame: &[u8]| {
+    let is_reply = |frame: &[u8]| {
         // An ARP reply from the gateway to the host.
         frame.get(..14) == Some(&[&BRIDGE_MAC.0[..], &GATEWAY_MAC.0, &[8, 6]].concat())
             && frame.get(20..22) == Some(&[0, 2])
@@ -32,7 +32,7 @@ fn host_is_answered(rig: &Rig) {
     eventually("the gateway's answer to the host", || {
         let request = [who_has(BRIDGE_MAC, NODE_IPV4, GATEWAY_IPV4)];
         send(rig, &host, &request);
-        match capture.count(is_answer) {
+        match capture.count(is_reply) {
             0 => Err("no answer".to_owned()),
             _ => Ok(()),
         }
@@ -60,14 +60,14 @@ fn the_host_behind_a_representor_is_steered_to_and_answered() {
         "no flow for IPv6: {flows:?}"
     );
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
-    host_is_answered(&rig);
+    assert_host_gets_replies(&rig);
     assert!(sent_by_host(&rig, REPRESENTOR) > 0);
-    let answers = counted(&rig, &rig.lab.uplink(), "arp-reply");
+    let replies = counted(&rig, &rig.lab.uplink(), "arp-reply");
     assert!(
-        answers
+        replies
             .iter()
             .any(|(direction, packets)| direction == "ingress" && *packets > 0),
-        "{answers:?}"
+        "{replies:?}"
     );
 }
 
@@ -76,10 +76,10 @@ fn bindings_of_ipv4_are_mirrored_and_those_of_ipv6_are_not() {
     let rig = dpu(2, REPRESENTOR).mirroring_to_all();
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
-    let six: IpAddr = "fd00:18::99".parse().unwrap();
-    rig.source_learns(&six.to_string());
+    let ipv6: IpAddr = "fd00:18::99".parse().unwrap();
+    rig.source_learns(&ipv6.to_string());
     rig.source_learns("172.18.0.99");
-    // What comes later is there: the earlier one would be, too.
+    // Rows are mirrored in order, so the IPv6 row would have been mirrored before these IPv4 rows.
     rig.wait_for_bindings("172.18.0.99".parse().unwrap(), &[0, 1, 2]);
     rig.lab
         .insert_mac_binding(
@@ -90,11 +90,11 @@ fn bindings_of_ipv4_are_mirrored_and_those_of_ipv6_are_not() {
         )
         .unwrap();
     rig.wait_for_bindings("172.18.0.98".parse().unwrap(), &[0, 1, 2]);
-    rig.wait_for_bindings(six, &[0]);
+    rig.wait_for_bindings(ipv6, &[0]);
 }
 
 #[test]
-fn a_representor_that_goes_and_comes_back_is_followed_without_looking_in_intervals() {
+fn a_removed_and_recreated_representor_is_tracked_without_polling() {
     let rig = dpu(2, REPRESENTOR);
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
@@ -111,7 +111,7 @@ fn a_representor_that_goes_and_comes_back_is_followed_without_looking_in_interva
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_entry(&rig, REPRESENTOR);
     wait_for_attachments(&rig, &[&rig.lab.uplink(), REPRESENTOR]);
-    host_is_answered(&rig);
+    assert_host_gets_replies(&rig);
 }
 
 #[test]
@@ -130,10 +130,10 @@ fn a_representor_that_appears_after_the_agent_is_found() {
     rig.lab.vsctl(["add-port", "br-ex", REPRESENTOR]).unwrap();
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_entry(&rig, REPRESENTOR);
-    host_is_answered(&rig);
+    assert_host_gets_replies(&rig);
 }
 
-/// The host's ARP requests that a representor has received.
+/// Counts the host's ARP requests that a representor has received.
 fn sent_by_host(rig: &Rig, representor: &str) -> u64 {
     let counted = counted(rig, representor, "arp-request");
     let sent = counted
@@ -144,7 +144,7 @@ fn sent_by_host(rig: &Rig, representor: &str) -> u64 {
 
 #[test]
 fn a_named_representor_is_followed_to_another_name_and_its_counters_with_it() {
-    // A simulator's name: nothing but the flag says that it is the one.
+    // As in a DPU simulator, the name is not a representor's, so only the flag identifies the port.
     let rig = dpu(2, "hostport");
     let _agent = agent(
         &rig,
@@ -152,19 +152,19 @@ fn a_named_representor_is_followed_to_another_name_and_its_counters_with_it() {
     );
     wait_until_steered(&rig, "hostport");
     wait_for_attachments(&rig, &[&rig.lab.uplink(), "hostport"]);
-    host_is_answered(&rig);
+    assert_host_gets_replies(&rig);
     let before = sent_by_host(&rig, "hostport");
     rig.lab.rename_representor("hostport", "host0").unwrap();
     wait_until_steered(&rig, "host0");
     wait_for_entry(&rig, "host0");
     wait_for_attachments(&rig, &[&rig.lab.uplink(), "host0"]);
-    host_is_answered(&rig);
+    assert_host_gets_replies(&rig);
     let after = sent_by_host(&rig, "host0");
     assert!(after > before, "{after} after {before}");
     rig.lab.rename_representor("host0", "hostport").unwrap();
     wait_until_steered(&rig, "hostport");
     wait_for_entry(&rig, "hostport");
-    host_is_answered(&rig);
+    assert_host_gets_replies(&rig);
 }
 
 #[test]
@@ -185,11 +185,12 @@ fn cleanup_takes_the_entry_to_the_representor_and_both_programs_off() {
 }
 
 #[test]
-fn commands_that_look_once_know_the_representor() {
+fn one_shot_commands_find_the_representor() {
     let rig = dpu(1, REPRESENTOR);
     let _agent = agent(&rig, &STEER);
     wait_until_steered(&rig, REPRESENTOR);
     wait_for_entry(&rig, REPRESENTOR);
+
     let sysfs = rig.lab.sysfs().display().to_string();
     let run = |command: &str| {
         let output = rig.run(&[command, "--mode", "dpu", "--sysfs", &sysfs]);
@@ -202,11 +203,15 @@ fn commands_that_look_once_know_the_representor() {
         "{topology}"
     );
     assert!(topology.contains(", IPv4, node 172.18.0.3"), "{topology}");
+
     let flows = run("flows");
     assert!(flows.contains("# bridge br-ex, 14 flows"), "{flows}");
     let audit = run("audit");
     assert!(!audit.contains("static entry"), "{audit}");
-    let without = rig.run(&["topology"]);
-    let without = String::from_utf8_lossy(&without.stdout).into_owned();
-    assert!(without.contains("its uplink is one of"), "{without}");
+    let without_mode = rig.run(&["topology"]);
+    let without_mode = String::from_utf8_lossy(&without_mode.stdout).into_owned();
+    assert!(
+        without_mode.contains("its uplink is one of"),
+        "{without_mode}"
+    );
 }

@@ -1,4 +1,4 @@
-//! A lab that is a DPU, with an agent.
+//! Helpers for running an agent in a lab that simulates a DPU.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,17 @@ use serde_json::Value;
 
 use crate::rig::{Rig, bridge, eventually};
 
-/// How many flows of ours steer a DPU, which has IPv4 alone and a port for the host.
+/// The number of steering flows on a DPU, which has only IPv4 and a port for the host.
 pub const DPU_FLOWS: usize = 14;
 
-/// A lab that is a DPU, with a representor to begin with.
+/// Starts a lab that simulates a DPU with this representor.
 pub fn dpu(udns: u16, representor: &str) -> Rig {
     let rig = Rig::build(Lab::builder().manager(false), udns, &[]);
     rig.lab.become_dpu(representor).unwrap();
     rig
 }
 
-/// Flags of a DPU's agent, and more of them. Were anything looked for in intervals, none would be over
-/// in time.
+/// Starts an agent in DPU mode with extra flags. The long check interval fails any test that relies on polling.
 pub fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let sysfs = rig.lab.sysfs().display().to_string();
     let mode = [
@@ -32,7 +31,7 @@ pub fn agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     rig.agent(&[&mode, flags].concat())
 }
 
-/// The bridge as `status` has it, once it is steered with the host behind this port.
+/// Waits until the bridge is steered with the host behind this port, and returns the status.
 pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
     rig.wait_for_status("the bridge to be steered", |status| {
         let group = status["groups"].as_array()?.first()?;
@@ -42,19 +41,22 @@ pub fn wait_until_steered(rig: &Rig, host: &str) -> Value {
     })
 }
 
-/// Waits until the bridge is no group's any more, and returns why.
+/// Waits until the agent skips the bridge, and returns the reason.
 pub fn wait_until_left_out(rig: &Rig) -> String {
     rig.wait_for_status("the bridge to be left out", |status| {
         let steered = bridge(status, "br-ex")?;
         let skipped = status["skipped"].as_array()?;
         let bridge = skipped.iter().find(|skip| skip["object"] == "br-ex")?;
 
-        let gone = status["groups"].as_array()?.is_empty() && steered["flows"] == 0;
-        gone.then(|| bridge["reason"].as_str().map(str::to_owned))?
+        let is_unsteered = status["groups"].as_array()?.is_empty() && steered["flows"] == 0;
+        if !is_unsteered {
+            return None;
+        }
+        bridge["reason"].as_str().map(str::to_owned)
     })
 }
 
-/// Waits until the shared address leads to the interface.
+/// Waits until the static FDB entry for the bridge MAC points to the interface.
 pub fn wait_for_entry(rig: &Rig, interface: &str) {
     eventually(format_args!("a static entry to {interface}"), || {
         let number = rig
@@ -83,7 +85,7 @@ pub fn wait_for_attachments(rig: &Rig, wanted: &[&str]) {
     });
 }
 
-/// The interfaces with a program that is attached.
+/// Returns the interfaces with a program that is attached.
 pub fn attached(rig: &Rig) -> BTreeSet<String> {
     let stats = rig.stats().unwrap_or_default();
     let attached = stats.iter().filter(|stats| stats["state"] == "attached");
@@ -91,17 +93,18 @@ pub fn attached(rig: &Rig) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Packets of a kind that were counted on an interface, by direction.
+/// Returns the packets of a kind that were counted on an interface, by direction.
 pub fn counted(rig: &Rig, interface: &str, kind: &str) -> Vec<(String, u64)> {
     let stats = rig.stats().unwrap_or_default();
-    let of = stats.iter().filter(|stats| stats["interface"] == interface);
-    let counters = of
+    stats
+        .iter()
+        .filter(|stats| stats["interface"] == interface)
         .filter_map(|stats| stats["counters"].as_array())
-        .flatten();
-    let counters = counters.filter(|counter| counter["kind"] == kind);
-    let counts = counters.filter_map(|counter| {
-        let direction = counter["direction"].as_str()?.to_owned();
-        Some((direction, counter["packets"].as_u64()?))
-    });
-    counts.collect()
+        .flatten()
+        .filter(|counter| counter["kind"] == kind)
+        .filter_map(|counter| {
+            let direction = counter["direction"].as_str()?.to_owned();
+            Some((direction, counter["packets"].as_u64()?))
+        })
+        .collect()
 }

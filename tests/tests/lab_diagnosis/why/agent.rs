@@ -1,4 +1,4 @@
-//! Beside an agent that observes, steers or is paused.
+//! `why`, `audit` and `bindings` while an agent observes, steers or is paused.
 
 use std::{process::Stdio, thread, time::Duration};
 
@@ -7,7 +7,7 @@ use neighsteer_tests::lab::{BRIDGE_MAC, FlowSet, Network};
 use super::{ONE, add_flow, expect, node, ping, run_why, why};
 use crate::rig::{Rig, now_ms};
 
-/// A command that takes the agent's state directory.
+/// Runs a command with the agent's state directory.
 fn with_state(rig: &Rig, mut command: std::process::Command) -> std::process::Output {
     command.arg("--state-dir").arg(rig.lab.state_directory());
     command.output().unwrap()
@@ -23,6 +23,7 @@ fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_pr
     let mut observer = rig.agent(&[]);
     add_flow(&rig, &to_default);
     why(&rig, "tenant-1 172.18.0.1", 1, &["the agent only observes"]);
+
     // Only the source has the row now.
     expect(0, &["missing and stale rows are no fault"], || {
         with_state(&rig, rig.command(&["bindings"]))
@@ -77,6 +78,7 @@ fn advice_fits_the_state_of_the_agent_and_its_incidents_and_the_effect_of_the_pr
             .status
             .success()
     );
+
     add_flow(&rig, &to_default);
     why(
         &rig,
@@ -99,16 +101,14 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
     rig.lab.pause_manager().unwrap();
     let holder = neighsteer_tests::rig::Holder::start(&rig, "steal");
     expect(0, &["no findings"], || {
-        // The address that `audit` traces a reply of.
+        // `audit` traces a reply from this address.
         ping(&rig, 1, "172.18.0.2", false);
         let mut output = rig.run(&["audit"]);
-        if !rig
-            .lab
-            .flows("br-ex")
-            .unwrap()
+        let flows = rig.lab.flows("br-ex").unwrap();
+        let has_learnt_flow = flows
             .iter()
-            .any(|flow| flow.starts_with("cookie=0x6e65696700000000"))
-        {
+            .any(|flow| flow.starts_with("cookie=0x6e65696700000000"));
+        if !has_learnt_flow {
             output.stdout = b"the learnt flow has expired".to_vec();
         }
         output
@@ -131,7 +131,7 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        // The delay of a slow mirror, not a wait for something to be true.
+        // This sleep simulates a slow mirror.
         thread::sleep(Duration::from_secs(2));
         learn(1, &ip);
         bindings.wait_with_output().unwrap()
@@ -217,7 +217,7 @@ fn the_fan_out_fails_an_audit_unless_the_agent_only_observes() {
 }
 
 #[test]
-fn why_says_that_no_agent_holds_the_lease_only_while_that_is_so() {
+fn why_reports_a_missing_lease_only_while_no_agent_holds_it() {
     let rig = Rig::start(1, &[1]);
     let mut agent = rig.steering_agent_with(&crate::rig::STEER_WITHOUT_LEASE);
     rig.lab.pause_manager().unwrap();

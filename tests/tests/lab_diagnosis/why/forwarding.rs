@@ -10,12 +10,12 @@ use neighsteer_tests::{
 use super::{add_flow, expect, node, ping, run_why, succeed};
 
 #[test]
-fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_repair_by_the_probe()
-{
+fn why_reports_a_stale_fdb_entry_on_a_localnet_port_and_its_repair_by_the_probe() {
     let mut rig = node();
     let localnet = rig.lab.add_secondary_localnet("phys").unwrap().patch_port();
     let default = rig.lab.ofport(&Network::DEFAULT.patch_port()).unwrap();
     let mark = Network::DEFAULT.conntrack_mark();
+
     // As on a node whose pods reach localnet machines.
     for family in ["ip", "ipv6"] {
         let commit = format!("ct(commit,zone=64000,exec(set_field:{mark:#x}->ct_mark))");
@@ -24,6 +24,7 @@ fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_r
             &format!("priority=101,{family},in_port={default},actions={commit},NORMAL"),
         );
     }
+
     let advertisements = format!("priority=52,icmp6,icmpv6_type=136,dl_dst={BRIDGE_MAC}");
     add_flow(
         &rig,
@@ -35,6 +36,7 @@ fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_r
     let mac = machine.mac();
     let uplink = rig.lab.uplink();
     let last_frame = [who_has(mac, [0; 4].into(), [172, 18, 0, 130].into())];
+
     for address in machine.addresses().map(|address| address.to_string()) {
         let stale = format!(
             "WRONG    forwarding  the FDB of br-ex had {mac} on the localnet port {localnet}"
@@ -55,8 +57,7 @@ fn the_entry_of_a_machine_that_has_left_a_localnet_port_is_named_and_so_is_its_r
 }
 
 #[test]
-fn the_flow_that_lacks_normal_and_the_flooding_are_named_also_if_the_routers_packets_are_not_switched()
- {
+fn why_reports_flooding_and_the_flow_without_normal_even_if_the_router_bypasses_the_fdb() {
     let rig = node();
     // Unlike the default network, a UDN sends straight to the uplink.
     let udn = rig.lab.ofport(&Network(1).patch_port()).unwrap();

@@ -1,4 +1,4 @@
-//! `why`, `audit` and `bindings` say what is true: on a lab, held against pings of real pods.
+//! Compares the results of `why`, `audit` and `bindings` with pings from real pods in a lab.
 
 mod agent;
 mod forwarding;
@@ -33,7 +33,7 @@ const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 /// One run of `why` may take 20 s.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A node as OVN-Kubernetes makes it today: two UDNs, and a pod in the default network and in the first UDN.
+/// Starts a node with OVN-Kubernetes' fan-out flows, two UDNs, and pods in the default network and the first UDN.
 fn node() -> Rig {
     let rig = Rig::build(Lab::builder(), 2, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
@@ -45,21 +45,21 @@ fn expect(code: i32, texts: &[&str], mut run: impl FnMut() -> Output) {
     wait_until(TIMEOUT, format!("exit code {code} with {texts:?}"), || {
         let output = run();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let fits =
+        let is_expected =
             output.status.code() == Some(code) && texts.iter().all(|wanted| text.contains(wanted));
-        fits.then(|| println!("{text}"))
-            .ok_or(format!("{}: {text}", output.status))
+        if !is_expected {
+            return Err(format!("{}: {text}", output.status));
+        }
+        println!("{text}");
+        Ok(())
     })
     .unwrap();
 }
 
 fn run_why(rig: &Rig, arguments: &str) -> Output {
-    rig.run(
-        &["why"]
-            .into_iter()
-            .chain(arguments.split(' '))
-            .collect::<Vec<_>>(),
-    )
+    let mut command = vec!["why"];
+    command.extend(arguments.split(' '));
+    rig.run(&command)
 }
 
 fn why(rig: &Rig, arguments: &str, code: i32, texts: &[&str]) {
@@ -82,7 +82,7 @@ fn ping(rig: &Rig, network: u16, address: &str, is_answered: bool) {
             if ping().is_some() == is_answered {
                 Ok(())
             } else {
-                Err("the opposite")
+                Err("the ping had the opposite result")
             }
         },
     )
@@ -123,7 +123,9 @@ fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], te
             if request.is_some_and(|request| {
                 request.form == Form::Request(address) && request.vlan == vlan
             }) {
-                frames.iter().for_each(|frame| socket.send(frame).unwrap());
+                for frame in frames {
+                    socket.send(frame).unwrap();
+                }
             }
         }
     };

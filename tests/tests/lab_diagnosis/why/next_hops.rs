@@ -43,6 +43,7 @@ impl BfdPeer {
             let Ok((_, mut sender)) = socket.recv_from(&mut packet) else {
                 continue;
             };
+            // The top two bits of byte 1 are the session state.
             packet[1] = if packet[1] >> 6 == DOWN { INIT } else { UP } << 6;
             // The sender's discriminator serves as ours too.
             packet.copy_within(4..8, 8);
@@ -53,7 +54,7 @@ impl BfdPeer {
     }
 }
 
-/// Two hosts that have the remote addresses, as the external gateways of the default network's pod.
+/// Adds two hosts that own the remote addresses, as external gateways of the default network's pod.
 fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
@@ -73,7 +74,7 @@ fn external_gateways(rig: &Rig, options: &str) -> [PeerNode; 2] {
     })
 }
 
-fn of_agent(rig: &Rig, arguments: &[&str]) -> Output {
+fn query_agent(rig: &Rig, arguments: &[&str]) -> Output {
     rig.query(arguments).output().unwrap()
 }
 
@@ -90,10 +91,13 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
             ),
         );
     }
+
     let _agent = rig.agent(&[]);
     let peers = external_gateways(&rig, "--ecmp --bfd");
-    let [first_daemon, second_daemon] = peers.each_ref().map(BfdPeer::start);
-    let [first, second] = peers.each_ref().map(PeerNode::addresses);
+    let first_daemon = BfdPeer::start(&peers[0]);
+    let second_daemon = BfdPeer::start(&peers[1]);
+    let first = peers[0].addresses();
+    let second = peers[1].addresses();
     let families = || (0..2).map(|family| (REMOTE[family], first[family], second[family]));
     for (remote, first, second) in families() {
         why(
@@ -145,7 +149,7 @@ fn why_and_incidents_go_by_the_bfd_sessions_of_a_pods_external_gateways() {
         );
         ping(&rig, 0, remote, false);
         expect(1, &["bfd-down", &cause[0], &cause[1]], || {
-            of_agent(&rig, &["incidents"])
+            query_agent(&rig, &["incidents"])
         });
     }
 }
@@ -188,7 +192,7 @@ fn a_stale_ecmp_route_and_a_policy_that_northd_ignores_are_named() {
     }
 }
 
-/// Routes lead through a dead node with these addresses and through a dead router: only the router is an incident.
+/// Adds routes through a dead node and a dead router, and asserts that only the router causes an incident.
 fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str]) {
     let router = Network::DEFAULT.gateway_router();
     let port = Network::DEFAULT.external_port();
@@ -199,6 +203,7 @@ fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str
         ("192.0.2.1", "172.18.0.78".to_owned()),
         ("2001:db8::1", "fd00:18::78".to_owned()),
     ];
+
     for (address, via) in &routes {
         nbctl(rig, &format!("lr-route-add {router} {address} {via}"));
     }
@@ -212,17 +217,20 @@ fn only_the_dead_router_is_an_incident(rig: &Rig, node: [&str; 2], flags: &[&str
                     scope.spawn(|| ping(rig, 0, address, false));
                 }
             });
-            let output = of_agent(rig, &["incidents"]);
+            let output = query_agent(rig, &["incidents"]);
             let text = String::from_utf8_lossy(&output.stdout);
             assert!(!node.iter().any(|address| text.contains(address)), "{text}");
             output
         },
     );
+
     for address in node {
         rig.lab
             .insert_mac_binding(Network::DEFAULT, address, &ONE.to_string(), now_ms())
             .unwrap();
-        expect(0, &["  node\n"], || of_agent(rig, &["neighbors", address]));
+        expect(0, &["  node\n"], || {
+            query_agent(rig, &["neighbors", address])
+        });
     }
 }
 

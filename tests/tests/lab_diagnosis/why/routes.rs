@@ -1,4 +1,4 @@
-//! Routes, policies, and addresses that are no neighbour's.
+//! `why` with routes, policies, and addresses that do not belong to a neighbour.
 
 use neighsteer_tests::lab::{NODE, Network};
 
@@ -37,12 +37,14 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         &["no host answers for 172.18.0.77"],
     );
     ping(&rig, 1, "192.0.2.1", false);
+
     nbctl(
         &rig,
         &format!("lr-policy-add {router} 10 ip4.dst==192.0.2.1 reroute 172.18.0.1"),
     );
     why(&rig, "tenant-1 192.0.2.1", 0, &through_gateway);
     ping(&rig, 1, "192.0.2.1", true);
+
     let port = Network(1).pod_port();
     let network = Network(1).name();
     nbctl(
@@ -60,6 +62,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         &["by the drop policy `ip4.src==10.100.0.2` at priority 20"],
     );
     ping(&rig, 1, "192.0.2.1", false);
+
     nbctl(&rig, &format!("lr-policy-add {router} 30 tcp.dst==80 drop"));
     why(
         &rig,
@@ -67,6 +70,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         2,
         &["network tenant-1 to", "addresses alone do not decide"],
     );
+
     nbctl(&rig, &format!("lr-policy-del {router}"));
     nbctl(&rig, &format!("lr-route-del {router} ::/0"));
     why(
@@ -85,13 +89,16 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
             "error: the result is unknown",
         ],
     );
+
     nbctl(
         &rig,
-        "lb-add web 10.96.0.9:80 10.100.0.2:80 -- set load_balancer web external_ids:k8s.ovn.org/owner=shop/web",
+        "lb-add web 10.96.0.9:80 10.100.0.2:80 -- set load_balancer web \
+         external_ids:k8s.ovn.org/owner=shop/web",
     );
     why(&rig, "tenant-1 10.96.0.9", 2, &["the Service shop/web"]);
     why(&rig, "default 172.18.0.3", 0, &["this node's own address"]);
     ping(&rig, 0, "172.18.0.3", true);
+
     succeed(
         rig.lab.node_netns().command("ip"),
         "addr add 172.18.0.60/32 dev br-ex",
@@ -102,6 +109,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         2,
         &["this node's own address on br-ex"],
     );
+
     nbctl(
         &rig,
         &format!("lr-nat-add GR_{NODE} snat 172.18.0.62 10.100.0.99"),
@@ -143,6 +151,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         "0a:58:0a:64:00:09 10.100.0.9",
     ]);
     assert!(addresses.status().unwrap().success());
+
     nbctl(
         &rig,
         &format!("lr-policy-add {router} 10 ip4.src==10.100.0.0/16 reroute 10.100.0.9"),
@@ -161,7 +170,7 @@ fn the_path_follows_routes_and_policies_and_addresses_of_pods_services_and_the_n
         &["gateway mode local", "no host answers"],
     );
 
-    // As before ovnkube-node has written the flows of a new network.
+    // Simulate a new network whose flows ovnkube-node has not written yet.
     add_flow(&rig, "priority=101,ip,nw_src=169.254.0.13,actions=NORMAL");
     why(
         &rig,

@@ -13,7 +13,7 @@ use crate::rig::{Rig, STEER};
 
 const HOST: &str = "172.18.0.9";
 
-/// A steered node on which only the source has a row for [`HOST`].
+/// Starts a steered node on which only the source has a row for [`HOST`].
 fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     let rig = Rig::build(Lab::builder().release(Release::Master), 2, &[0, 1]);
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());

@@ -1,4 +1,4 @@
-//! What the probe does to the routers' rows, and what requests to the routers' MAC show.
+//! The effect of the probe of `why` on the routers' rows, and its unicast requests to the MAC in those rows.
 
 use std::{
     net::IpAddr,
@@ -23,8 +23,8 @@ use nix::{
 use super::{ONE, OTHER, node, ping, run_why, succeed, why};
 use crate::rig::{Rig, TIMEOUT, eventually, is_request};
 
-/// The routers' rows for an address whose MAC is not `mac`.
-fn others(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
+/// Returns the router ports whose row for `address` has a MAC other than `mac`.
+fn ports_with_other_mac(rig: &Rig, address: IpAddr, mac: &str) -> Vec<String> {
     let rows = rig.lab.mac_bindings(address).unwrap().into_iter();
     let rows = rows.filter(|row| row.mac != mac);
     rows.map(|row| row.logical_port).collect()
@@ -34,16 +34,19 @@ fn a_late_firewall_takes_no_traffic(rig: &Rig) {
     let server = rig.lab.add_peer_node(1).unwrap();
     let mac = server.mac().to_string();
     for (address, delay_ms) in server.addresses().into_iter().zip([600, 20]) {
-        let pings = || (0..2).for_each(|id| rig.ping(Network(id), address));
-        (0..2).for_each(|id| ping(rig, id, &address.to_string(), true));
+        for id in 0..2 {
+            ping(rig, id, &address.to_string(), true);
+        }
         wait_for_refill();
         let firewall = [(OTHER, address)];
         let delay = Duration::from_millis(delay_ms);
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
-            assert_eq!(others(rig, address, &mac), [""; 0], "{text}");
-            pings();
+            assert_eq!(ports_with_other_mac(rig, address, &mac), [""; 0], "{text}");
+            for id in 0..2 {
+                rig.ping(Network(id), address);
+            }
             assert!(text.contains("2 hosts answer"), "{text}");
             assert!(text.contains(&format!("went to {mac} alone")), "{text}");
             assert!(!text.contains("changed the binding"), "{text}");
@@ -76,6 +79,7 @@ fn broadcasts_to_find_a_firewall(
 ) -> usize {
     ping(rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
+
     let open = || packet_socket(EXTERNAL_INTERFACE).unwrap();
     let (socket, _) = rig.lab.external_netns().enter(open).unwrap();
     let count = |stop: &AtomicBool| {
@@ -92,6 +96,7 @@ fn broadcasts_to_find_a_firewall(
         }
         broadcasts
     };
+
     let firewall = [(OTHER, address)];
     let delay = Duration::from_millis(400);
     let run = || beside(count, || run_why(rig, &format!("tenant-1 {address}")));
@@ -145,8 +150,8 @@ fn the_host_keeps_a_mac_that_no_router_has_although_a_firewall_answers_later() {
         with_responders(&rig.lab, &firewall, delay, || {
             let output = run_why(&rig, &format!("tenant-1 {address}"));
             let text = String::from_utf8(output.stdout).unwrap();
-            let known = stdout(ip().args(["neigh", "show", &address.to_string()]));
-            assert!(known.contains(&mac.to_string()), "{known}{text}");
+            let host_entry = stdout(ip().args(["neigh", "show", &address.to_string()]));
+            assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
             assert!(text.contains(&format!("went to {mac} alone")), "{text}");
         })
         .unwrap();
@@ -183,8 +188,8 @@ fn the_host_keeps_its_mac_although_the_routers_have_the_firewalls() {
         let entry = format!("neigh replace {address} lladdr {mac} dev br-ex nud stale");
         succeed(ip(), &entry);
         let text = String::from_utf8(run_why(&rig, &format!("tenant-1 {address}")).stdout).unwrap();
-        let known = stdout(ip().args(["neigh", "show", &address.to_string()]));
-        assert!(known.contains(&mac.to_string()), "{known}{text}");
+        let host_entry = stdout(ip().args(["neigh", "show", &address.to_string()]));
+        assert!(host_entry.contains(&mac.to_string()), "{host_entry}{text}");
         assert!(text.contains(&format!("went to {OTHER} alone")), "{text}");
     })
     .unwrap();
@@ -201,8 +206,8 @@ fn two_commands_at_once_both_find_the_firewall_and_leave_the_routers_with_their_
     let delay = Duration::from_millis(300);
     let outputs = with_responders(&rig.lab, &firewall, delay, || {
         let mut command = rig.command(&["why", "tenant-1", &address.to_string()]);
-        let both = [(); 2].map(|()| command.stdout(Stdio::piped()).spawn().unwrap());
-        both.map(|why| why.wait_with_output().unwrap())
+        let children = [(); 2].map(|()| command.stdout(Stdio::piped()).spawn().unwrap());
+        children.map(|why| why.wait_with_output().unwrap())
     });
     let mac = server.mac().to_string();
     for output in outputs.unwrap() {
@@ -210,7 +215,7 @@ fn two_commands_at_once_both_find_the_firewall_and_leave_the_routers_with_their_
         assert!(text.contains("2 hosts answer"), "{text}");
         assert!(text.contains(&format!("went to {mac} alone")), "{text}");
     }
-    assert_eq!(others(&rig, address, &mac), [""; 0]);
+    assert_eq!(ports_with_other_mac(&rig, address, &mac), [""; 0]);
 }
 
 #[test]
@@ -220,6 +225,7 @@ fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
     let [address, _] = server.addresses();
     ping(&rig, 1, &address.to_string(), true);
     rig.wait_for_bindings(address, &[0, 1, 2]);
+
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
         let listener = rig.lab.external_netns().enter(NeighborSocket::open);
         let listener = listener.unwrap().unwrap();
@@ -240,7 +246,10 @@ fn an_interrupted_probe_still_leaves_the_routers_with_their_mac() {
         let errors = String::from_utf8(output.stderr).unwrap();
         assert!(errors.contains("a signal has ended the checks"), "{errors}");
         assert_eq!(output.status.code(), Some(2));
-        assert_eq!(others(&rig, address, &server.mac().to_string()), [""; 0]);
+        assert_eq!(
+            ports_with_other_mac(&rig, address, &server.mac().to_string()),
+            [""; 0]
+        );
     }
 }
 
@@ -268,7 +277,7 @@ fn each_changed_row_is_named_and_a_host_without_multicast_answers_unicast_only()
         assert!(is_named, "{text}");
     }
     eventually("the new MAC on all routers", || {
-        let stale = others(&rig, ipv4, &OTHER.to_string());
+        let stale = ports_with_other_mac(&rig, ipv4, &OTHER.to_string());
         if stale.is_empty() {
             Ok(())
         } else {
@@ -287,7 +296,7 @@ fn routers_keep_their_mac_although_ovn_controller_is_busy_during_the_probe() {
             rig.lab
                 .signal_daemon(Daemon::Controller, Signal::SIGSTOP)
                 .unwrap();
-            // This is the fault: a recompute that outlasts the probe.
+            // Simulate a recompute that takes longer than the probe.
             std::thread::sleep(Duration::from_secs(6));
             rig.lab
                 .signal_daemon(Daemon::Controller, Signal::SIGCONT)
@@ -295,5 +304,8 @@ fn routers_keep_their_mac_although_ovn_controller_is_busy_during_the_probe() {
         }
     });
     rig.lab.sync().unwrap();
-    assert_eq!(others(&rig, address, &server.mac().to_string()), [""; 0]);
+    assert_eq!(
+        ports_with_other_mac(&rig, address, &server.mac().to_string()),
+        [""; 0]
+    );
 }

@@ -1,4 +1,4 @@
-//! What hosts on the wire reply, and what the bridge does with it.
+//! How `why` judges the replies of external hosts, and the bridge's handling of those replies.
 
 use std::net::Ipv4Addr;
 
@@ -43,6 +43,7 @@ fn only_what_ovn_accepts_from_one_host_counts_as_a_reply() {
             "{found}"
         );
     }
+
     // A second host that replies too, as a proxy does, and one that defends its address.
     for second in [reply(OTHER), arp_announcement(OTHER, HOST)] {
         with_host(&rig, (HOST, 0), &[reply(ONE), second], || {
@@ -100,6 +101,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
             .args(["why", "tenant-1", "172.18.0.1"]);
         command.args(rig.lab.agent_flags()).output().unwrap()
     };
+
     let mut capabilities = Pod::of_the_chart().capabilities();
     expect(0, &["172.18.0.1 answers from"], || {
         with_capabilities(&capabilities)
@@ -118,7 +120,8 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
     );
 
     let ports = rig.lab.openflow_ports().unwrap();
-    let [default, udn] = [0, 1].map(|id| ports[&Network(id).patch_port()]);
+    let default = ports[&Network(0).patch_port()];
+    let udn = ports[&Network(1).patch_port()];
     add_flow(
         &rig,
         &format!("priority=200,arp,dl_dst={BRIDGE_MAC},actions=output:{default},LOCAL"),
@@ -157,6 +160,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
         rig.lab.clear_mac_bindings().unwrap();
         run_why(&rig, &format!("tenant-1 {address}"))
     });
+
     add_flow(&rig, "priority=200,arp,in_port=LOCAL,actions=drop");
     why(
         &rig,
@@ -188,6 +192,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
         &["ovn-controller is not running"],
     );
     ping(&rig, 1, "172.18.0.9", false);
+
     rig.lab
         .insert_mac_binding(Network(1), "172.18.0.9", &OTHER.to_string(), now_ms())
         .unwrap();
@@ -213,6 +218,7 @@ fn on_a_gateway_vlan_the_probe_leaves_as_the_hosts_own_requests_do() {
             ),
         );
     }
+
     let reply = tagged(arp_reply(ONE, HOST, BRIDGE_MAC, NODE_IPV4), 100);
     with_host(&rig, (HOST, 100), &[reply], || {
         // The bridge's own port as a trunk, and as an access port.
