@@ -1,4 +1,4 @@
-//! The architecture page, which leads contributors to files.
+//! Checks the architecture page against the source tree.
 
 use std::{
     path::{Path, PathBuf},
@@ -43,7 +43,9 @@ fn each_folder_of_ovn_uses_only_those_below_it() {
         "healing",
         "diagnosis",
     ];
-    for (folder, above) in (1..order.len()).map(|next| (order[next - 1], order[next..].join("|"))) {
+    for next in 1..order.len() {
+        let folder = order[next - 1];
+        let above = order[next..].join("|");
         let mut grep = Command::new("grep");
         grep.args(["-rnE", &format!(r"^[^/]*\b({above})::")]);
         let found = grep.arg(expand(&format!("ovn/{folder}"))).output().unwrap();

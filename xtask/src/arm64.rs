@@ -1,4 +1,4 @@
-//! `arm64`: the agent for nodes and DPUs of that architecture.
+//! `arm64`: cross-compiles the agent for arm64 nodes and DPUs.
 
 use std::{
     path::{Path, PathBuf},
@@ -19,11 +19,11 @@ use crate::{
 
 /// The target of BlueField DPUs and of arm64 nodes.
 const TARGET: &str = "aarch64-unknown-linux-gnu";
-/// Links for it, and compiles C for it.
+/// The linker and C compiler for arm64.
 const LINKER: &str = "aarch64-linux-gnu-gcc";
-/// The C library for it.
+/// The C library for arm64.
 const LIBRARY: &str = "/usr/aarch64-linux-gnu/lib/libc.so.6";
-/// The packages that bring these two, and the standard library that matches [`packages::COMPILER`].
+/// The packages that provide the linker, the C library, and the standard library that matches [`packages::COMPILER`].
 const PACKAGES: [&str; 3] = [
     "gcc-aarch64-linux-gnu",
     "libc6-dev-arm64-cross",
@@ -38,7 +38,7 @@ pub(crate) struct Args {
     pub(crate) release: bool,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     build_ebpf::ensure(workspace)?;
     let compiler = compiler()?;
@@ -57,8 +57,9 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Checks what deals with the kernel, where architectures differ, and builds the classifier for the test that runs
-/// it there: all of the agent takes four minutes of a processor. If something is missing for that, a message says so, and the test skips itself.
+/// Checks the architecture-specific datapath crate, and builds the classifier for its arm64 test.
+/// The whole agent would take four CPU minutes. If a tool is missing, this prints a warning and the
+/// test skips itself.
 pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
     let compiler = match compiler() {
         Ok(compiler) => compiler,
@@ -79,17 +80,17 @@ pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The compiler that has arm64's standard library, the machine made ready for it.
+/// Finds a compiler with arm64's standard library, and installs missing packages.
 fn compiler() -> anyhow::Result<Compiler> {
-    if let Some(compiler) = look() {
+    if let Some(compiler) = find_compiler() {
         return Ok(compiler);
     }
     let all = [&packages::COMPILER[..], &PACKAGES].concat();
     packages::install(&all)?;
-    look().context("packages for arm64 are installed, but something is still missing")
+    find_compiler().context("packages for arm64 are installed, but something is still missing")
 }
 
-fn look() -> Option<Compiler> {
+fn find_compiler() -> Option<Compiler> {
     let is_ready = exec::find_program(LINKER).is_some() && Path::new(LIBRARY).exists();
     let has_library = |compiler: &Compiler| {
         let mut rustc = Command::new(&compiler.rustc);
@@ -102,17 +103,17 @@ fn look() -> Option<Compiler> {
     compilers.into_iter().find(has_library)
 }
 
-/// Apart from what another compiler builds for this machine: each would undo the other's work.
+/// Returns a separate target folder, so that two compilers do not invalidate each other's builds.
 fn folder(workspace: &Workspace) -> PathBuf {
     workspace.target.join("arm64")
 }
 
-/// A call of cargo for arm64. The eBPF object that is there is of both architectures.
-fn cargo(workspace: &Workspace, compiler: &Compiler, verb: &str) -> Command {
+/// Builds a cargo command for arm64. The committed eBPF object works on both architectures.
+fn cargo(workspace: &Workspace, compiler: &Compiler, subcommand: &str) -> Command {
     let mut cargo = compiler.cargo();
     cargo
         .current_dir(&workspace.root)
-        // Nothing of a nightly compiler is needed, and dependencies would try to use it.
+        // No nightly feature is needed, and dependencies would try to use them.
         .env_remove("RUSTC_BOOTSTRAP")
         .env("CARGO_TARGET_DIR", folder(workspace))
         .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", LINKER)
@@ -120,6 +121,6 @@ fn cargo(workspace: &Workspace, compiler: &Compiler, verb: &str) -> Command {
         // Debug information is not needed, and takes a third of the time.
         .env("CARGO_PROFILE_DEV_DEBUG", "0")
         .env("CARGO_INCREMENTAL", "0")
-        .args([verb, "--locked", "--target", TARGET]);
+        .args([subcommand, "--locked", "--target", TARGET]);
     cargo
 }

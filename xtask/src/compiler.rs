@@ -16,34 +16,34 @@ const DISTRIBUTION: &str = "/usr/bin/rustc";
 
 /// A `rustc`, with its cargo beside it.
 pub(crate) struct Compiler {
-    /// Where it comes from, for people.
+    /// The compiler's origin, for progress and error messages.
     pub(crate) origin: String,
-    /// The compiler proper.
+    /// The path of `rustc`.
     pub(crate) rustc: PathBuf,
     /// The major version of its LLVM.
     pub(crate) llvm: u32,
-    /// The source of `core` and its like.
+    /// The source folder of the standard library.
     pub(crate) library: PathBuf,
 }
 
 impl Compiler {
-    /// Whether it is the one of the distribution's packages.
+    /// Checks whether this compiler comes from the distribution's packages.
     pub(crate) fn is_distributions(&self) -> bool {
         self.rustc == Path::new(DISTRIBUTION)
     }
 
-    /// Whether a program was installed with it.
+    /// Returns whether a program was installed with this compiler.
     pub(crate) fn has(&self, program: &str) -> bool {
         self.rustc.with_file_name(program).is_file()
     }
 
-    /// Its cargo, which builds `core` from source with it.
+    /// Returns a cargo command that can build `core` from source with this compiler.
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new(self.rustc.with_file_name("cargo"));
         cargo.env("RUSTC", &self.rustc);
         // `-Z build-std` is for nightly compilers, or for those set to behave like one.
         cargo.env("RUSTC_BOOTSTRAP", "1");
-        // `cargo clippy` looks for its other half in PATH, where rustup's would be found.
+        // `cargo clippy` looks for `clippy-driver` in PATH, where rustup's would be found.
         if let Some(folder) = self.rustc.parent() {
             let path = env::var_os("PATH").unwrap_or_default();
             let folders = iter::once(folder.to_path_buf()).chain(env::split_paths(&path));
@@ -51,7 +51,7 @@ impl Compiler {
                 cargo.env("PATH", path);
             }
         }
-        // What the toolchain that runs this xtask has set for its own.
+        // Remove the variables that belong to the toolchain which runs xtask.
         for variable in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTFLAGS", "RUSTDOC"] {
             cargo.env_remove(variable);
         }
@@ -59,27 +59,28 @@ impl Compiler {
     }
 }
 
-/// The compilers that can build the eBPF crate, best first: rustup toolchains with `rust-src`
+/// Returns the compilers that can build the eBPF crate, best first: rustup toolchains with `rust-src`
 /// (nightly ones first), then the distribution's.
 pub(crate) fn find() -> Vec<Compiler> {
     let listed = exec::stdout(Command::new("rustup").args(["toolchain", "list", "-v"]));
-    let mut all = rustup_toolchains(&listed.unwrap_or_default());
-    all.push(("the distribution's rustc".to_owned(), DISTRIBUTION.into()));
-    let all = all.into_iter();
-    all.filter_map(|(origin, rustc)| inspect(origin, rustc))
+    let mut candidates = rustup_toolchains(&listed.unwrap_or_default());
+    candidates.push(("the distribution's rustc".to_owned(), DISTRIBUTION.into()));
+    candidates
+        .into_iter()
+        .filter_map(|(origin, rustc)| inspect(origin, rustc))
         .collect()
 }
 
-/// The compilers that `rustup toolchain list -v` prints, nightly ones first.
+/// Returns the compilers that `rustup toolchain list -v` prints, nightly ones first.
 fn rustup_toolchains(listed: &str) -> Vec<(String, PathBuf)> {
     let toolchain = |line: &str| {
         let name = line.split_whitespace().next()?;
         let folder = Path::new(line.get(line.find('/')?..)?.trim());
         Some((format!("rustup's {name}"), folder.join("bin/rustc")))
     };
-    let mut all: Vec<_> = listed.lines().filter_map(toolchain).collect();
-    all.sort_by_key(|(name, _)| !name.contains("nightly"));
-    all
+    let mut candidates: Vec<_> = listed.lines().filter_map(toolchain).collect();
+    candidates.sort_by_key(|(name, _)| !name.contains("nightly"));
+    candidates
 }
 
 fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
@@ -91,13 +92,13 @@ fn inspect(origin: String, rustc: PathBuf) -> Option<Compiler> {
         rustc,
         library,
     };
-    let fits = compiler.library.join("core").is_dir()
+    let is_usable = compiler.library.join("core").is_dir()
         && compiler.has("cargo")
         && LINKABLE_LLVM.contains(&compiler.llvm);
-    if fits { Some(compiler) } else { None }
+    if is_usable { Some(compiler) } else { None }
 }
 
-/// The LLVM major of `rustc -vV`.
+/// Returns the LLVM major of `rustc -vV`.
 fn llvm_major(version: &str) -> Option<u32> {
     let mut lines = version.lines();
     let version = lines.find_map(|line| line.strip_prefix("LLVM version: "))?;

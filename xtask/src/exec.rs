@@ -1,4 +1,4 @@
-//! Running other programs: what failed is named together with the end of what it said.
+//! Runs other programs. An error includes the command line and the end of its output.
 
 use std::{
     io::{self, BufRead as _, BufReader},
@@ -16,7 +16,7 @@ const TAIL_LINES: usize = 30;
 /// Folders of system programs that an unprivileged user's PATH often lacks.
 const SYSTEM_FOLDERS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 
-/// The path of a program, as root's shell would find it.
+/// Returns the path of a program, as root's shell would find it.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -36,14 +36,14 @@ pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
         .with_context(|| format!("cannot run {}", shown(command)))?;
     if !output.status.success() {
         let status = output.status;
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{} failed ({status}): {}", shown(command), said.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{} failed ({status}): {}", shown(command), stderr.trim());
     }
     String::from_utf8(output.stdout)
         .with_context(|| format!("{} printed text that is not UTF-8", shown(command)))
 }
 
-/// Runs a program that talks to the terminal itself.
+/// Runs a program with inherited stdin, stdout and stderr.
 pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
     let status = command
         .status()
@@ -56,15 +56,15 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
 /// # Errors
 /// If it cannot be started or fails; the message holds the last lines that it printed.
 pub(crate) fn watched(command: &mut Command, step: &Step) -> anyhow::Result<()> {
-    let mut said = String::new();
+    let mut output = String::new();
     let status = each_line(command, |line| {
         step.detail(line);
-        said.extend([line, "\n"]);
+        output.extend([line, "\n"]);
     })?;
-    check(command, status, &said)
+    check(command, status, &output)
 }
 
-/// [`watched`], for a step that is nothing but this program.
+/// Runs a program with [`watched`], as a progress step of its own.
 pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Result<()> {
     let step = progress::step(text);
     watched(command, &step)?;
@@ -89,8 +89,7 @@ pub(crate) fn each_line(
         .stderr(writer)
         .spawn()
         .with_context(|| format!("cannot run {}", shown(command)))?;
-    // The command keeps its copies of the pipe's writing end: without them the pipe would never
-    // end.
+    // Drop the command's copies of the write end, or the reader would never see EOF.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     for bytes in BufReader::new(reader).split(b'\n') {
         let bytes = bytes.with_context(|| format!("cannot read what {} prints", shown(command)))?;
@@ -101,8 +100,8 @@ pub(crate) fn each_line(
         .with_context(|| format!("cannot wait for {}", shown(command)))
 }
 
-fn check(command: &Command, status: ExitStatus, said: &str) -> anyhow::Result<()> {
-    let last = tail(said, TAIL_LINES);
+fn check(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<()> {
+    let last = tail(output, TAIL_LINES);
     ensure!(
         status.success(),
         "{} failed ({status}){last}",
@@ -111,7 +110,7 @@ fn check(command: &Command, status: ExitStatus, said: &str) -> anyhow::Result<()
     Ok(())
 }
 
-/// The last lines of a text, each on a new line and indented.
+/// Returns the last lines of a text, each on a new line and indented.
 pub(crate) fn tail(text: &str, max_lines: usize) -> String {
     let last = text
         .lines()
@@ -120,7 +119,7 @@ pub(crate) fn tail(text: &str, max_lines: usize) -> String {
         .collect()
 }
 
-/// The command as it would be typed, but for whole scripts.
+/// Formats a command line for messages. Multi-line scripts are elided.
 pub(crate) fn shown(command: &Command) -> String {
     let mut text = command.get_program().to_string_lossy().into_owned();
     for argument in command.get_args() {

@@ -1,4 +1,4 @@
-//! Files: each error names the one that it is about.
+//! File operations whose errors include the path.
 
 use std::{
     fs::{self, File, Permissions},
@@ -12,17 +12,17 @@ use anyhow::Context as _;
 
 use crate::exec;
 
-/// Reads a text.
+/// Reads a text file.
 pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
     fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// Reads a file that is no text.
+/// Reads a binary file.
 pub(crate) fn read_bytes(file: &Path) -> anyhow::Result<Vec<u8>> {
     fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
-/// Writes a file, and makes the folder that it is in.
+/// Writes a file, and creates its parent folders.
 pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
     file.parent()
         .map_or(Ok(()), fs::create_dir_all)
@@ -30,14 +30,14 @@ pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Writes a file that can be started.
+/// Writes an executable file.
 pub(crate) fn write_program(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
     write(file, content)?;
     fs::set_permissions(file, Permissions::from_mode(0o755))
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Makes a folder, and those above it.
+/// Creates a folder and its parents.
 pub(crate) fn make_folder(folder: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
 }
@@ -53,13 +53,13 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
     exec::stdout(Command::new("cp").arg("-a").args([from, to])).map(drop)
 }
 
-/// Copies a program or library by `strip`, without what only debuggers read, and makes the folder that it goes to.
+/// Copies a program or library without its symbols, and creates the parent folders.
 pub(crate) fn copy_stripped(strip: &str, from: &Path, to: &Path) -> anyhow::Result<()> {
     to.parent().map_or(Ok(()), make_folder)?;
     exec::stdout(Command::new(strip).arg("-o").args([to, from])).map(drop)
 }
 
-/// Moves a file or a folder, and makes the folder that it goes to.
+/// Moves a file or a folder, and creates the parent folders.
 pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     to.parent()
         .map_or(Ok(()), fs::create_dir_all)
@@ -67,7 +67,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
 }
 
-/// Removes a folder that may be there.
+/// Removes a folder if it exists.
 pub(crate) fn remove(folder: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -77,26 +77,26 @@ pub(crate) fn remove(folder: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// What is in a folder; a folder that is not there holds nothing.
+/// Lists a folder. A missing folder counts as empty.
 pub(crate) fn list(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(folder).into_iter().flatten();
     entries.filter_map(|entry| Some(entry.ok()?.path()))
 }
 
-/// A path's last part.
+/// Returns a path's last part.
 pub(crate) fn name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default();
     name.to_string_lossy().into_owned()
 }
 
-/// Waits until no other process has locked a file; closing it unlocks.
+/// Takes an exclusive lock on a file, waiting if needed. Closing the file unlocks it.
 pub(crate) fn lock(file: &Path) -> anyhow::Result<File> {
     File::create(file)
         .and_then(|file| file.lock().map(|()| file))
         .with_context(|| format!("cannot lock {}", file.display()))
 }
 
-/// The SHA-256 of a file, in hex.
+/// Returns the SHA-256 of a file, in hex.
 pub(crate) fn sha256(file: &Path) -> anyhow::Result<String> {
     let printed = exec::stdout(Command::new("sha256sum").arg(file))?;
     Ok(printed.split(' ').next().unwrap_or_default().to_owned())

@@ -1,4 +1,4 @@
-//! `fuzz`: the fuzz targets, by cargo-fuzz and a nightly compiler. What comes of it is kept below the
+//! `fuzz`: runs the fuzz targets with cargo-fuzz and a nightly compiler. New inputs go to the
 //! target directory; the corpus in the repository is only read.
 
 use std::process::{Command, ExitCode};
@@ -20,11 +20,11 @@ pub(crate) struct Args {
     minutes: u32,
 }
 
-/// Runs the verb: every target, even after one has failed.
+/// Runs the subcommand: every target, even after one has failed.
 ///
 /// # Errors
 /// If something is missing, a build fails or there is no such target; inputs at which a target
-/// panicked are in the exit code.
+/// panicked only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let targets = targets(workspace);
     let wanted: Vec<&String> = targets
@@ -58,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::FAILURE)
 }
 
-/// The names of all targets, sorted.
+/// Returns the names of all targets, sorted.
 fn targets(workspace: &Workspace) -> Vec<String> {
     let files = files::list(&workspace.root.join("fuzz/fuzz_targets"));
     let names = files.filter_map(|file| Some(files::name(&file).strip_suffix(".rs")?.to_owned()));
@@ -67,7 +67,7 @@ fn targets(workspace: &Workspace) -> Vec<String> {
     names
 }
 
-/// What fuzzing needs and this machine lacks, with what installs it.
+/// Lists the missing tools, each with its install command.
 fn missing() -> Vec<String> {
     let toolchains = exec::stdout(Command::new("rustup").args(["toolchain", "list"]));
     let is_nightly = |line: &str| line.starts_with(TOOLCHAIN);
@@ -106,7 +106,7 @@ fn run_target(workspace: &Workspace, name: &str, minutes: u32) -> anyhow::Result
         .arg(format!("-artifact_prefix={}/", artifacts.display()))
         .arg(format!("-max_total_time={}", u64::from(minutes) * 60))
         .args(["-max_len=65536", "-timeout=10"]);
-    // What the toolchain that runs this xtask has set for its own.
+    // Remove the variables that belong to the toolchain which runs xtask.
     for variable in ["RUSTUP_TOOLCHAIN", "CARGO", "RUSTC", "RUSTDOC", "RUSTFLAGS"] {
         command.env_remove(variable);
     }

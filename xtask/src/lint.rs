@@ -1,4 +1,4 @@
-//! `lint`: everything that can be said about the code without running it.
+//! `lint`: all static checks.
 
 use std::{
     panic,
@@ -13,8 +13,8 @@ use crate::{
     api, build_ebpf, chart, exec, files, links, setup, setup::tools, workspace::Workspace,
 };
 
-/// Folders that a person's or a build machine's files are in.
-const FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];
+/// Folders that are specific to one developer or build machine.
+const LOCAL_FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/registry/src/"];
 /// Folders that every machine has. Scripts may name them, even if the clone lies directly in one.
 const STANDARD_FOLDERS: [&str; 2] = ["/tmp/", "/opt/"];
 
@@ -53,24 +53,24 @@ enum Check {
     Api,
 }
 
-/// Runs the verb: every check, even after one has failed.
+/// Runs the subcommand: every check, even after one has failed.
 ///
 /// # Errors
-/// If a check cannot be made; faults found are in the exit code.
+/// If a check cannot be made; faults found only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let selected = match args.check.as_slice() {
         [] => Check::value_variants(),
         selected => selected,
     };
-    // These compile into folders of their own: cargo keeps no other check waiting for them.
-    let (apart, others) = selected
+    // These checks use separate target folders, so they can run in parallel with the others.
+    let (parallel, others) = selected
         .iter()
         .partition(|check| matches!(check, Check::Deny | Check::Ebpf));
     let failed = thread::scope(|scope| {
-        let apart = scope.spawn(|| run_checks(workspace, apart));
+        let parallel = scope.spawn(|| run_checks(workspace, parallel));
         let mut failed = run_checks(workspace, others);
-        let ended = apart.join();
-        failed.extend(ended.unwrap_or_else(|panic| panic::resume_unwind(panic)));
+        let result = parallel.join();
+        failed.extend(result.unwrap_or_else(|panic| panic::resume_unwind(panic)));
         failed
     });
     if failed.is_empty() {
@@ -112,9 +112,9 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
     component("cargo-fmt", "rustfmt")?;
     exec::inherit(workspace.cargo().args(["fmt", "--all", "--check"]))?;
     for folder in ["ebpf", "fuzz"] {
-        let mut apart = workspace.cargo();
-        apart.args(["fmt", "--check", "--manifest-path"]);
-        exec::inherit(apart.arg(workspace.manifest(folder)))?;
+        let mut cargo = workspace.cargo();
+        cargo.args(["fmt", "--check", "--manifest-path"]);
+        exec::inherit(cargo.arg(workspace.manifest(folder)))?;
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ fn fmt(workspace: &Workspace) -> anyhow::Result<()> {
 /// Checks all targets with the feature `log`, and then the crates as they are shipped.
 fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
     let mut all = userspace(workspace, "check")?;
-    // Nothing is run: any object will do in the place of the one that logs.
+    // Nothing is executed, so the shipped object can replace the one with logging.
     let object = build_ebpf::object(workspace, build_ebpf::SHIPPED);
     all.args(["--all-targets", "--features=neighsteer/log"])
         .env("NEIGHSTEER_BPF_OBJECT", object);
@@ -131,22 +131,22 @@ fn clippy(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Runs cargo on all crates with clippy as their compiler, as `cargo clippy` does. So rustdoc reuses clippy's work.
-fn userspace(workspace: &Workspace, verb: &str) -> anyhow::Result<Command> {
+fn userspace(workspace: &Workspace, subcommand: &str) -> anyhow::Result<Command> {
     component("clippy-driver", "clippy")?;
     let mut cargo = workspace.cargo();
     cargo
-        .args([verb, "--workspace", "--locked"])
+        .args([subcommand, "--workspace", "--locked"])
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
         .env("CLIPPY_ARGS", "--deny=warnings");
     Ok(cargo)
 }
 
 fn ebpf(workspace: &Workspace) -> anyhow::Result<()> {
-    // Each clippy finds other things: it must be that of the compiler for which the crate was written.
+    // Lints differ between versions, so use the compiler that built the committed objects.
     let toolchain = match build_ebpf::stamped_toolchain(workspace) {
         Ok(toolchain) => toolchain,
-        Err(other) => {
-            eprintln!("clippy does not check the eBPF crate: {other:#}");
+        Err(error) => {
+            eprintln!("clippy does not check the eBPF crate: {error:#}");
             return Ok(());
         }
     };
@@ -164,8 +164,8 @@ fn docs(workspace: &Workspace) -> anyhow::Result<()> {
     exec::inherit(&mut cargo)
 }
 
-/// Whether the objects are of these sources; `cargo xtask build-ebpf --check` proves what this takes from
-/// their stamp.
+/// Checks the objects' stamp against the sources. `cargo xtask build-ebpf --check` also compares
+/// the bytes.
 fn objects(workspace: &Workspace) -> anyhow::Result<()> {
     let changed = build_ebpf::changed(workspace)?;
     ensure!(
@@ -176,20 +176,20 @@ fn objects(workspace: &Workspace) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether no file that git knows, or would add, names a folder of one machine.
+/// Checks that no tracked or new file contains a machine-specific path.
 fn paths(workspace: &Workspace) -> anyhow::Result<()> {
-    // Nothing in the clone may reach out of it.
-    let above = workspace
+    // Also reject paths in the clone's parent folder.
+    let parent_folder = workspace
         .root
         .parent()
-        .filter(|parent| parent.parent().is_some());
-    let above = above.map(|above| format!("{}/", above.display()));
-    let above = above.filter(|above| !STANDARD_FOLDERS.contains(&above.as_str()));
+        .filter(|parent| parent.parent().is_some())
+        .map(|parent| format!("{}/", parent.display()))
+        .filter(|parent| !STANDARD_FOLDERS.contains(&parent.as_str()));
     let mut grep = Command::new("git");
     grep.current_dir(&workspace.root)
         .args(["grep", "--untracked", "--text", "--fixed-strings"])
         .args(["--line-number", "--only-matching"]);
-    for folder in FOLDERS.into_iter().chain(above.as_deref()) {
+    for folder in LOCAL_FOLDERS.into_iter().chain(parent_folder.as_deref()) {
         grep.args(["-e", folder]);
     }
     grep.args(["--", ".", ":!xtask/src/lint.rs"]);
@@ -211,7 +211,8 @@ fn workflows(workspace: &Workspace) -> anyhow::Result<()> {
     exec::inherit(actionlint.args(files::list(&workspace.root.join(".github/workflows"))))
 }
 
-/// What deny.toml says of all dependencies, those of the eBPF crate and of the fuzz targets included.
+/// Checks all dependencies against deny.toml, including those of the eBPF crate and the fuzz
+/// targets.
 fn deny(workspace: &Workspace) -> anyhow::Result<()> {
     let program = tools::cargo_deny(workspace)?;
     let deny = || {

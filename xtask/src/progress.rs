@@ -1,4 +1,4 @@
-//! What takes long shows that it goes on: a spinner on a terminal, plain lines elsewhere.
+//! Shows the progress of slow steps: a spinner on a terminal, plain lines elsewhere.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError, Sender},
@@ -11,10 +11,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// Width to which a program's latest line is cut beside the spinner.
 const DETAIL_CHARS: usize = 70;
 
-/// How often a log gets a line while the work goes on.
+/// The interval between progress lines if there is no terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Says that a piece of work begins.
+/// Starts a step, and displays its text.
 pub(crate) fn step(text: impl Into<String>) -> Step {
     let text = text.into();
     let bar = ProgressBar::new_spinner();
@@ -41,22 +41,22 @@ pub(crate) fn step(text: impl Into<String>) -> Step {
     }
 }
 
-/// One piece of work under way; dropped without [`Step::done`], it has failed.
+/// A running step. A failed step is dropped without a call to [`Step::done`].
 pub(crate) struct Step {
     bar: ProgressBar,
     text: String,
-    /// Dropping it ends the lines in a log.
+    /// Dropping this sender stops the thread that prints progress lines.
     _running: Sender<()>,
 }
 
 impl Step {
-    /// Shows the latest line of the program at work.
+    /// Shows the latest output line of the running program.
     pub(crate) fn detail(&self, line: &str) {
         let cut: String = line.trim().chars().take(DETAIL_CHARS).collect();
         self.bar.set_message(cut);
     }
 
-    /// Says that the work has ended well, and after how long.
+    /// Reports that the step has succeeded, with its duration.
     pub(crate) fn done(self) {
         self.bar.finish_and_clear();
         let seconds = self.bar.elapsed().as_secs_f64();

@@ -34,7 +34,7 @@ pub(crate) struct Args {
     image_repository: Option<String>,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 /// If the clone is not ready for a release, or a file cannot be made.
@@ -42,10 +42,13 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     // A run that fails must not leave the files of an earlier one.
     let folder = workspace.target.join("release-files");
     files::remove(&folder)?;
-    Format::ALL.into_iter().try_for_each(Format::check)?;
+    for format in Format::ALL {
+        format.check()?;
+    }
     ensure!(
         args.profile != "release" || git(workspace, &["status", "--porcelain"])?.is_empty(),
-        "the clone has uncommitted changes, so the programs would print a commit that is not their source: commit the changes, or try with --profile dev"
+        "the clone has uncommitted changes, so the programs would print a commit that is not \
+         their source: commit the changes, or try with --profile dev"
     );
     let changelog = files::read(&workspace.root.join("CHANGELOG.md"))?;
     ensure!(
@@ -54,35 +57,39 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     );
     ensure!(
         build_ebpf::changed(workspace)?.is_empty(),
-        "the eBPF objects are not those of their sources: run `cargo xtask build-ebpf`, and commit what it writes"
+        "the eBPF objects are not those of their sources: run `cargo xtask build-ebpf`, and \
+         commit what it writes"
     );
     chart::check(workspace)?;
 
-    let mut made = plugin::write(workspace, &args.profile, &args.plugin_target)?;
-    let own = package::build(workspace, &args.profile, false)?;
-    for program in [&own, &own.with_file_name("kubectl-neighsteer")] {
+    let mut artifacts = plugin::write(workspace, &args.profile, &args.plugin_target)?;
+    let host_agent = package::build(workspace, &args.profile, false)?;
+    for program in [
+        &host_agent,
+        &host_agent.with_file_name("kubectl-neighsteer"),
+    ] {
         // `--plugin-target` may have replaced this machine's plugin.
-        if program == &own || args.plugin_target.is_empty() {
+        if program == &host_agent || args.plugin_target.is_empty() {
             ensure_names_commit(workspace, program)?;
         }
     }
-    let mut agents = vec![Agent::read(own.clone())?];
+    let mut agents = vec![Agent::read(host_agent.clone())?];
     if args.arm64 {
         arm64::run(workspace, &arm64::Args { release: true })?;
         agents.push(Agent::arm64(workspace)?);
     }
     for agent in &agents {
-        made.extend(package::pack(
+        artifacts.extend(package::pack(
             workspace,
             &args.profile,
             agent,
-            &own,
+            &host_agent,
             &Format::ALL,
         )?);
     }
 
     files::make_folder(&folder)?;
-    for file in made {
+    for file in artifacts {
         files::copy(&file, &folder.join(files::name(&file)))?;
     }
     let helm = Helm::new(workspace)?;
@@ -106,13 +113,14 @@ fn copy_chart(workspace: &Workspace, to: &Path, repository: Option<&str>) -> any
         return Ok(());
     };
     let file = to.join("templates/_pod.tpl");
-    let [old, new] = ["neighsteer", repository].map(|name| format!("\"repository\" {name:?}"));
+    let old = r#""repository" "neighsteer""#;
+    let new = format!("\"repository\" {repository:?}");
     let text = files::read(&file)?;
-    ensure!(text.contains(&old), "{} has no {old}", file.display());
-    files::write(&file, text.replace(&old, &new))
+    ensure!(text.contains(old), "{} has no {old}", file.display());
+    files::write(&file, text.replace(old, &new))
 }
 
-/// The first word of the changelog's first section.
+/// Returns the first word of the changelog's first section.
 fn newest_version(changelog: &str) -> Option<&str> {
     let heading = changelog
         .lines()

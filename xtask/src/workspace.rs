@@ -1,5 +1,5 @@
-//! Where things are: read once from `cargo metadata`, so that CARGO_TARGET_DIR and cargo's own
-//! configuration hold.
+//! The workspace's paths and targets. They come from `cargo metadata`, so CARGO_TARGET_DIR and
+//! cargo's configuration apply.
 
 use std::{
     env,
@@ -23,7 +23,7 @@ pub(crate) struct Workspace {
     pub(crate) targets: Vec<Target>,
 }
 
-/// What `cargo metadata` says.
+/// The output of `cargo metadata`.
 #[derive(Deserialize)]
 pub(crate) struct Metadata {
     pub(crate) packages: Vec<Package>,
@@ -37,17 +37,17 @@ pub(crate) struct Package {
     pub(crate) version: String,
     license: Option<String>,
     pub(crate) authors: Vec<String>,
-    /// `None` for one of this clone.
+    /// The package's source, or `None` for a package in this clone.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
     pub(crate) targets: Vec<Target>,
 }
 
 impl Package {
-    /// The licence as an SPDX expression. Old crates write `/` for `OR`.
+    /// Returns the licence as an SPDX expression. Old crates write `/` for `OR`.
     pub(crate) fn spdx_licence(&self) -> Option<String> {
         let choices = self.license.as_ref()?.split('/').map(str::trim);
-        Some(choices.into_iter().collect::<Vec<_>>().join(" OR "))
+        Some(choices.collect::<Vec<_>>().join(" OR "))
     }
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Whether it is of this kind.
+    /// Returns whether the target is of this kind.
     pub(crate) fn is(&self, kind: &str) -> bool {
         self.kind == [kind]
     }
@@ -85,7 +85,7 @@ impl Workspace {
         })
     }
 
-    /// The manifest in a folder of the clone, `""` for its top: `ebpf` and `fuzz` are workspaces of their own.
+    /// Returns the manifest in a folder of the clone, `""` for its top: `ebpf` and `fuzz` are workspaces of their own.
     pub(crate) fn manifest(&self, folder: &str) -> PathBuf {
         self.root.join(folder).join("Cargo.toml")
     }
@@ -104,12 +104,13 @@ impl Workspace {
         exec::stdout(tar.arg("-xf").arg(&archive).arg("-C").arg(folder)).map(drop)
     }
 
-    /// `cargo` of the toolchain that runs this xtask, in the clone's top folder.
+    /// Returns a `cargo` command of the toolchain that runs this xtask, in the clone's top folder.
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new(cargo());
         cargo.current_dir(&self.root);
-        // What `cargo run` says of this crate. Build scripts watch it, such as ring's: all that depends on
-        // them would be rebuilt after each change between `cargo xtask test` and `cargo test`.
+        // Remove the variables that `cargo run` has set for xtask. Build scripts such as ring's
+        // watch them, so each switch between `cargo xtask test` and `cargo test` would cause a
+        // rebuild.
         for (name, _) in env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -120,7 +121,7 @@ impl Workspace {
     }
 }
 
-/// `cargo metadata` of a manifest.
+/// Runs `cargo metadata` on a manifest.
 pub(crate) fn metadata(manifest: &Path, arguments: &[&str]) -> anyhow::Result<Metadata> {
     let mut command = Command::new(cargo());
     command

@@ -16,7 +16,7 @@ impl Read for Trickle<'_> {
     }
 }
 
-/// The frames, with `None` for each one that cannot be read.
+/// Reads up to `MAX_FRAMES` frames. An unreadable frame becomes `None`.
 fn read(input: impl Read) -> Vec<Option<CapturedFrame>> {
     let mut frames = Vec::new();
     let Ok(mut capture) = Capture::new(input) else {

@@ -2,8 +2,8 @@
 
 use neighsteer::openflow::{Action, Flow, parse_dump};
 
-/// Whether nothing of a flow is kept as mere text, which may be anything.
-pub(super) fn is_understood(flow: &Flow) -> bool {
+/// Checks that the flow has no unparsed match or action. Those hold arbitrary text.
+pub(super) fn is_fully_parsed(flow: &Flow) -> bool {
     let is_text = |action: &Action| matches!(action, Action::Other(_));
     flow.matches.other.is_empty() && !flow.actions.iter().any(is_text)
 }
@@ -16,9 +16,9 @@ pub(super) fn run(data: &[u8]) {
         Ok(flows) => {
             for installed in flows {
                 let text = installed.flow.to_string();
-                let again = text.parse::<Flow>();
-                if is_understood(&installed.flow) {
-                    assert_eq!(again.as_ref(), Ok(&installed.flow), "{text}");
+                let reparsed = text.parse::<Flow>();
+                if is_fully_parsed(&installed.flow) {
+                    assert_eq!(reparsed.as_ref(), Ok(&installed.flow), "{text}");
                 }
             }
         }

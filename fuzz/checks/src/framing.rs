@@ -1,6 +1,7 @@
-//! OVSDB framing: bytes off a connection, however they arrive, as messages.
+//! OVSDB framing: a stream must yield the same messages however it is split into reads.
 //!
-//! Input: how many bytes arrive at once, the longest message in 16 bytes, then the stream.
+//! Input: one byte for the read size, one for the max message size in units of 16 bytes, then the
+//! stream.
 
 use bytes::{Bytes, BytesMut};
 use neighsteer::ovsdb::wire::{
@@ -9,8 +10,8 @@ use neighsteer::ovsdb::wire::{
     outcome::parse_outcome,
 };
 
-/// Cuts a stream that arrives in pieces of `chunk` bytes.
-fn cut(stream: &[u8], chunk: usize, limit: usize) -> (Vec<Bytes>, Option<FrameError>) {
+/// Splits a stream into messages, reading `chunk` bytes at a time.
+fn split_messages(stream: &[u8], chunk: usize, limit: usize) -> (Vec<Bytes>, Option<FrameError>) {
     let mut framer = Framer::new(limit);
     let mut input = BytesMut::new();
     let mut frames = Vec::new();
@@ -23,7 +24,10 @@ fn cut(stream: &[u8], chunk: usize, limit: usize) -> (Vec<Bytes>, Option<FrameEr
                 Err(error) => return (frames, Some(error)),
             }
         }
-        assert!(input.len() <= limit, "more is kept than a message may take");
+        assert!(
+            input.len() <= limit,
+            "the buffer exceeds the max message size"
+        );
     }
     (frames, None)
 }
@@ -33,10 +37,14 @@ pub(super) fn run(data: &[u8]) {
         return;
     };
     let limit = (usize::from(*limit) + 1) * 16;
-    let (frames, error) = cut(stream, usize::from(*chunk) + 1, limit);
-    let whole = cut(stream, stream.len().max(1), limit.max(stream.len()));
-    let bytewise = cut(stream, 1, limit);
-    assert_eq!(bytewise, (frames.clone(), error), "cut otherwise");
+    let (frames, error) = split_messages(stream, usize::from(*chunk) + 1, limit);
+    let whole = split_messages(stream, stream.len().max(1), limit.max(stream.len()));
+    let bytewise = split_messages(stream, 1, limit);
+    assert_eq!(
+        bytewise,
+        (frames.clone(), error),
+        "the result depends on the read size"
+    );
     assert!(
         whole.0.starts_with(&frames),
         "a larger limit finds other messages"

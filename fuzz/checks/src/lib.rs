@@ -16,13 +16,13 @@ mod updates;
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Its name, and that of its folder in `fuzz/corpus`.
+    /// The name of the target and of its folder in `fuzz/corpus`.
     pub name: &'static str,
-    /// Panics where something that should hold does not.
+    /// Checks one input, and panics if an invariant is violated.
     pub run: fn(&[u8]),
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 9] = [
     Target {
         name: "database_file",
@@ -65,7 +65,7 @@ pub const TARGETS: [Target; 9] = [
 /// Runs the target of this name.
 ///
 /// # Panics
-/// If something does not hold, or there is no such target.
+/// If an invariant is violated, or there is no such target.
 pub fn run(name: &str, data: &[u8]) {
     let mut targets = TARGETS.iter();
     let target = targets.find(|target| target.name == name);

@@ -1,4 +1,4 @@
-//! OpenFlow decoding: what a bridge sends.
+//! Decodes arbitrary bytes as OpenFlow messages from a bridge.
 
 use bytes::BytesMut;
 use neighsteer::openflow::{
@@ -13,7 +13,7 @@ pub(super) fn run(data: &[u8]) {
             continue;
         };
         for flow in flows.into_iter().map(|installed| installed.flow) {
-            if super::flow_text::is_understood(&flow) {
+            if super::flow_text::is_fully_parsed(&flow) {
                 assert_eq!(flow.to_string().parse::<Flow>().as_ref(), Ok(&flow));
             }
         }

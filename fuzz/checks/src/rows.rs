@@ -1,8 +1,8 @@
-//! Row parsing: rows of the tables that the agent monitors, the groups that follow from them, and what
-//! the bindings among them come to.
+//! Parses rows of the monitored tables, builds the topology from them, and mirrors their MAC
+//! bindings.
 //!
-//! Input: lines; the first is a schema, or empty for that of the real databases, the others are params
-//! of `update3` of the monitor "m".
+//! Input: the first line is a schema, or empty for the real schema. Each further line has the
+//! params of an `update3` for the monitor "m".
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -20,7 +20,7 @@ use super::input::lines;
 /// The columns that are monitored, as the schemas of OVN 23.03 and Open vSwitch 3.1 have them.
 const SCHEMA: &str = include_str!("rows/schema.json");
 
-/// What the agent monitors, of all three databases at once.
+/// Builds one request for the tables that the agent monitors in all three databases.
 pub(super) fn request() -> MonitorRequest {
     let databases = [
         Database::OpenVSwitch,
@@ -35,23 +35,24 @@ pub(super) fn request() -> MonitorRequest {
         .table(TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS))
 }
 
-/// What an input says.
-struct Read {
+/// The database contents after all updates of an input.
+struct Contents {
     cache: Cache,
     rows: Rows,
     bindings: BTreeMap<Uuid, BindingRow>,
 }
 
 pub(super) fn run(data: &[u8]) {
-    let Some(read) = read(data) else {
+    let Some(contents) = parse_input(data) else {
         return;
     };
-    let topology = groups(&read.rows);
-    mirrored(&topology, &read.bindings.into_values().collect::<Vec<_>>());
-    empty(&read.cache, read.rows);
+    let topology = build_topology(&contents.rows);
+    let bindings: Vec<_> = contents.bindings.into_values().collect();
+    check_mirroring(&topology, &bindings);
+    check_deletion(&contents.cache, contents.rows);
 }
 
-fn read(data: &[u8]) -> Option<Read> {
+fn parse_input(data: &[u8]) -> Option<Contents> {
     let mut lines = lines(data);
     let schema = match lines.next() {
         None | Some(b"") => SCHEMA.as_bytes(),
@@ -63,17 +64,17 @@ fn read(data: &[u8]) -> Option<Read> {
     let mut bindings = BTreeMap::new();
     for line in lines {
         let mut changes = Vec::new();
-        // What was done before an error counts.
+        // Changes that were applied before an error stay in the cache.
         let _ = cache.update3(line, "m", &mut changes);
         for change in changes {
             if &*change.table == MAC_BINDING {
-                binding(&change, &mut bindings);
+                apply_binding(&change, &mut bindings);
             } else {
-                typed(&change, &mut rows);
+                apply_row(&change, &mut rows);
             }
         }
     }
-    Some(Read {
+    Some(Contents {
         cache,
         rows,
         bindings,
@@ -87,7 +88,7 @@ fn table(name: &str) -> Table {
         .expect("monitored")
 }
 
-fn typed(change: &Change, rows: &mut Rows) {
+fn apply_row(change: &Change, rows: &mut Rows) {
     let table = table(&change.table);
     let first = rows.apply(table, change.uuid, change.new.as_ref());
     let again = rows.apply(table, change.uuid, change.new.as_ref());
@@ -97,7 +98,7 @@ fn typed(change: &Change, rows: &mut Rows) {
     }
 }
 
-fn binding(change: &Change, bindings: &mut BTreeMap<Uuid, BindingRow>) {
+fn apply_binding(change: &Change, bindings: &mut BTreeMap<Uuid, BindingRow>) {
     let row = change.new.as_ref();
     match row.map(|row| BindingRow::parse(change.uuid, row)) {
         Some(Ok(row)) => {
@@ -111,17 +112,17 @@ fn binding(change: &Change, bindings: &mut BTreeMap<Uuid, BindingRow>) {
     }
 }
 
-fn groups(rows: &Rows) -> Topology {
+fn build_topology(rows: &Rows) -> Topology {
     let topology = topology::build(rows, &Incumbents::new());
     let again = topology::build(rows, &topology.incumbents());
-    assert_eq!(again, topology, "the sources that it has designated itself");
+    assert_eq!(again, topology, "a rebuild must keep the same sources");
     for skipped in &topology.skipped {
         let _ = skipped.to_string();
     }
     topology
 }
 
-fn mirrored(topology: &Topology, rows: &[BindingRow]) {
+fn check_mirroring(topology: &Topology, rows: &[BindingRow]) {
     let settings = Settings::default();
     let now = Now {
         at: Millis(1_000),
@@ -131,6 +132,7 @@ fn mirrored(topology: &Topology, rows: &[BindingRow]) {
     for row in rows {
         watch.upsert(row.clone(), true, now);
     }
+
     let groups: BTreeMap<Arc<str>, GroupMembers> = topology
         .groups
         .iter()
@@ -151,6 +153,7 @@ fn mirrored(topology: &Topology, rows: &[BindingRow]) {
         let report = report(bridge, members, &references, &others, &settings, now);
         assert_eq!(report.followers.len(), members.followers.len());
     }
+
     let bridges = groups.len();
     watch.set_groups(groups, now);
     let records = watch.take(now);
@@ -165,10 +168,10 @@ fn mirrored(topology: &Topology, rows: &[BindingRow]) {
     assert_eq!(watch.take(now), []);
 }
 
-/// Rows that are all deleted leave nothing.
-fn empty(cache: &Cache, mut rows: Rows) {
-    for (place, layout) in cache.layouts().enumerate() {
-        for (uuid, _) in cache.rows(place) {
+/// Checks that deleting every row leaves no state behind.
+fn check_deletion(cache: &Cache, mut rows: Rows) {
+    for (index, layout) in cache.layouts().enumerate() {
+        for (uuid, _) in cache.rows(index) {
             if &*layout.table != MAC_BINDING {
                 rows.apply(table(&layout.table), uuid, None);
             }
@@ -187,14 +190,16 @@ mod tests {
             include_bytes!("../../corpus/rows/real-node").as_slice(),
             include_bytes!("../../corpus/rows/real-node-with-schema"),
         ] {
-            let read = read(data).expect("a schema that is understood");
-            assert!(read.rows.unreadable.is_empty(), "{:?}", read.rows);
-            let topology = groups(&read.rows);
+            let contents = parse_input(data).expect("a schema that is understood");
+            assert!(contents.rows.unreadable.is_empty(), "{:?}", contents.rows);
+            let topology = build_topology(&contents.rows);
             let group = topology.group("br-ex").expect("the lab's group");
             assert_eq!(group.followers.len(), 2);
-            let of_source = read.bindings.values();
-            let of_source = of_source.filter(|row| row.port == group.source.external_port);
-            assert!(of_source.count() > 0, "{:?}", read.bindings);
+            let source_rows = contents
+                .bindings
+                .values()
+                .filter(|row| row.port == group.source.external_port);
+            assert!(source_rows.count() > 0, "{:?}", contents.bindings);
         }
     }
 }

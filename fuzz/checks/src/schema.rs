@@ -1,4 +1,4 @@
-//! Schemas: what `get_schema` answers, read for what the agent monitors.
+//! Parses a `get_schema` reply into the layouts of the monitored tables.
 
 use neighsteer::ovsdb::wire::schema::layouts;
 

@@ -1,7 +1,7 @@
-//! Update decoding: what answers `monitor_cond_since`, then `update3` after `update3`, and the cache
-//! that they make.
+//! Applies a `monitor_cond_since` reply and a series of `update3` notifications to the cache.
 //!
-//! Input: lines; the first is the answer, the others params of `update3` of the monitor "m".
+//! Input: the first line is the reply. Each further line has the params of an `update3` for the
+//! monitor "m".
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -13,7 +13,7 @@ use neighsteer::ovsdb::{
 
 use super::input::lines;
 
-/// A table with a column of every kind, and one to confuse it with.
+/// A table with a column of every type, and a second table that shares a column name.
 const SCHEMA: &str = r#"{"tables": {
     "T": {"columns": {
         "name": {"type": "string"},
@@ -50,7 +50,7 @@ pub(super) fn run(data: &[u8]) {
     let first = lines.next().unwrap_or_default();
     let mut changes = Vec::new();
     let replied = cache.monitor_reply(first, &mut changes);
-    follow(&cache, changes, &mut shadow);
+    apply_and_compare(&cache, changes, &mut shadow);
     if replied.is_ok() && first.trim_ascii_start().starts_with(b"[false") {
         let mut changes = Vec::new();
         assert!(cache.monitor_reply(first, &mut changes).is_ok());
@@ -59,28 +59,33 @@ pub(super) fn run(data: &[u8]) {
     for line in lines {
         let mut changes = Vec::new();
         let updated = cache.update3(line, "m", &mut changes);
-        follow(&cache, changes, &mut shadow);
+        apply_and_compare(&cache, changes, &mut shadow);
         if let Err(error) = updated {
             let _ = error.to_string();
-            // The client asks for a snapshot then.
+            // After an error, the real client requests a new snapshot.
             return;
         }
     }
 }
 
-/// A reader that applies the changes has the same rows as the cache. Each value fits the type of its column.
-fn follow(cache: &Cache, changes: Vec<Change>, shadow: &mut Shadow) {
+/// Applies the changes to `shadow`, and checks that it equals the cache. Also checks each value
+/// against the type of its column.
+fn apply_and_compare(cache: &Cache, changes: Vec<Change>, shadow: &mut Shadow) {
     for change in changes {
         let key = (change.table, change.uuid);
-        assert_ne!(change.old, change.new, "a change that is none");
-        assert_eq!(shadow.remove(&key), change.old, "what it was before");
+        assert_ne!(change.old, change.new, "a change must alter the row");
+        assert_eq!(
+            shadow.remove(&key),
+            change.old,
+            "the change has the wrong old row"
+        );
         if let Some(row) = change.new {
             shadow.insert(key, row);
         }
     }
     let mut count = 0;
-    for (place, layout) in cache.layouts().enumerate() {
-        for (uuid, row) in cache.rows(place) {
+    for (index, layout) in cache.layouts().enumerate() {
+        for (uuid, row) in cache.rows(index) {
             count += 1;
             let key = (Arc::clone(&layout.table), uuid);
             assert_eq!(shadow.get(&key), Some(row));

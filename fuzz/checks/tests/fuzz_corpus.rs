@@ -1,4 +1,4 @@
-//! Every file of the fuzz targets' corpus, through what the targets do with it.
+//! Replays the corpus of each fuzz target.
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +22,8 @@ fn names(folder: &Path) -> BTreeSet<String> {
         .collect()
 }
 
-/// Runs a target over the files of a folder; the files at which it panicked, and how many there are.
+/// Runs a target on each file of a folder. Returns the files that caused a panic, and the total
+/// number of files.
 fn replay(target: Target, folder: &Path) -> (Vec<String>, usize) {
     let files = names(folder);
     let panicked = files.iter().filter(|name| {

@@ -1,4 +1,4 @@
-//! What the server answers.
+//! Handles the requests of one connection: lists, watches and injected faults.
 
 use std::{io, time::Duration};
 
@@ -9,15 +9,15 @@ use tokio::{
 };
 
 use super::{
-    http::{Request, chunk, gone, head, say},
+    http::{Request, chunk, head, send_json, wait_for_disconnect},
     state::{Fault, Recorded, Shared, Verb},
     store::{EVENTS, NODES, Page, UPLINK_STATES},
 };
 
-/// A client, to its end or that of the connections of this epoch.
+/// Serves a client until it disconnects, or until the test cuts all connections.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: &Shared) {
     let epoch = shared.state().epoch;
-    let _counted = Counted::new(shared, |state| &mut state.connections);
+    let _guard = CounterGuard::new(shared, |state| &mut state.connections);
     let mut changes = shared.changes.subscribe();
     let is_cut =
         async { while shared.state().epoch == epoch && changes.changed().await.is_ok() {} };
@@ -33,30 +33,30 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(stream: S, shared: 
     tokio::select! {
         // The stream is cut without notice to the client.
         () = is_cut => {}
-        _gone = served => {}
+        _ = served => {}
     }
 }
 
-/// Keeps count of what goes on.
-struct Counted<'a> {
+/// Increments a counter of the server's state, and decrements it on drop.
+struct CounterGuard<'a> {
     shared: &'a Shared,
-    which: fn(&mut super::State) -> &mut usize,
+    counter: fn(&mut super::State) -> &mut usize,
 }
 
-impl<'a> Counted<'a> {
-    fn new(shared: &'a Shared, which: fn(&mut super::State) -> &mut usize) -> Self {
-        *which(&mut shared.state()) += 1;
-        Self { shared, which }
+impl<'a> CounterGuard<'a> {
+    fn new(shared: &'a Shared, counter: fn(&mut super::State) -> &mut usize) -> Self {
+        *counter(&mut shared.state()) += 1;
+        Self { shared, counter }
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CounterGuard<'_> {
     fn drop(&mut self) {
-        *(self.which)(&mut self.shared.state()) -= 1;
+        *(self.counter)(&mut self.shared.state()) -= 1;
     }
 }
 
-/// Whether the connection may go on.
+/// Responds to one request. Returns whether the connection stays open.
 async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     request: &Request,
     stream: &mut S,
@@ -68,29 +68,32 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         return if request.headers.get("authorization") == Some(&token) {
             cluster.answer(request, stream).await
         } else {
-            say(stream, 401, &failure(401)).await
+            send_json(stream, 401, &failure(401)).await
         };
     }
     if request.method == "POST" && request.path == EVENTS {
         let event = serde_json::from_slice(&request.body)?;
         shared.state().events.push(event);
-        return say(stream, 201, &json!({})).await;
+        return send_json(stream, 201, &json!({})).await;
     }
-    let said = shared.state().objects.answer(request);
-    if let Some((status, body)) = said {
-        return say(stream, status, &body).await;
+    let response = shared.state().objects.answer(request);
+    if let Some((status, body)) = response {
+        return send_json(stream, status, &body).await;
     }
+
     let verb = match request.parameter("watch").as_deref() {
         Some("true" | "1") => Verb::Watch,
         _ => Verb::List,
     };
     let (fault, status) = {
         let mut state = shared.state();
-        let wanted = |(path, of, _): &(&str, Verb, Fault)| *path == request.path && *of == verb;
+        let wanted = |(path, fault_verb, _): &(&str, Verb, Fault)| {
+            *path == request.path && *fault_verb == verb
+        };
         let position = state.faults.iter().position(wanted);
         let fault = position.map(|position| state.faults.remove(position).2);
-        let given = request.headers.get("authorization");
-        let status = if given != Some(&format!("Bearer {}", state.token)) {
+        let authorization = request.headers.get("authorization");
+        let status = if authorization != Some(&format!("Bearer {}", state.token)) {
             401
         } else if request.method != "GET" {
             405
@@ -102,6 +105,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
             match fault {
                 Some(Fault::Status(status)) => status,
                 Some(Fault::Later(_)) => 503,
+                // Status 0 records that no response was sent.
                 Some(Fault::Close | Fault::Silence) => 0,
                 _ => 200,
             }
@@ -114,19 +118,20 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         });
         (fault, status)
     };
+
     match (status, fault) {
-        (0, Some(Fault::Silence)) => gone(stream).await,
+        (0, Some(Fault::Silence)) => wait_for_disconnect(stream).await,
         (0, _) => Ok(false),
         (200, fault) if verb == Verb::Watch => watch(request, stream, shared, fault).await,
         (200, fault) => list(request, stream, shared, fault).await,
         (_, Some(Fault::Later(seconds))) => {
             let head = "HTTP/1.1 503 x\r\ncontent-length: 0\r\nretry-after:";
-            let said = format!("{head} {seconds}\r\n\r\n");
-            stream.write_all(said.as_bytes()).await?;
+            let response = format!("{head} {seconds}\r\n\r\n");
+            stream.write_all(response.as_bytes()).await?;
             stream.flush().await?;
             Ok(true)
         }
-        (status, _) => say(stream, status, &failure(status)).await,
+        (status, _) => send_json(stream, status, &failure(status)).await,
     }
 }
 
@@ -155,6 +160,7 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
             .as_object_mut()
             .map(|metadata| metadata.remove("continue"));
     }
+
     let body = match &fault {
         Some(Fault::Say(body)) => body.clone(),
         _ => body.to_string(),
@@ -171,7 +177,7 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
             for piece in body.chunks(size) {
                 stream.write_all(piece).await?;
                 stream.flush().await?;
-                // Or the kernel puts the pieces together again.
+                // Without a pause, the kernel would coalesce the pieces.
                 sleep(Duration::from_millis(1)).await;
             }
         }
@@ -198,10 +204,11 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
     let wants_bookmarks = request.parameter("allowWatchBookmarks").as_deref() == Some("true");
     let mut changes = shared.changes.subscribe();
     let mut bookmarks = shared.state().store.bookmarks();
+
     head(stream, 200, None).await?;
-    let _counted = Counted::new(shared, |state| &mut state.watches);
+    let _guard = CounterGuard::new(shared, |state| &mut state.watches);
     if fault == Some(Fault::Mute) {
-        return gone(stream).await;
+        return wait_for_disconnect(stream).await;
     }
     if let Some(Fault::Say(line)) = &fault {
         chunk(stream, format!("{line}\n").as_bytes()).await?;
@@ -220,7 +227,8 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             }
             (events, state.store.serves(&request.path))
         };
-        for (of, event) in events {
+
+        for (event_version, event) in events {
             let line = format!("{event}\n");
             let line = line.as_bytes();
             if fault == Some(Fault::Truncate) {
@@ -231,13 +239,13 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
                 Some(Fault::Trickle(size)) => {
                     for piece in line.chunks(size) {
                         chunk(stream, piece).await?;
-                        // Or the kernel puts the pieces together again.
+                        // Without a pause, the kernel would coalesce the pieces.
                         sleep(Duration::from_millis(1)).await;
                     }
                 }
                 _ => chunk(stream, line).await?,
             }
-            version = version.max(of);
+            version = version.max(event_version);
             if event["type"] == "ERROR" {
                 chunk(stream, b"").await?;
                 return Ok(true);
@@ -247,6 +255,7 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
             chunk(stream, b"").await?;
             return Ok(true);
         }
+
         let mut byte = [0];
         tokio::select! {
             changed = changes.changed() => if changed.is_err() {
@@ -256,13 +265,13 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
                 chunk(stream, b"").await?;
                 return Ok(true);
             }
-            // The client says nothing while it watches: it is gone.
-            _gone = stream.read(&mut byte) => return Ok(false),
+            // A client sends nothing during a watch, so the read returns only on disconnect.
+            _ = stream.read(&mut byte) => return Ok(false),
         }
     }
 }
 
-/// Why there is no answer, as the API puts it.
+/// Builds the Kubernetes `Status` object for an HTTP error code.
 fn failure(code: u16) -> Value {
     let (reason, message) = match code {
         401 => ("Unauthorized", "Unauthorized"),

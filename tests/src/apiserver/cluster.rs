@@ -1,4 +1,4 @@
-//! A cluster as a user of `kubectl` meets it: objects of any kind in pages, labels, rights, and commands in pods.
+//! A mock cluster for the kubectl plugin: paginated lists, label selectors, RBAC and pod exec.
 
 use std::{collections::BTreeMap, fmt, io, sync::Arc};
 
@@ -11,27 +11,27 @@ use tokio::{
 use super::{
     exec::Exec,
     forward,
-    http::{Request, refuse, say},
+    http::{Request, refuse, send_json},
 };
 
 type Commands = dyn Fn(&str, &[&str]) -> Exec + Send + Sync;
 type Ports = dyn Fn(&str, u16, &str) -> Option<String> + Send + Sync;
 
-/// Objects that do not change, and what commands in their pods do.
+/// A fixed set of objects, and the handlers for exec and port-forward requests.
 pub struct Cluster {
-    /// By the path of their list.
+    /// The objects, keyed by the URL path of their list.
     objects: BTreeMap<String, Vec<Value>>,
     commands: Arc<Commands>,
-    /// Gets a pod's name, a forwarded port and the request, and may block. `None` = nothing listens.
+    /// Gets a pod's name, a forwarded port and the request, and may block. `None` means that the port is closed.
     pub ports: Arc<Ports>,
-    /// The user's rights; `None` = all.
+    /// The user's RBAC permissions. `None` allows everything.
     pub rights: Option<Vec<Right>>,
 }
 
 /// One verb on one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
-    /// `None` = in the whole cluster.
+    /// The namespace, or `None` for a cluster-wide permission.
     pub namespace: Option<String>,
     /// Such as `list`.
     pub verb: String,
@@ -46,7 +46,8 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// A cluster without objects. `commands` gets a pod's name and the command's words, and may block.
+    /// Creates an empty cluster. `commands` handles exec requests: it receives the pod's name and
+    /// the command line, and may block.
     pub fn new(commands: impl Fn(&str, &[&str]) -> Exec + Send + Sync + 'static) -> Self {
         Self {
             objects: BTreeMap::new(),
@@ -81,7 +82,7 @@ impl Cluster {
         self.add(super::NODES, json!({"metadata": metadata}));
     }
 
-    /// Whether the connection may go on.
+    /// Responds to one request. Returns whether the connection stays open.
     pub(super) async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         request: &Request,
@@ -89,8 +90,9 @@ impl Cluster {
     ) -> io::Result<bool> {
         let parts: Vec<_> = request.path.split('/').skip(1).collect();
         let is_core = parts.first() == Some(&"api");
-        let (namespace, parts) = match parts.get(if is_core { 2 } else { 3 }..).unwrap_or_default()
-        {
+        // Skip `api/VERSION` or `apis/GROUP/VERSION`.
+        let prefix_length = if is_core { 2 } else { 3 };
+        let (namespace, parts) = match parts.get(prefix_length..).unwrap_or_default() {
             ["namespaces", namespace, rest @ ..] => (Some(*namespace), rest),
             rest => (None, rest),
         };
@@ -108,17 +110,20 @@ impl Cluster {
                 .await;
             }
         };
+
         if let Some(verb) = verbs
             .iter()
             .find(|verb| !self.allows(namespace, verb, resource))
         {
             let scope = namespace.map(|namespace| format!("in the namespace \"{namespace}\""));
             let message = format!(
-                "{resource} is forbidden: User \"u\" cannot {verb} resource \"{resource}\" in API group \"\" {}",
+                "{resource} is forbidden: User \"u\" cannot {verb} resource \"{resource}\" in \
+                 API group \"\" {}",
                 scope.as_deref().unwrap_or("at the cluster scope")
             );
             return refuse(stream, 403, &message).await;
         }
+
         let query: Vec<_> = form_urlencoded::parse(request.query.as_bytes())
             .into_owned()
             .collect();
@@ -137,15 +142,17 @@ impl Cluster {
                 let commands = Arc::clone(&self.commands);
                 let pod = (*pod).to_owned();
                 let words = values("command");
-                let run =
-                    move || commands(&pod, &words.iter().map(|word| &**word).collect::<Vec<_>>());
+                let run = move || {
+                    let words: Vec<_> = words.iter().map(String::as_str).collect();
+                    commands(&pod, &words)
+                };
                 spawn_blocking(run).await?.play(stream).await
             }
             [_, name] => {
                 let list = request.path.rsplit_once('/').unwrap_or_default().0;
                 let mut objects = self.objects.get(list).into_iter().flatten();
                 match objects.find(|object| object["metadata"]["name"] == *name) {
-                    Some(object) => say(stream, 200, object).await,
+                    Some(object) => send_json(stream, 200, object).await,
                     None => refuse(stream, 404, &format!("{resource} \"{name}\" not found")).await,
                 }
             }
@@ -163,22 +170,22 @@ impl Cluster {
                 let limit = number("limit");
                 let selector = values("labelSelector").concat();
                 let page = self.page(&request.path, &selector, start, limit.unwrap_or(usize::MAX));
-                say(stream, 200, &page).await
+                send_json(stream, 200, &page).await
             }
         }
     }
 
     fn allows(&self, namespace: Option<&str>, verb: &str, resource: &str) -> bool {
-        let fits = |right: &Right| {
-            let is_here = right.namespace.is_none() || right.namespace.as_deref() == namespace;
-            is_here && right.verb == verb && right.resource == resource
+        let grants = |right: &Right| {
+            let is_in_scope = right.namespace.is_none() || right.namespace.as_deref() == namespace;
+            is_in_scope && right.verb == verb && right.resource == resource
         };
         self.rights
             .as_ref()
-            .is_none_or(|rights| rights.iter().any(fits))
+            .is_none_or(|rights| rights.iter().any(grants))
     }
 
-    /// A selector has only `KEY=VALUE` terms.
+    /// Returns one page of a list. `selector` supports only `KEY=VALUE` terms.
     fn page(&self, path: &str, selector: &str, start: usize, limit: usize) -> Value {
         let objects = self.objects.get(path).into_iter().flatten();
         let objects = objects.filter(|object| {

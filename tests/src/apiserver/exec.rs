@@ -13,37 +13,38 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
-use super::http::{gone, refuse};
+use super::http::{refuse, wait_for_disconnect};
 
 /// A kubelet's messages have at most this size.
 const CHUNK: usize = 32 << 10;
 
-/// What a command does.
+/// The scripted outcome of an exec request.
 #[derive(Clone, Debug)]
 pub enum Exec {
-    /// It prints to standard output and standard error, and ends with a code.
+    /// The command prints this stdout and stderr, and exits with this code.
     Ends(Vec<u8>, String, i32),
-    /// It does that after a time.
+    /// The inner outcome happens after a delay.
     After(Duration, Box<Self>),
-    /// The server does not reach the kubelet, and says nothing until the client goes.
+    /// The server does not reach the kubelet, and sends nothing until the client disconnects.
     Hangs,
     /// The server answers with this HTTP status and message.
     Refused(u16, String),
-    /// It prints this, and the connection ends without an exit code.
+    /// The command prints this, and the connection ends without an exit code.
     BreaksOff(Vec<u8>),
-    /// It prints spaces until the client goes.
+    /// The command prints spaces until the client disconnects.
     Endless,
 }
 
 impl From<Output> for Exec {
     fn from(output: Output) -> Self {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        // 137 is the exit code of a container that SIGKILL has stopped.
         Self::Ends(output.stdout, stderr, output.status.code().unwrap_or(137))
     }
 }
 
 impl Exec {
-    /// Whether the connection may go on.
+    /// Responds to one request. Returns whether the connection stays open.
     pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
         mut self,
         stream: &mut S,
@@ -53,18 +54,21 @@ impl Exec {
             self = *then;
         }
         match &self {
-            Self::Hangs => return gone(stream).await,
+            Self::Hangs => return wait_for_disconnect(stream).await,
             Self::Refused(code, message) => return refuse(stream, *code, message).await,
             _ => {}
         }
+
         let head = "HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: Upgrade\r\n\
                     sec-websocket-protocol: v5.channel.k8s.io\r\n\r\n";
         stream.write_all(head.as_bytes()).await?;
         let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
+        // Channel 1 is stdout, 2 is stderr, and 3 carries the exit status.
         let mut send = async |channel: u8, bytes: &[u8]| {
             let message = Message::binary([&[channel], bytes].concat());
             socket.send(message).await.map_err(io::Error::other)
         };
+
         // The real server begins with an empty message.
         send(1, &[]).await?;
         if let Self::Ends(stdout, ..) | Self::BreaksOff(stdout) = &self {

@@ -12,7 +12,7 @@ use tokio_tungstenite::{
     tungstenite::protocol::{Message, Role},
 };
 
-/// Forwards one request and its answer. `answer` may block; `None` = nothing listens.
+/// Forwards one request and its answer. `answer` may block; `None` means that the port is closed.
 pub(super) async fn play<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     port: u16,

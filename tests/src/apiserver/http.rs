@@ -1,4 +1,4 @@
-//! As much of HTTP/1.1 as is needed, so that answers can break off wherever a test wants it.
+//! A minimal HTTP/1.1 server, which lets a test truncate a response at any point.
 
 use std::{collections::BTreeMap, io};
 
@@ -13,13 +13,13 @@ pub(super) struct Request {
     pub(super) method: String,
     pub(super) path: String,
     pub(super) query: String,
-    /// By name in lower case.
+    /// The headers, keyed by lower-case name.
     pub(super) headers: BTreeMap<String, String>,
     pub(super) body: Vec<u8>,
 }
 
 impl Request {
-    /// The next one; `None` = the client is gone.
+    /// Reads the next request. Returns `None` if the client has disconnected.
     pub(super) async fn read<S: AsyncRead + Unpin>(
         stream: &mut BufReader<S>,
     ) -> io::Result<Option<Self>> {
@@ -50,7 +50,7 @@ impl Request {
         Ok(Some(request))
     }
 
-    /// A parameter of the query; what is sent has nothing but slashes to be decoded.
+    /// Returns a query parameter. Only slashes are decoded, since clients escape nothing else here.
     pub(super) fn parameter(&self, name: &str) -> Option<String> {
         let mut pairs = self
             .query
@@ -67,7 +67,7 @@ async fn line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Result<Opt
     Ok((length > 0).then(|| line.trim_end().to_owned()))
 }
 
-/// The head of an answer with a body of this length, or in chunks.
+/// Sends the status line and headers. Without `length`, the body is chunked.
 pub(super) async fn head<S: AsyncWrite + Unpin>(
     stream: &mut S,
     status: u16,
@@ -82,7 +82,7 @@ pub(super) async fn head<S: AsyncWrite + Unpin>(
     stream.flush().await
 }
 
-/// One chunk; an empty one ends the body.
+/// Sends one chunk. An empty chunk ends the body.
 pub(super) async fn chunk<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> io::Result<()> {
     let size = format!("{:x}\r\n", bytes.len());
     stream.write_all(size.as_bytes()).await?;
@@ -91,7 +91,7 @@ pub(super) async fn chunk<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -
     stream.flush().await
 }
 
-pub(super) async fn say<S: AsyncWrite + Unpin>(
+pub(super) async fn send_json<S: AsyncWrite + Unpin>(
     stream: &mut S,
     status: u16,
     body: &Value,
@@ -103,8 +103,8 @@ pub(super) async fn say<S: AsyncWrite + Unpin>(
     Ok(true)
 }
 
-/// Waits until the client goes.
-pub(super) async fn gone<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
+/// Waits until the client disconnects.
+pub(super) async fn wait_for_disconnect<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<bool> {
     let mut byte = [0];
     while stream.read(&mut byte).await? > 0 {}
     Ok(false)
@@ -116,5 +116,5 @@ pub(super) async fn refuse<S: AsyncWrite + Unpin>(
     message: &str,
 ) -> io::Result<bool> {
     let status = json!({"kind": "Status", "status": "Failure", "message": message, "code": code});
-    say(stream, code, &status).await
+    send_json(stream, code, &status).await
 }

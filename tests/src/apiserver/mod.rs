@@ -1,4 +1,4 @@
-//! A Kubernetes API server of the tests' own: lists and watches of two kinds over HTTPS, with real
+//! A mock Kubernetes API server: lists and watches of two kinds over HTTPS, with real
 //! resource versions, bookmarks, 410 Gone, a token, and faults on demand. With a [`Cluster`] it
 //! also has pods, runs commands in them, and checks rights.
 
@@ -34,7 +34,7 @@ pub use state::{Fault, Recorded, Verb};
 use state::{Shared, State};
 pub use store::{NODES, UPLINK_STATES};
 
-/// A server on a loopback address; it ends with it.
+/// An API server on a loopback address. Dropping it stops the server.
 #[derive(Debug)]
 pub struct ApiServer {
     directory: TempDir,
@@ -54,10 +54,10 @@ impl std::fmt::Debug for Acceptor {
 }
 
 impl ApiServer {
-    /// Starts a server without objects; `uplinkstates` are not known to it.
+    /// Starts a server without objects. The `uplinkstates` resource is not served yet.
     ///
     /// # Errors
-    /// When it cannot listen, or write its files.
+    /// If it cannot listen, or write its files.
     pub async fn start() -> io::Result<Self> {
         let directory = tempfile::Builder::new()
             .prefix("neighsteer-api-")
@@ -84,22 +84,22 @@ impl ApiServer {
         Ok(server)
     }
 
-    /// A kubeconfig with the server's address, its authority, and the file of the token.
+    /// Returns the path of a kubeconfig with the server's address, CA and token file.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.path("kubeconfig")
     }
 
-    /// Where it listens.
+    /// Returns the address on which the server listens.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Writes what a pod finds of its account: token, authority and namespace.
+    /// Writes the files of a pod's service account: token, CA certificate and namespace.
     ///
     /// # Errors
-    /// When a file cannot be written.
+    /// If a file cannot be written.
     pub fn write_account(&self, folder: &Path) -> io::Result<()> {
         fs::create_dir_all(folder)?;
         fs::copy(self.path("token"), folder.join("token"))?;
@@ -107,7 +107,7 @@ impl ApiServer {
         fs::write(folder.join("namespace"), "ovn-kubernetes")
     }
 
-    /// No longer listens, and cuts every connection.
+    /// Stops listening, and cuts every connection.
     pub fn stop(&mut self) {
         if let Some(listening) = self.listening.take() {
             listening.abort();
@@ -118,7 +118,7 @@ impl ApiServer {
     /// Listens again, at the same address.
     ///
     /// # Errors
-    /// When the port is taken.
+    /// If the port is taken.
     pub async fn resume(&mut self) -> io::Result<()> {
         let listener = TcpListener::bind(self.address).await?;
         self.listen(listener);
@@ -133,20 +133,20 @@ impl ApiServer {
     /// Adds an object, or changes it; `object` needs `metadata.name`.
     ///
     /// # Panics
-    /// When it has none.
+    /// If the object has no name.
     pub fn put(&self, path: &'static str, object: Value) {
         self.change(|state| state.store.put(path, object));
     }
 
-    /// Removes an object that is there.
+    /// Deletes an object.
     ///
     /// # Panics
-    /// When it is not.
+    /// If the object does not exist.
     pub fn remove(&self, path: &'static str, name: &str) {
         self.change(|state| state.store.remove(path, name));
     }
 
-    /// Removes an object without telling the clients that watch, as if they had missed it.
+    /// Deletes an object without a watch event, as if the clients had missed it.
     pub fn forget(&self, path: &'static str, name: &str) {
         self.change(|state| state.store.forget(path, name));
     }
@@ -156,7 +156,7 @@ impl ApiServer {
         self.change(|state| state.store.bookmark());
     }
 
-    /// Forgets what has changed up to now: a client that goes on from before the last change gets 410 Gone.
+    /// Discards the event history. A client that resumes from an older version gets 410 Gone.
     pub fn compact(&self) {
         self.change(|state| state.store.compact());
     }
@@ -166,17 +166,17 @@ impl ApiServer {
         self.change(|state| state.cluster = Some(Arc::new(cluster)));
     }
 
-    /// Whether the server knows a kind.
+    /// Sets whether the server serves a resource.
     pub fn serve(&self, path: &'static str, serves: bool) {
         self.change(|state| state.store.serve(path, serves));
     }
 
-    /// Does this at the next request of a kind. Faults for the same requests come one after the other.
+    /// Injects a fault into the next matching request. Several faults apply in order.
     pub fn fail(&self, path: &'static str, verb: Verb, fault: Fault) {
         self.change(|state| state.faults.push((path, verb, fault)));
     }
 
-    /// Takes no other token any more; the client's file keeps the former one.
+    /// Changes the accepted token. The client's token file keeps the old one.
     pub fn rotate_token(&self, token: &str) {
         self.change(|state| token.clone_into(&mut state.token));
     }
@@ -184,42 +184,42 @@ impl ApiServer {
     /// Writes the token that the client sends.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// If the file cannot be written.
     pub fn write_token(&self, token: &str) -> io::Result<()> {
         fs::write(self.path("token"), token)
     }
 
-    /// Every request so far.
+    /// Returns all list and watch requests so far.
     #[must_use]
     pub fn recorded(&self) -> Vec<Recorded> {
         self.state().recorded.clone()
     }
 
-    /// The events that were written.
+    /// Returns the Event objects that clients have posted.
     #[must_use]
     pub fn events(&self) -> Vec<Value> {
         self.state().events.clone()
     }
 
-    /// The paths of the objects that were created and not deleted, nodes and the like aside.
+    /// Returns the paths of the objects that clients have created and not deleted.
     #[must_use]
     pub fn created(&self) -> Vec<String> {
         self.state().objects.0.keys().cloned().collect()
     }
 
-    /// How many faults are still to come.
+    /// Returns the number of pending faults.
     #[must_use]
     pub fn faults_left(&self) -> usize {
         self.state().faults.len()
     }
 
-    /// How many connections stand.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.state().connections
     }
 
-    /// How many watches go on.
+    /// Returns the number of active watches.
     #[must_use]
     pub fn watches(&self) -> usize {
         self.state().watches
@@ -254,9 +254,10 @@ impl ApiServer {
             loop {
                 tokio::select! {
                     accepted = listener.accept() => if let Ok((stream, _)) = accepted {
-                        let (acceptor, shared) = (acceptor.clone(), Arc::clone(&shared));
+                        let acceptor = acceptor.clone();
+                        let shared = Arc::clone(&shared);
                         connections.spawn(async move {
-                            // A client that is not trusted, or does not trust, goes.
+                            // Drop the connection if the TLS handshake fails.
                             if let Ok(stream) = acceptor.0.accept(stream).await {
                                 answer::serve(stream, &shared).await;
                             }

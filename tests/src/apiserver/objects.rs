@@ -1,4 +1,4 @@
-//! Objects of any kind, as far as `kubectl` applies and deletes them.
+//! A generic object store, with enough of the API for `kubectl apply` and `kubectl delete`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::http::Request;
 
-/// What the chart renders: API group and version, name in paths, kind, and whether it is in a namespace.
+/// The kinds that the chart renders: API group and version, resource name, kind, and whether it is
+/// namespaced.
 const KINDS: [(&str, &str, &str, bool); 12] = [
     ("v1", "configmaps", "ConfigMap", true),
     ("v1", "serviceaccounts", "ServiceAccount", true),
@@ -26,12 +27,12 @@ const NETWORKING: &str = "networking.k8s.io/v1";
 const SCHEDULING: &str = "scheduling.k8s.io/v1";
 const PROMETHEUS: &str = "monitoring.coreos.com/v1";
 
-/// By path.
+/// The stored objects, keyed by URL path.
 #[derive(Debug, Default)]
 pub(super) struct Objects(pub(super) BTreeMap<String, Value>);
 
 impl Objects {
-    /// The status and body of an answer, if there is something to say.
+    /// Returns the status and body of the response, or `None` if the request is not for this store.
     pub(super) fn answer(&mut self, request: &Request) -> Option<(u16, Value)> {
         let path = &*request.path;
         match &*request.method {
@@ -45,8 +46,11 @@ impl Objects {
                     let rest = rest.and_then(|rest| rest.strip_suffix(name));
                     rest.is_some_and(|rest| rest.starts_with("/namespaces/") == *is_namespaced)
                 });
+                if !is_served {
+                    return None;
+                }
                 let object: Value = serde_json::from_slice(&request.body).ok()?;
-                let name = object["metadata"]["name"].as_str().filter(|_| is_served)?;
+                let name = object["metadata"]["name"].as_str()?;
                 self.0.insert(format!("{path}/{name}"), object.clone());
                 Some((201, object))
             }
@@ -64,7 +68,7 @@ fn root(group: &str) -> String {
     }
 }
 
-/// Which groups and kinds there are.
+/// Returns the API discovery document for a path.
 fn discovery(path: &str) -> Option<Value> {
     if path == "/api" {
         return Some(json!({"kind": "APIVersions", "versions": ["v1"]}));
@@ -78,7 +82,7 @@ fn discovery(path: &str) -> Option<Value> {
         return Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}));
     }
     let (group, ..) = KINDS.iter().find(|(group, ..)| root(group) == path)?;
-    let kinds = KINDS.iter().filter(|(of, ..)| of == group);
+    let kinds = KINDS.iter().filter(|(kind_group, ..)| kind_group == group);
     let resources = kinds.map(|(_, name, kind, is_namespaced)| {
         json!({
             "name": name, "singularName": "", "kind": kind, "namespaced": is_namespaced,

@@ -1,4 +1,4 @@
-//! What the server and its connections share: objects, faults and the record of requests.
+//! State shared by the server and its connections: objects, faults and recorded requests.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,39 +7,39 @@ use tokio::sync::watch;
 
 use super::{cluster::Cluster, objects::Objects, store::Store};
 
-/// What a request was, and how it was answered.
+/// A recorded request, with the status of its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recorded {
-    /// `GET`, if all is well.
+    /// The HTTP method. The server accepts only `GET`.
     pub method: String,
-    /// Without the query.
+    /// The URL path, without the query.
     pub path: String,
-    /// As it was sent.
+    /// The raw query string.
     pub query: String,
-    /// The HTTP status; 0 = it was left without an answer.
+    /// The HTTP status, or 0 if no response was sent.
     pub status: u16,
 }
 
-/// What a server does instead of answering as it should.
+/// A fault that replaces the normal response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// This HTTP status.
+    /// Responds with this HTTP status.
     Status(u16),
-    /// 503, with a `Retry-After` of so many seconds.
+    /// Responds with 503, and a `Retry-After` of this many seconds.
     Later(u64),
-    /// The connection is closed before the answer.
+    /// Closes the connection without a response.
     Close,
-    /// The answer breaks off in its middle.
+    /// Closes the connection halfway through the response.
     Truncate,
-    /// The answer comes in pieces of so many bytes, with a pause of 1 ms between.
+    /// Sends the response in pieces of this many bytes, 1 ms apart.
     Trickle(usize),
-    /// There is no object, says the list.
+    /// Responds with an empty list.
     Empty,
-    /// Nothing is said until the client goes.
+    /// Sends nothing until the client disconnects.
     Silence,
-    /// A watch begins, and nothing is said in it until the client goes.
+    /// Accepts a watch, but sends no events.
     Mute,
-    /// This is the answer's body, or one line of the watch's.
+    /// Sends this text as the body of a list, or as one line of a watch.
     Say(String),
 }
 
@@ -68,11 +68,11 @@ pub(super) struct State {
     pub(super) objects: Objects,
     pub(super) cluster: Option<Arc<Cluster>>,
     pub(super) faults: Vec<(&'static str, Verb, Fault)>,
-    /// Connections of former ones are cut.
+    /// Incremented to cut all open connections.
     pub(super) epoch: u64,
-    /// Connections that stand.
+    /// The number of open connections.
     pub(super) connections: usize,
-    /// Watches that go on.
+    /// The number of active watches.
     pub(super) watches: usize,
 }
 

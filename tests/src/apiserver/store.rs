@@ -1,23 +1,23 @@
-//! Objects, their versions, and what has changed since which.
+//! Stores objects with their resource versions and watch events.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-/// Where nodes are.
+/// The URL path of the Node list.
 pub const NODES: &str = "/api/v1/nodes";
-/// Where `UplinkState`s are.
+/// The URL path of the `UplinkState` list.
 pub const UPLINK_STATES: &str = "/apis/k8s.ovn.org/v1alpha1/uplinkstates";
 
-/// Where events about nodes are written.
+/// The URL path to which clients post events about nodes.
 pub(super) const EVENTS: &str = "/api/v1/namespaces/default/events";
 
-/// All objects. One version counts for all kinds, as it does in etcd.
+/// All objects. All kinds share one version counter, as in etcd.
 #[derive(Debug, Default)]
 pub(super) struct Store {
     version: u64,
     collections: BTreeMap<&'static str, Collection>,
-    /// The version up to which changes are forgotten.
+    /// The version up to which events have been discarded.
     compacted: u64,
     /// Bookmarks that were sent, and the version of each.
     bookmarks: Vec<u64>,
@@ -27,16 +27,16 @@ pub(super) struct Store {
 struct Collection {
     is_served: Option<bool>,
     objects: BTreeMap<String, Value>,
-    /// By version: the events of a watch.
+    /// The watch events, each with its resource version.
     events: Vec<(u64, Value)>,
 }
 
-/// A page of a list, or why there is none.
+/// The result of a list request.
 #[derive(Debug)]
 pub(super) enum Page {
-    /// This one.
+    /// The requested page.
     Found(Value),
-    /// It would go on from a version that is forgotten.
+    /// The continue token refers to a compacted version.
     Expired,
 }
 
@@ -70,12 +70,12 @@ impl Store {
         self.bookmarks.push(self.version);
     }
 
-    /// How many bookmarks there were.
+    /// Returns the number of bookmarks so far.
     pub(super) const fn bookmarks(&self) -> usize {
         self.bookmarks.len()
     }
 
-    /// A bookmark as a watch of a kind receives it, with the version of its number.
+    /// Returns the version and the watch event of the bookmark with this index.
     pub(super) fn bookmark_event(&self, number: usize, path: &str) -> (u64, Value) {
         let version = self.bookmarks[number];
         let (api, kind) = kind(path);
@@ -97,7 +97,7 @@ impl Store {
         self.collections.entry(path).or_default().is_served = Some(serves);
     }
 
-    /// Nodes unless configured otherwise, the others only then.
+    /// Checks whether a resource is served. By default, only nodes are.
     pub(super) fn serves(&self, path: &str) -> bool {
         let configured = self.collections.get(path);
         configured
@@ -109,7 +109,8 @@ impl Store {
         version < self.compacted
     }
 
-    /// Some objects by name, after what a page before has said.
+    /// Returns up to `limit` objects, sorted by name. `after` is the previous page's continue
+    /// token.
     pub(super) fn page(&self, path: &str, limit: Option<usize>, after: Option<&str>) -> Page {
         let (version, last) = match after.and_then(|token| token.split_once('/')) {
             Some((version, last)) => (version.parse().unwrap_or(0), last),
@@ -140,7 +141,7 @@ impl Store {
         }))
     }
 
-    /// What has changed after a version.
+    /// Returns the events that are newer than `version`.
     pub(super) fn since(&self, path: &str, version: u64) -> Vec<(u64, Value)> {
         let events = self
             .collections
@@ -152,12 +153,12 @@ impl Store {
 }
 
 impl Collection {
-    fn record(&mut self, version: u64, what: &str, path: &str, mut object: Value) {
-        // Items of lists do not say what they are; those of events do.
+    fn record(&mut self, version: u64, event_type: &str, path: &str, mut object: Value) {
+        // Unlike list items, objects in watch events have `apiVersion` and `kind`.
         let (api, kind) = kind(path);
         object["apiVersion"] = json!(api);
         object["kind"] = json!(kind);
-        let event = json!({"type": what, "object": object});
+        let event = json!({"type": event_type, "object": object});
         self.events.push((version, event));
     }
 }

@@ -1,4 +1,4 @@
-//! The server's certificate and the authority that vouches for it.
+//! The server's TLS certificate and its CA.
 
 use std::{fs, io, path::Path, sync::Arc};
 
@@ -11,13 +11,15 @@ use tokio_rustls::{
     },
 };
 
-/// Makes an authority, writes its certificate to a file, and gives a server one of its own.
+/// Creates a CA and writes its certificate to a file. Returns an acceptor with a server certificate
+/// from that CA.
 pub(super) fn acceptor(authority_file: &Path) -> io::Result<TlsAcceptor> {
     let key = KeyPair::generate().map_err(io::Error::other)?;
     let mut params = CertificateParams::new([]).map_err(io::Error::other)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = params.self_signed(&key).map_err(io::Error::other)?;
     fs::write(authority_file, authority.pem())?;
+
     let issuer = Issuer::new(params, key);
     let key = KeyPair::generate().map_err(io::Error::other)?;
     let names = ["127.0.0.1".to_owned()];

@@ -1,5 +1,5 @@
 # Boots a Debian with systemd in a lab's node: sh -c boot.sh sh ROOT GROUP SOCKETS
-# Of this machine it sees the node's network, the sockets of the lab, and a cgroup for itself.
+# The guest sees only the node's network, the lab's sockets and its own cgroup.
 set -eu
 root=$1 group=$2 sockets=$3
 echo 0 >"$group/cgroup.procs"
@@ -8,7 +8,7 @@ exec unshare --mount --pid --fork --kill-child --uts --ipc --cgroup sh -euc '
     mount --bind "$2" "$1/mnt"
     cd "$1"
     mount -t proc proc proc
-    # What systemd would set there is the whole machine'"'"'s.
+    # Keep systemd from changing the sysctls of the host.
     mount --bind proc/sys proc/sys
     mount -o remount,bind,ro proc/sys
     mount -t sysfs -o ro sysfs sys

@@ -1,4 +1,5 @@
-//! The image in podman, with what the chart's pod has: mounts, capabilities, settings and an account.
+//! Runs the image in podman with the mounts, capabilities, settings and service account of the
+//! chart's pod.
 
 use std::{fmt::Write as _, future, io, path::Path, sync::mpsc, thread};
 
@@ -15,9 +16,9 @@ use crate::{
     lab::{Lab, LabError, Result, wait_until},
 };
 
-/// Runs `neighsteer` in the pod.
+/// The prefix that runs a command in the pod.
 pub(super) const ENTER: &str = "podman exec agent";
-/// What the pod has beside what the manifest says. The lab's sockets have names of their own.
+/// The options that are not read from the manifest. The lab's sockets have non-default names.
 const RUN: &str = "podman run --network=host --cgroups=disabled --read-only --read-only-tmpfs=false \
     --user=0 --cap-drop=all --security-opt=no-new-privileges --security-opt=seccomp=unconfined \
     --volume=/pod/account:/var/run/secrets/kubernetes.io/serviceaccount:ro \
@@ -35,7 +36,7 @@ impl<'a> Pod<'a> {
     /// Loads `/packages/new.oci.tar` and starts it.
     pub(super) fn start(lab: &Lab, machine: &'a Machine, root: &Path) -> Result<Self> {
         let api = serve(lab)?;
-        // No cluster is without nodes: the agent would retry.
+        // The agent would treat an empty node list as an error, and retry.
         api.put(NODES, json!({"metadata": {"name": "node"}}));
         let account = root.join("pod/account");
         api.write_account(&account)
@@ -52,8 +53,8 @@ impl<'a> Pod<'a> {
         for capability in pod.capabilities() {
             let _ = write!(run, " --cap-add={capability}");
         }
-        for (folder, place) in pod.host_folders() {
-            let _ = write!(run, " --volume={folder}:{place}:rslave");
+        for (folder, mount_point) in pod.host_folders() {
+            let _ = write!(run, " --volume={folder}:{mount_point}:rslave");
         }
         machine.run("mkdir -p /run/neighsteer && podman load --input /packages/new.oci.tar")?;
         let image = concat!("neighsteer:", env!("CARGO_PKG_VERSION"));
@@ -66,8 +67,8 @@ impl<'a> Pod<'a> {
         })
     }
 
-    /// Waits until it follows the cluster's nodes.
-    pub(super) fn follows_nodes(&self) -> Result<()> {
+    /// Waits until the agent watches the cluster's nodes.
+    pub(super) fn wait_for_node_watch(&self) -> Result<()> {
         wait_until(TIMEOUT, "the agent to watch nodes", || {
             match self.api.watches() {
                 0 => Err(format!("{:?}", self.api.recorded())),
@@ -76,14 +77,14 @@ impl<'a> Pod<'a> {
         })
     }
 
-    /// Ends the agent, and has another pod clean up.
+    /// Stops the agent, and runs `cleanup` in another container.
     pub(super) fn clean_up(self) -> Result<()> {
         self.machine.run("podman stop agent")?;
         self.machine.run(&format!("{} cleanup", self.run)).map(drop)
     }
 }
 
-/// An API server on the node's loopback interface. Its thread ends with this process.
+/// Starts an API server on the node's loopback interface. Its thread ends with this process.
 fn serve(lab: &Lab) -> Result<ApiServer> {
     let node = lab.node_netns().clone();
     let (started, server) = mpsc::channel();

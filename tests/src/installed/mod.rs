@@ -23,25 +23,25 @@ use crate::{
 };
 use common::{TIMEOUT, write};
 
-/// The host has got all that will come.
+/// After this long without a frame, the host has received the whole stream.
 const QUIET: Duration = Duration::from_secs(1);
 /// The operator's `WatchdogSec`: shorter than the unit's, so that a frozen agent is soon replaced.
 const WATCHDOG: Duration = Duration::from_secs(5);
 const DROP_INS: &str = "/run/systemd/system/neighsteer.service.d";
-/// A neighbour that only the stream knows.
+/// The sender of the test stream. No real host has this MAC.
 const NEIGHBOUR: Mac = Mac([0x02, 0xaa, 0, 0, 0, 0x77]);
 /// The steps that [`run`] announces.
 const STEPS: u64 = 11;
 const GATES: &str = "enable-network-segmentation = true\ndisable-udn-arp-ndp-flood = true\n";
 
-/// Installs what is in the root's folder `packages`: `former.deb`, `new.deb`, `new.rpm` and `new.oci.tar`.
+/// Installs and tests `former.deb`, `new.deb`, `new.rpm` and `new.oci.tar` from `root/packages`.
 ///
 /// # Errors
-/// At the first thing that is not as it has to be.
+/// If a step or a check fails.
 pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     progress.begin(STEPS);
     progress.step("booting a Debian with systemd in a lab's node");
-    // It counts each frame that takes our flows, and a replacement would reset these counters.
+    // No flow manager: the test reads the flows' counters, which a replacement would reset.
     let lab = Lab::builder().manager(false).udns(2).start()?;
     let before = lab.bridge_state()?;
     let variables = "NEIGHSTEER_OVN_NB=unix:/run/openvswitch/nb.sock\n\
@@ -49,7 +49,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     write(&root.join("etc/default/neighsteer"), variables)?;
     let machine = Machine::boot(&lab, root)?;
     let service = Service(&machine, "");
-    let is_clean = || {
+    let check_clean = || {
         expect("the bridge at the end", &lab.bridge_state()?, &before)?;
         nothing_is_left(&machine)
     };
@@ -60,8 +60,12 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         status["steering_gate"] == false
     })?;
     let verified = machine.run("systemd-analyze verify --man=no neighsteer.service 2>&1")?;
-    expect("what systemd says of the unit", &verified, &String::new())?;
-    // From 0 to 100; a unit without any restriction has 96.
+    expect(
+        "the output of systemd-analyze verify",
+        &verified,
+        &String::new(),
+    )?;
+    // The exposure score runs from 0 to 100; a unit without any restriction has 96.
     machine.run("systemd-analyze security --threshold=40 neighsteer.service")?;
     progress.step("changing its settings: it steers, observes and steers again");
     let reload_with = |settings: &str| {
@@ -69,19 +73,19 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         machine.run("systemctl reload neighsteer").map(drop)
     };
     // Commands do not read /etc/default/neighsteer. Their output goes to stderr, which a failure's message includes.
-    let by_hand = |commands: &str| {
+    let run_in_shell = |commands: &str| {
         machine.run(&format!(
             "set -a && . /etc/default/neighsteer && ({commands}) >&2"
         ))
     };
     // The manual's steps from observing to steering and back.
-    by_hand(
+    run_in_shell(
         "neighsteer doctor && neighsteer status && neighsteer audit && neighsteer agent --steer --dry-run",
     )?;
     reload_with("steer = true\n")?;
     service.wait_until_it_steers()?;
     wait_until(TIMEOUT, "the manual's checks to pass", || {
-        let checked = by_hand("neighsteer status && neighsteer audit && neighsteer bindings");
+        let checked = run_in_shell("neighsteer status && neighsteer audit && neighsteer bindings");
         checked.map(drop).map_err(|error| error.to_string())
     })?;
     reload_with("steer = false\n")?;
@@ -106,15 +110,15 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
         service.wait_until_it_steers()?;
         progress.step("kill -9");
         service.set_watchdog()?;
-        let killed = service.restarts_after("KILL")?;
+        let kill_recovery = service.restarts_after("KILL")?;
         progress.step("the agent hangs");
         service.keeps_the_operators_watchdog()?;
-        let hung = service.restarts_after("STOP")?;
-        Ok::<_, LabError>([killed, hung])
+        let hang_recovery = service.restarts_after("STOP")?;
+        Ok::<_, LabError>([kill_recovery, hang_recovery])
     });
-    let [killed, hung] = result?;
+    let [kill_recovery, hang_recovery] = result?;
     machine.run(&format!("rm -r {DROP_INS} && systemctl daemon-reload"))?;
-    let is_noticed_in_time = hung < killed + WATCHDOG * 2;
+    let is_noticed_in_time = hang_recovery < kill_recovery + WATCHDOG * 2;
     expect(
         "whether a hang is noticed in time",
         &is_noticed_in_time,
@@ -123,15 +127,16 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     service.wait_until_all_are_counted(&lab, sent)?;
 
     progress.step("1,000 frames a second: removal");
-    let (more, removed) = in_a_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
+    let (sent_during_removal, removed) =
+        in_a_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
     removed?;
-    let got = host.count_when_quiet(QUIET, |frame| frame == reply)?;
+    let received = host.count_when_quiet(QUIET, |frame| frame == reply)?;
     expect(
         "frames that the host got",
-        &got,
-        &usize::try_from(sent + more).unwrap_or_default(),
+        &received,
+        &usize::try_from(sent + sent_during_removal).unwrap_or_default(),
     )?;
-    is_clean()?;
+    check_clean()?;
 
     progress.step("installing the RPM: the service steers");
     write(&root.join("etc/neighsteer/config.toml"), GATES)?;
@@ -145,29 +150,31 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     service.wait_until_it_steers()?;
     progress.step("removing the RPM");
     machine.run("rpm --erase --nodeps neighsteer && chown root:root /run/openvswitch/db.sock")?;
-    is_clean()?;
+    check_clean()?;
 
     progress.step("running the image as the chart does: it steers");
     let pod = Pod::start(&lab, &machine, root)?;
     let service = Service(&machine, image::ENTER);
     service.wait_until_it_steers()?;
-    pod.follows_nodes()?;
-    let (last, ()) = in_a_stream(&lab, &reply, || ());
-    service.wait_until_all_are_counted(&lab, last)?;
+    pod.wait_for_node_watch()?;
+    let (sent_to_image, ()) = in_a_stream(&lab, &reply, || ());
+    service.wait_until_all_are_counted(&lab, sent_to_image)?;
     progress.step("cleaning up from the image");
     pod.clean_up()?;
-    is_clean()?;
+    check_clean()?;
     progress.end();
     println!(
         "the package: {} frames, none was lost; the {sent} before its removal were each counted once",
-        sent + more
+        sent + sent_during_removal
     );
-    println!("the image: {last} frames, each was counted once");
-    println!("after kill -9 another agent steers in {killed:.1?}, after a hang in {hung:.1?}");
+    println!("the image: {sent_to_image} frames, each was counted once");
+    println!(
+        "after kill -9 another agent steers in {kill_recovery:.1?}, after a hang in {hang_recovery:.1?}"
+    );
     Ok(())
 }
 
-/// The agent in the machine, and what goes before `neighsteer` where it is called.
+/// The agent in the machine, and the prefix for its commands, such as `podman exec`.
 struct Service<'a>(&'a Machine, &'static str);
 
 impl Service<'_> {
@@ -179,10 +186,12 @@ impl Service<'_> {
         expect("the unit", &active.trim(), &"active")
     }
 
-    fn query(&self, what: &str) -> Result<Value> {
+    fn query(&self, subcommand: &str) -> Result<Value> {
         let Self(machine, enter) = self;
-        let said = machine.run(&format!("{enter} neighsteer {what} --output json || true"))?;
-        Ok(serde_json::from_str(&said).unwrap_or_default())
+        let output = machine.run(&format!(
+            "{enter} neighsteer {subcommand} --output json || true"
+        ))?;
+        Ok(serde_json::from_str(&output).unwrap_or_default())
     }
 
     fn wait(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Result<()> {
@@ -223,7 +232,7 @@ impl Service<'_> {
         )
     }
 
-    /// How long after a signal another agent steers.
+    /// Sends a signal to the agent, and returns the time until its replacement steers.
     fn restarts_after(&self, signal: &str) -> Result<Duration> {
         let process = || self.0.run("systemctl show --property MainPID neighsteer");
         let former = process()?;
@@ -240,13 +249,16 @@ impl Service<'_> {
     }
 
     fn wait_until_all_are_counted(&self, lab: &Lab, sent: u64) -> Result<()> {
-        let ours = format!("cookie={COOKIE}");
+        let our_cookie = format!("cookie={COOKIE}");
         // A stop removes the flows, so the last agent's flow has counted only the end of the stream.
         wait_until(
             TIMEOUT,
             "every frame to be counted, and the last ones steered",
             || {
-                let seen = (lab.steered(&["priority=52,arp", &ours]), self.counted());
+                let seen = (
+                    lab.steered(&["priority=52,arp", &our_cookie]),
+                    self.counted(),
+                );
                 match &seen {
                     (Ok((1.., 1)), Ok(counted)) if *counted == sent => Ok(()),
                     _ => Err(format!("{seen:?} of {sent}")),
@@ -255,7 +267,7 @@ impl Service<'_> {
         )
     }
 
-    /// Steered ARP replies that the program has counted.
+    /// Returns the number of steered ARP replies that the eBPF program has counted.
     fn counted(&self) -> Result<u64> {
         let stats = self.query("stats")?;
         let counters = stats.as_array().into_iter().flatten();

@@ -26,17 +26,17 @@ pub const STEERING: [&str; 3] = [
 ];
 
 impl Lab {
-    /// A command that runs `neighsteer` with a subcommand in the node's network namespace.
+    /// Builds a command that runs `neighsteer` in the node's network namespace.
     ///
     /// # Errors
-    /// When the binary is not built.
+    /// If the binary is not built.
     pub fn neighsteer(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = self.node_netns().command(binary()?);
         command.args(arguments);
         Ok(command)
     }
 
-    /// The flags that direct the agent to this lab's databases and run directory.
+    /// Returns the flags that direct the agent to this lab's databases and run directory.
     #[must_use]
     pub fn agent_flags(&self) -> Vec<String> {
         let directory = self.directory().display().to_string();
@@ -52,7 +52,8 @@ impl Lab {
         .collect()
     }
 
-    /// [`Lab::environment`], and what directs `neighsteer` to this lab and finds it by its name.
+    /// Returns [`Lab::environment`], plus the variables that point `neighsteer` at this lab and put
+    /// it in `PATH`.
     #[must_use]
     pub fn shell_environment(&self) -> Vec<(&'static str, String)> {
         let mut variables = self.environment();
@@ -68,9 +69,9 @@ impl Lab {
                 "NEIGHSTEER_STATE_DIR",
                 self.state_directory().display().to_string(),
             ),
-            // Interfaces of two labs may have one name, and `cleanup` takes off whatever it finds.
+            // Two labs may share an interface name, and `cleanup` detaches every program it finds.
             ("NEIGHSTEER_BPFFS", self.pins().display().to_string()),
-            // What is started in the shell ends with the lab.
+            // Processes started in the shell are killed with the lab.
             (MEMBER, self.directory().display().to_string()),
         ]);
         let binary = binary().ok();
@@ -89,7 +90,7 @@ impl Lab {
     /// Gives control sockets the names by which `ovs-appctl` and `ovn-appctl` look for them.
     ///
     /// # Errors
-    /// When a daemon has ended, or a link cannot be made.
+    /// If a daemon has ended, or a link cannot be made.
     pub fn link_control_sockets(&self) -> Result<()> {
         for daemon in [Daemon::Vswitchd, Daemon::Northd] {
             let pid = self.pid(daemon)?;
@@ -104,7 +105,7 @@ impl Lab {
         Ok(())
     }
 
-    /// A folder for the agent's `--bpffs`, which is removed with the lab. It mounts the machine's bpffs if that is missing:
+    /// Returns a folder for the agent's `--bpffs`, which is removed with the lab. It mounts the machine's bpffs if that is missing:
     /// no folder can be made in sysfs.
     #[must_use]
     pub fn pins(&self) -> PathBuf {
@@ -113,20 +114,20 @@ impl Lab {
         pins(&self.state.id)
     }
 
-    /// The directory that is given to the agent as `--state-dir`.
+    /// Returns the directory that is given to the agent as `--state-dir`.
     #[must_use]
     pub fn state_directory(&self) -> PathBuf {
         self.directory().join("state")
     }
 
-    /// What `neighsteer status --output json` prints. It queries the socket itself: waits poll often, and to start the program
-    /// costs more than the answer.
+    /// Returns the same JSON as `neighsteer status --output json`. Queries the control socket
+    /// directly, because starting the program for each poll would be slow.
     ///
     /// # Errors
-    /// When no agent answers.
+    /// If no agent answers.
     pub fn status(&self) -> Result<Value> {
         let directory = self.state_directory();
-        // In a thread of its own: the caller's may have a runtime already.
+        // `enter` uses a new thread, which matters if the caller's thread already has a runtime.
         self.node_netns().enter(|| {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_all().build();
@@ -136,11 +137,10 @@ impl Lab {
     }
 
     /// Starts `neighsteer agent` in the node's network namespace, with [`Lab::agent_flags`] and
-    /// further arguments. It runs when this returns; whether it is ready is the caller's to wait
-    /// for.
+    /// further arguments. Does not wait until the agent is ready.
     ///
     /// # Errors
-    /// When the binary is not built, or cannot be run.
+    /// If the binary is not built, or cannot be run.
     pub fn agent<S: AsRef<std::ffi::OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -150,7 +150,7 @@ impl Lab {
         self.start_agent(command)
     }
 
-    /// The same for an agent of root's that was granted only these capabilities, such as `net_admin`.
+    /// Starts an agent as root, with only these capabilities, such as `net_admin`.
     ///
     /// # Errors
     /// As [`Lab::agent`].
@@ -174,10 +174,10 @@ impl Lab {
         self.start_agent(command)
     }
 
-    /// The same for a command that ends as an agent.
+    /// Starts a command that executes an agent, and logs its output to a new file.
     ///
     /// # Errors
-    /// When it cannot be run.
+    /// If it cannot be run.
     pub fn start_agent(&self, command: Command) -> Result<AgentProcess> {
         let log = (0..)
             .map(|nth| self.directory().join(format!("agent-{nth}.log")))
@@ -196,30 +196,30 @@ pub struct AgentProcess {
 }
 
 impl AgentProcess {
-    /// The process number.
+    /// Returns the agent's PID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
 
-    /// What the agent has written to standard output and error so far.
+    /// Returns the agent's stdout and stderr so far.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Its exit status, if it has ended.
+    /// Returns the exit status, if the agent has exited.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// If `waitpid` fails.
     pub fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         self.process.try_wait()
     }
 
-    /// Waits for its end.
+    /// Waits for the agent to exit.
     ///
     /// # Errors
-    /// When it has not ended at the deadline.
+    /// If the agent still runs at the deadline.
     pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
         let status = self.process.wait(deadline, "the agent");
         status?.ok_or_else(|| LabError::Choice("the agent is another process's child".to_owned()))
@@ -228,7 +228,7 @@ impl AgentProcess {
     /// Sends the agent a signal, such as SIGSTOP to make it hang.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// If the process is gone.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = Pid::from_raw(self.pid().cast_signed());
         kill(pid, signal).map_err(LabError::errno("signal", "the agent"))
@@ -237,24 +237,24 @@ impl AgentProcess {
     /// Sends SIGTERM and waits for its exit.
     ///
     /// # Errors
-    /// When it has not ended at the deadline.
+    /// If the agent still runs at the deadline.
     pub fn terminate(&mut self, deadline: Duration) -> Result<ExitStatus> {
         self.process.signal(Signal::SIGTERM);
         self.wait(deadline)
     }
 
-    /// Kills it, as a crash would.
+    /// Kills the agent, as a crash would.
     ///
     /// # Errors
-    /// When it does not end.
+    /// If the process does not exit.
     pub fn kill(&mut self) -> Result<()> {
         self.process.kill("the agent")
     }
 
-    /// Waits until its log holds a text.
+    /// Waits until the agent's log contains `text`.
     ///
     /// # Errors
-    /// When it ends first, or the deadline is over: with the end of the log.
+    /// If the agent exits first, or on timeout. The error has the end of the log.
     pub fn wait_for_log(&mut self, text: &str, deadline: Duration) -> Result<()> {
         let process = &mut self.process;
         let log = &self.log;
@@ -263,7 +263,7 @@ impl AgentProcess {
             deadline,
             format_args!("`{text}` in the agent's log"),
             || {
-                // Looked at first, so that an agent's last words are not missed.
+                // Check for an exit before reading, so that the last log lines are not missed.
                 let ended = process.try_wait().map_err(|error| error.to_string())?;
                 if read().contains(text) {
                     return Ok(Ok(()));
@@ -280,18 +280,18 @@ impl AgentProcess {
         )?
     }
 
-    /// Its CPU time so far, to 10 ms.
+    /// Returns the agent's CPU time so far, to 10 ms.
     ///
     /// # Errors
-    /// When it has ended.
+    /// If the agent has exited.
     pub fn cpu(&self) -> Result<Duration> {
         cpu_time(self.pid())
     }
 
-    /// Its resident memory in bytes.
+    /// Returns the agent's resident memory in bytes.
     ///
     /// # Errors
-    /// When it has ended.
+    /// If the agent has exited.
     pub fn resident_bytes(&self) -> Result<u64> {
         memory_bytes(self.pid(), "VmRSS")
     }
@@ -305,23 +305,23 @@ impl Drop for AgentProcess {
     }
 }
 
-/// The agent's binary: named in `NEIGHSTEER_BIN`, or in the target directory of this executable.
+/// Returns the agent's binary: named in `NEIGHSTEER_BIN`, or in the target directory of this executable.
 ///
 /// # Errors
-/// When it is not built.
+/// If it is not built.
 pub fn binary() -> Result<PathBuf> {
     let path = match std::env::var_os("NEIGHSTEER_BIN") {
         Some(path) => PathBuf::from(path),
         None => {
             let executable =
                 std::env::current_exe().map_err(LabError::io("find", "this executable"))?;
-            let beside = executable.parent().unwrap_or(Path::new("/"));
+            let folder = executable.parent().unwrap_or(Path::new("/"));
             // Test executables are one level down.
-            let beside = match beside.file_name() {
-                Some(name) if name == "deps" => beside.parent().unwrap_or(beside),
-                _ => beside,
+            let folder = match folder.file_name() {
+                Some(name) if name == "deps" => folder.parent().unwrap_or(folder),
+                _ => folder,
             };
-            beside.join("neighsteer")
+            folder.join("neighsteer")
         }
     };
     if path.is_file() {

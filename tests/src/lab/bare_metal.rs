@@ -17,12 +17,12 @@ use super::{
 pub const HOST_VLANS: [u8; 2] = [30, 31];
 /// The second card, which is in the node's subnet.
 pub const SECOND_CARD: &str = "card1";
-/// Its address.
+/// The second card's address.
 pub const SECOND_CARD_IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 4);
-/// Its MAC.
+/// The second card's MAC.
 pub const SECOND_CARD_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x12, 0x00, 0x04]);
 
-/// The address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is host 2.
+/// Returns the address of a host on one of [`HOST_VLANS`]. The node is host 1, and its peer is host 2.
 #[must_use]
 pub const fn vlan_host(vlan: u8, host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 30, vlan, host)
@@ -33,7 +33,7 @@ impl Lab {
     /// address, and takes the MAC of its active member. The second card answers ARP only for its own address.
     ///
     /// # Errors
-    /// When it was done before, or the kernel has no bonds or VLANs.
+    /// If called twice, or the kernel has no bonds or VLANs.
     pub fn make_bare_metal(&self, flows: FlowSet) -> Result<()> {
         let bond = self.uplink();
         let switch = self.switch();
@@ -90,7 +90,7 @@ impl Lab {
     /// Pulls the cable of one of the Linux bond's [`MEMBERS`], or plugs it in.
     ///
     /// # Errors
-    /// When there is no such member.
+    /// If there is no such member.
     pub fn plug_member(&self, member: &str, is_plugged: bool) -> Result<()> {
         let state = if is_plugged { "up" } else { "down" };
         self.switch().ip(&format!("link set {member} {state}\n"))

@@ -1,4 +1,4 @@
-//! The external bridge as its manager would leave it, and what it does with a frame.
+//! Configures the external bridge as ovnkube does, and inspects its flows, ports and FDB.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -16,18 +16,18 @@ use super::trace::Trace;
 
 impl Lab {
     /// Replaces all flows of the external bridge, as `ovnkube-node` does every 15 seconds: flows
-    /// that others installed go as well. The lab's manager repeats it.
+    /// that others installed are removed too. The lab's manager repeats it.
     ///
     /// [`FlowSet::Base`] leaves the UDNs' patch ports and the static FDB entry as they are. The other sets come
     /// with this entry. Master and [`FlowSet::Steering`] also set no-flood, and nothing clears it.
     ///
     /// # Errors
-    /// When a port is missing, or Open vSwitch refuses the flows.
+    /// If a port is missing, or Open vSwitch refuses the flows.
     pub fn set_flows(&self, set: FlowSet) -> Result<()> {
         self.set_flows_and(set, "")
     }
 
-    /// The same with further flows.
+    /// Works like [`Lab::set_flows`], and appends the flows in `more`.
     pub(super) fn set_flows_and(&self, set: FlowSet, more: &str) -> Result<()> {
         let ports = self.bridge_ports()?;
         let uses_no_flood = match set {
@@ -65,10 +65,10 @@ impl Lab {
         self.set_flows(FlowSet::Legacy)
     }
 
-    /// The networks in the order in which the fan-out names their ports. `FLOOD` and `NORMAL` have another order.
+    /// Returns the networks in the order in which the fan-out names their ports. `FLOOD` and `NORMAL` have another order.
     ///
     /// # Errors
-    /// When a port is missing.
+    /// If a port is missing.
     pub fn fan_out(&self) -> Result<Vec<Network>> {
         let patches = self.bridge_ports()?.fan_out();
         Ok(patches.into_iter().map(|(network, _)| network).collect())
@@ -77,11 +77,13 @@ impl Lab {
     /// Clears no-flood on all patch ports, and keeps the manager from setting it until the next [`Lab::set_flows`].
     ///
     /// # Errors
-    /// When the bridge does not answer.
+    /// If the bridge does not answer.
     pub fn clear_no_flood(&self) -> Result<()> {
         self.manage_no_flood([])?;
-        let mut ports = self.no_flood_ports()?.into_iter();
-        ports.try_for_each(|port| self.modify_port(self.ofport(&port)?, false))
+        for port in self.no_flood_ports()? {
+            self.modify_port(self.ofport(&port)?, false)?;
+        }
+        Ok(())
     }
 
     /// Makes the external bridge drop whatever comes in.
@@ -118,7 +120,7 @@ impl Lab {
         })
     }
 
-    /// A bridge's management socket as `ovs-ofctl` takes it.
+    /// Returns a bridge's management socket as `ovs-ofctl` takes it.
     #[must_use]
     pub fn management_remote(&self, bridge: &str) -> String {
         format!("unix:{}", self.management_socket(bridge).display())
@@ -128,10 +130,10 @@ impl Lab {
         self.tool("ovs-ofctl")
     }
 
-    /// The flows of a bridge, one a line, without statistics and names.
+    /// Returns the flows of a bridge, one a line, without statistics and names.
     ///
     /// # Errors
-    /// When the bridge does not answer.
+    /// If the bridge does not answer.
     pub fn flows(&self, bridge: &str) -> Result<Vec<String>> {
         let mut command = self.ofctl();
         command.args(["--no-stats", "--no-names", "dump-flows"]);
@@ -142,17 +144,17 @@ impl Lab {
     /// Like [`Lab::flows`], with each lasting flow once, and with the match of its ordinary form.
     ///
     /// # Errors
-    /// When the bridge does not answer.
+    /// If the bridge does not answer.
     pub fn whole_flows(&self, bridge: &str) -> Result<Vec<String>> {
         let flows = self.flows(bridge)?;
         Ok(flows.iter().filter_map(|flow| whole_flow(flow)).collect())
     }
 
-    /// How many frames have taken those flows of the external bridge whose text has all these parts, and how many
-    /// such flows there are. The halves of a lasting flow count as one.
+    /// Returns the packet count and the number of the external bridge's flows whose text contains
+    /// all `parts`. The two halves of a lasting flow count as one flow.
     ///
     /// # Errors
-    /// When the bridge does not answer.
+    /// If the bridge does not answer.
     pub fn steered(&self, parts: &[&str]) -> Result<(u64, usize)> {
         let text = self.ofctl_on(BRIDGE, &["dump-flows", "--no-names"], &[])?;
         let flows = text.lines();
@@ -165,11 +167,11 @@ impl Lab {
         Ok((packets.sum(), count))
     }
 
-    /// What a program that steers changes on the external bridge: flows, no-flood ports, and where the static FDB
-    /// entry leads.
+    /// Returns the state of the external bridge that steering changes: the flows, the no-flood
+    /// ports, and the port of the static FDB entry.
     ///
     /// # Errors
-    /// When the bridge does not answer.
+    /// If the bridge does not answer.
     pub fn bridge_state(&self) -> Result<(Vec<String>, Vec<String>, Option<String>)> {
         let mut flows = self.flows(BRIDGE)?;
         flows.sort();
@@ -179,7 +181,7 @@ impl Lab {
     /// Sets or clears no-flood on a network's patch port.
     ///
     /// # Errors
-    /// When there is no such port.
+    /// If there is no such port.
     pub fn set_no_flood(&self, network: Network, no_flood: bool) -> Result<()> {
         let ports = self.openflow_ports()?;
         let name = network.patch_port();
@@ -197,10 +199,10 @@ impl Lab {
         run(command.arg(if no_flood { "no-flood" } else { "flood" })).map(drop)
     }
 
-    /// The names of the external bridge's ports that are no-flood.
+    /// Returns the names of the external bridge's ports that are no-flood.
     ///
     /// # Errors
-    /// When the bridge does not answer.
+    /// If the bridge does not answer.
     pub fn no_flood_ports(&self) -> Result<Vec<String>> {
         let mut command = self.ofctl();
         command.arg("dump-ports-desc");
@@ -229,7 +231,7 @@ impl Lab {
     /// Adds the static FDB entry that keeps the bridge's address on its own port.
     ///
     /// # Errors
-    /// When ovs-vswitchd refuses it.
+    /// If ovs-vswitchd refuses it.
     pub fn add_static_fdb_entry(&self) -> Result<()> {
         // The port is the bridge's name: `LOCAL` is refused.
         self.add_static_fdb_entry_to(BRIDGE)
@@ -238,7 +240,7 @@ impl Lab {
     /// Adds a static FDB entry of the bridge's address that leads to this port.
     ///
     /// # Errors
-    /// When ovs-vswitchd refuses it.
+    /// If ovs-vswitchd refuses it.
     pub fn add_static_fdb_entry_to(&self, port: &str) -> Result<()> {
         let arguments = [
             "fdb/add",
@@ -250,27 +252,27 @@ impl Lab {
         self.appctl(Daemon::Vswitchd, &arguments).map(drop)
     }
 
-    /// Removes that entry.
+    /// Removes the static FDB entry of the bridge's MAC.
     ///
     /// # Errors
-    /// When it is not there.
+    /// If the entry does not exist.
     pub fn remove_static_fdb_entry(&self) -> Result<()> {
         let arguments = ["fdb/del", BRIDGE, &self.fdb_vlan(), &BRIDGE_MAC.to_string()];
         self.appctl(Daemon::Vswitchd, &arguments).map(drop)
     }
 
-    /// Whether that entry is there.
+    /// Checks whether the bridge's MAC has a static FDB entry.
     ///
     /// # Errors
-    /// When ovs-vswitchd does not answer.
+    /// If ovs-vswitchd does not answer.
     pub fn has_static_fdb_entry(&self) -> Result<bool> {
         Ok(self.static_fdb_entry()?.is_some())
     }
 
-    /// The port, a number or `LOCAL`, that a static entry of the bridge's address leads to.
+    /// Returns the port, a number or `LOCAL`, that a static entry of the bridge's address leads to.
     ///
     /// # Errors
-    /// When ovs-vswitchd does not answer.
+    /// If ovs-vswitchd does not answer.
     pub fn static_fdb_entry(&self) -> Result<Option<String>> {
         let mac = BRIDGE_MAC.to_string();
         let text = self.appctl(Daemon::Vswitchd, &["fdb/show", BRIDGE])?;
@@ -283,16 +285,16 @@ impl Lab {
     /// Forgets learned addresses; static entries stay.
     ///
     /// # Errors
-    /// When ovs-vswitchd does not answer.
+    /// If ovs-vswitchd does not answer.
     pub fn flush_fdb(&self) -> Result<()> {
         self.appctl(Daemon::Vswitchd, &["fdb/flush", BRIDGE])
             .map(drop)
     }
 
-    /// What the external bridge would do with a frame that comes in by a port.
+    /// Runs `ofproto/trace` for a frame that enters the external bridge on `port`.
     ///
     /// # Errors
-    /// When there is no such port, or ovs-vswitchd refuses the frame.
+    /// If there is no such port, or ovs-vswitchd refuses the frame.
     pub fn trace(&self, port: &str, frame: &[u8]) -> Result<Trace> {
         let ports = self.openflow_ports()?;
         let Some(number) = ports.get(port) else {
@@ -308,22 +310,23 @@ impl Lab {
         Ok(Trace::parse(BRIDGE, text))
     }
 
-    /// The end of a daemon's log.
+    /// Reads a daemon's log.
     ///
     /// # Errors
-    /// When there is none.
+    /// If the log cannot be read.
     pub fn daemon_log(&self, daemon: Daemon) -> Result<String> {
         let file = self.directory().join(format!("{}.log", daemon.name()));
         fs::read_to_string(&file).map_err(LabError::io("read", file.display()))
     }
 }
 
-/// A line of `dump-flows` without the match that makes it the first half of a lasting flow; `None` for a second half.
+/// Converts a `dump-flows` line to its ordinary form. A lasting flow is split in two by bit 0x2000
+/// of `vlan_tci`: the first half loses that match, and the second half gives `None`.
 fn whole_flow(line: &str) -> Option<String> {
     let field = line
         .split([',', ' '])
-        .find(|it| it.starts_with("vlan_tci=0x"));
-    let tci = field.and_then(|it| it.strip_prefix("vlan_tci=0x")?.split_once('/'));
+        .find(|field| field.starts_with("vlan_tci=0x"));
+    let tci = field.and_then(|field| field.strip_prefix("vlan_tci=0x")?.split_once('/'));
     let (Some(field), Some((value, "0x2000" | "0x3fff"))) = (field, tci) else {
         return Some(line.to_owned());
     };

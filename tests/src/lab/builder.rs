@@ -1,4 +1,4 @@
-//! How a lab is to be, and its start.
+//! Configures and starts a lab.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use super::network::Network;
 use super::programs::OvnVersion;
 use super::release::Release;
 
-/// How a lab is to be.
+/// The configuration of a lab that has not started yet.
 #[derive(Debug, Clone)]
 pub struct Builder {
     udns: u16,
@@ -52,42 +52,42 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Primary UDNs besides the default network (default 3).
+    /// Sets the number of primary UDNs besides the default network (default 3).
     #[must_use]
     pub fn udns(mut self, udns: u16) -> Self {
         self.udns = udns;
         self
     }
 
-    /// The networks that get a pod; 0 is the default network (default: none).
+    /// Sets the networks that get a pod; 0 is the default network (default: none).
     #[must_use]
     pub fn pods(mut self, networks: impl IntoIterator<Item = u16>) -> Self {
         self.pods = networks.into_iter().map(Network).collect();
         self
     }
 
-    /// `mac_binding_age_threshold` of the routers in seconds (default 300, as upstream).
+    /// Sets `mac_binding_age_threshold` of the routers in seconds (default 300, as upstream).
     #[must_use]
     pub fn age_threshold(mut self, seconds: u32) -> Self {
         self.age_threshold = seconds;
         self
     }
 
-    /// Whether routers and pods have IPv6 addresses (default yes).
+    /// Sets whether routers and pods have IPv6 addresses (default yes).
     #[must_use]
     pub fn ipv6(mut self, ipv6: bool) -> Self {
         self.ipv6 = ipv6;
         self
     }
 
-    /// The flows on the external bridge to begin with (default [`FlowSet::Legacy`]).
+    /// Sets the flows on the external bridge to begin with (default [`FlowSet::Legacy`]).
     #[must_use]
     pub fn flows(mut self, flows: FlowSet) -> Self {
         self.flows = flows;
         self
     }
 
-    /// The versions of Open vSwitch and OVN (default: what `NEIGHSTEER_LAB_OVN` names, or else
+    /// Sets the versions of Open vSwitch and OVN (default: what `NEIGHSTEER_LAB_OVN` names, or else
     /// 25.03).
     #[must_use]
     pub fn version(mut self, version: OvnVersion) -> Self {
@@ -95,7 +95,7 @@ impl Builder {
         self
     }
 
-    /// Whether routers have the masquerade route with its static bindings, and the host its masquerade addresses and
+    /// Sets whether routers have the masquerade route with its static bindings, and the host its masquerade addresses and
     /// permanent entries (default yes).
     #[must_use]
     pub fn masquerade(mut self, masquerade: bool) -> Self {
@@ -103,42 +103,42 @@ impl Builder {
         self
     }
 
-    /// Whether the routers share OVN-Kubernetes' control-plane policy: 25 ARP packet-ins a second (default yes).
+    /// Sets whether the routers share OVN-Kubernetes' control-plane policy: 25 ARP packet-ins a second (default yes).
     #[must_use]
     pub fn meter(mut self, meter: bool) -> Self {
         self.meter = meter;
         self
     }
 
-    /// Whether the bridge's flows are replaced every 15 s by those of the last [`Lab::set_flows`] (default yes).
+    /// Sets whether the bridge's flows are replaced every 15 s by those of the last [`Lab::set_flows`] (default yes).
     #[must_use]
     pub fn manager(mut self, manager: bool) -> Self {
         self.manager = manager;
         self
     }
 
-    /// The release of OVN-Kubernetes whose external bridge the lab has (default v1.4).
+    /// Sets the release of OVN-Kubernetes whose external bridge the lab has (default v1.4).
     #[must_use]
     pub fn release(mut self, release: Release) -> Self {
         self.release = release;
         self
     }
 
-    /// The gateway VLAN (default: none). Frames are tagged on the uplink, and untagged at the external host.
+    /// Sets the gateway VLAN (default: none). Frames are tagged on the uplink, and untagged at the external host.
     #[must_use]
     pub fn vlan(mut self, vlan: u16) -> Self {
         self.vlan = Some(vlan);
         self
     }
 
-    /// Whether the fan-out has its ports in a random order, and not by the networks' IDs (default yes).
+    /// Sets whether the fan-out has its ports in a random order, and not by the networks' IDs (default yes).
     #[must_use]
     pub fn shuffle(mut self, shuffle: bool) -> Self {
         self.shuffle = shuffle;
         self
     }
 
-    /// Lets the kernel forward frames, which few machines' kernels can (default: ovs-vswitchd does).
+    /// Uses the kernel datapath, which needs the openvswitch module (default: userspace datapath).
     #[must_use]
     pub fn kernel_datapath(mut self) -> Self {
         self.datapath = Datapath::Kernel;
@@ -155,7 +155,7 @@ impl Builder {
     /// Brings the lab up; returns once OVN has installed everything.
     ///
     /// # Errors
-    /// When not root, or a program is missing, or a daemon does not come up. Nothing stays behind.
+    /// If not root, or a program is missing, or a daemon does not come up. Nothing stays behind.
     pub fn start(self) -> Result<Lab> {
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
@@ -165,6 +165,7 @@ impl Builder {
             None => OvnVersion::of_environment()?,
         };
         let programs = version.programs()?;
+
         let (directory, state) = Directory::create(|id| State {
             id: id.to_owned(),
             owner: this_process(),
@@ -183,6 +184,7 @@ impl Builder {
                 .shuffle
                 .then(|| crate::seed::given().unwrap_or_default()),
         })?;
+
         let mut lab = Lab {
             programs,
             state,

@@ -1,14 +1,14 @@
-//! Running the tools of Open vSwitch, OVN and iproute2 to their end.
+//! Runs the tools of Open vSwitch, OVN and iproute2, and collects their output.
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 
 use super::error::{LabError, Result};
 
-/// Runs a command to its end and returns what it wrote to standard output.
+/// Runs a command to completion and returns what it wrote to standard output.
 ///
 /// # Errors
-/// When it cannot be started, or ends with another exit code than 0.
+/// If the command cannot be started, or exits with a non-zero code.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     run_with_input(command, "")
 }
@@ -18,7 +18,7 @@ pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Result<Strin
     let output = output(command, input)?;
     if !output.status.success() {
         return Err(LabError::Command {
-            command: shown(command),
+            command: command_line(command),
             status: output.status,
             stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
         });
@@ -26,7 +26,7 @@ pub(crate) fn run_with_input(command: &mut Command, input: &str) -> Result<Strin
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs a command to its end, whatever its exit code.
+/// Runs a command to completion, whatever its exit code.
 pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
     let program = command.get_program().to_string_lossy().into_owned();
     let mut child = command
@@ -43,7 +43,7 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
             source,
         })?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A command that fails early closes its input; its exit code and message say more.
+        // A command that fails early closes its input; its exit code and message explain why.
         let _ = stdin.write_all(input.as_bytes());
     }
     child
@@ -51,8 +51,8 @@ pub(crate) fn output(command: &mut Command, input: &str) -> Result<Output> {
         .map_err(LabError::io("wait for", program))
 }
 
-/// The command line for an error message, shortened.
-fn shown(command: &Command) -> String {
+/// Returns the command line for an error message, shortened.
+fn command_line(command: &Command) -> String {
     let mut text = command.get_program().to_string_lossy().into_owned();
     for argument in command.get_args() {
         text.push(' ');

@@ -17,17 +17,17 @@ use super::network::Network;
 
 /// A connection that takes this long has waited for TCP's first retry.
 pub const TCP_RETRY: Duration = Duration::from_secs(1);
-/// Nothing listens on it.
+/// A port on which nothing listens.
 const CLOSED_PORT: u16 = 9;
-/// How often the wait looks whether it is to end, in ms.
-const POLL: u8 = 100;
+/// The interval between checks for a timeout or interruption, in ms.
+const POLL_INTERVAL_MS: u8 = 100;
 
 impl Lab {
     /// Opens `each` connections from these networks' pods to a closed port of a host, all at once. Returns for each the
     /// time until the host's reset, or `None` if there is none within `timeout`. The pods retry as TCP does.
     ///
     /// # Errors
-    /// When a network has no pod.
+    /// If a network has no pod.
     pub fn connect_together(
         &self,
         networks: &[Network],
@@ -35,17 +35,19 @@ impl Lab {
         host: IpAddr,
         timeout: Duration,
     ) -> Result<Vec<Option<Duration>>> {
-        let pairs = networks
+        let pairs: Vec<_> = networks
             .repeat(each)
             .into_iter()
-            .map(|network| (network, host));
-        self.connect_pairs(&pairs.into_iter().collect::<Vec<_>>(), timeout)
+            .map(|network| (network, host))
+            .collect();
+        self.connect_pairs(&pairs, timeout)
     }
 
-    /// The same with one connection for each pair of a network and a host. The shortest time is first.
+    /// Works like [`Lab::connect_together`], with one connection for each pair of a network and a
+    /// host. The shortest time is first.
     ///
     /// # Errors
-    /// When a network has no pod.
+    /// If a network has no pod.
     pub fn connect_pairs(
         &self,
         pairs: &[(Network, IpAddr)],
@@ -63,6 +65,7 @@ impl Lab {
                 .enter(|| socket(family, SockType::Stream, flags, None))?;
             waiting.push(opened.map_err(LabError::errno("open", "a TCP socket"))?);
         }
+
         let start = Instant::now();
         let count = waiting.len();
         for (socket, &(_, host)) in waiting.iter().zip(pairs) {
@@ -73,17 +76,19 @@ impl Lab {
                 Err(error) => return Err(LabError::errno("connect to", host)(error)),
             }
         }
+
         let mut times = Vec::new();
         while !waiting.is_empty() && start.elapsed() < timeout {
             check_interrupted()?;
-            let polled = waiting
+            let mut polled: Vec<_> = waiting
                 .iter()
-                .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLOUT));
-            let mut polled: Vec<_> = polled.into_iter().collect();
-            match poll(&mut polled, PollTimeout::from(POLL)) {
+                .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLOUT))
+                .collect();
+            match poll(&mut polled, PollTimeout::from(POLL_INTERVAL_MS)) {
                 Ok(_) | Err(Errno::EINTR) => {}
                 Err(error) => return Err(LabError::errno("wait for", "TCP connections")(error)),
             }
+
             let time = start.elapsed();
             let mut ended = polled
                 .iter()
@@ -92,8 +97,9 @@ impl Lab {
                 .into_iter();
             for socket in waiting.extract_if(.., |_| ended.next() == Some(true)) {
                 let error = getsockopt(&socket, SocketError).map(Errno::from_raw);
+                // `UnknownErrno` is errno 0: the socket has no pending error.
                 let is_answered = matches!(error, Ok(Errno::ECONNREFUSED | Errno::UnknownErrno));
-                times.push(is_answered.then_some(time));
+                times.push(if is_answered { Some(time) } else { None });
             }
         }
         times.resize(count, None);

@@ -15,13 +15,13 @@ use super::network::BRIDGE;
 use super::{Database, Lab};
 
 /// How long OVN may take for a change.
-const SYNC: Duration = Duration::from_secs(300);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Lab {
     /// Runs `ovs-vsctl` on the lab's database.
     ///
     /// # Errors
-    /// When it ends with an error.
+    /// If the command fails.
     pub fn vsctl<S: AsRef<std::ffi::OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -34,7 +34,7 @@ impl Lab {
     /// Runs `ovs-appctl` on a daemon.
     ///
     /// # Errors
-    /// When the daemon does not run, or refuses the command.
+    /// If the daemon does not run, or refuses the command.
     pub fn appctl(&self, daemon: Daemon, arguments: &[&str]) -> Result<String> {
         let socket = daemon.control_socket(self.directory(), self.pid(daemon)?);
         let mut command = self.tool("ovs-appctl");
@@ -45,16 +45,16 @@ impl Lab {
             .args(arguments))
     }
 
-    /// Waits until ovn-controller has installed all that the northbound database says now.
+    /// Waits until ovn-controller has installed the current northbound configuration.
     ///
     /// # Errors
-    /// When that takes more than five minutes, or a daemon has ended meanwhile.
+    /// If that takes more than five minutes, or a daemon has ended meanwhile.
     pub fn sync(&self) -> Result<()> {
         self.wait_for_configuration("hv_cfg", "ovn-controller to install everything")
     }
 
-    /// The same, and drops the datapath's cached flows. Until their revalidation they would still send packets to
-    /// a meter that a scan has used up.
+    /// Calls [`Lab::sync`], and purges the datapath's cached flows. Until their revalidation, they
+    /// would still send packets to a meter that a scan has used up.
     ///
     /// # Errors
     /// As [`Lab::sync`].
@@ -64,7 +64,7 @@ impl Lab {
             .map(drop)
     }
 
-    /// Waits until ovn-northd has translated all that the northbound database says now.
+    /// Waits until ovn-northd has translated the current northbound configuration.
     ///
     /// # Errors
     /// As [`Lab::sync`].
@@ -89,7 +89,8 @@ impl Lab {
             let rows = northbound.select("NB_Global", json!([]), &["nb_cfg"])?;
             Ok(number(&rows, "nb_cfg"))
         })?;
-        wait_until(SYNC, what, || {
+
+        wait_until(SYNC_TIMEOUT, what, || {
             let rows = self.with_database(Daemon::Northbound, |northbound| {
                 northbound.select("NB_Global", json!([]), &[column])
             });
@@ -101,7 +102,7 @@ impl Lab {
         })?
     }
 
-    /// For probes: `not_yet`, unless a daemon has ended, so that there is nothing to wait for.
+    /// Returns `not_yet` to a [`wait_until`] probe, or aborts the wait if a daemon has exited.
     pub(super) fn check_daemons<E>(&self, not_yet: Result<(), E>) -> Result<Result<()>, E> {
         let ended = self.daemons.iter().find(|(_, process)| process.has_ended());
         match ended {
@@ -116,10 +117,10 @@ impl Lab {
         }
     }
 
-    /// A daemon's process number.
+    /// Returns a daemon's PID.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If the daemon is not running.
     pub fn pid(&self, daemon: Daemon) -> Result<u32> {
         self.daemons
             .get(&daemon)
@@ -127,15 +128,15 @@ impl Lab {
             .ok_or_else(|| LabError::Choice(format!("{} does not run", daemon.name())))
     }
 
-    /// The CPU time that a daemon has used since it started, to 10 ms.
+    /// Returns the CPU time that a daemon has used since it started, to 10 ms.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If the daemon is not running.
     pub fn cpu(&self, daemon: Daemon) -> Result<Duration> {
         cpu_time(self.pid(daemon)?)
     }
 
-    /// A coverage counter of ovs-vswitchd, such as `rev_flow_table`.
+    /// Returns a coverage counter of ovs-vswitchd, such as `rev_flow_table`.
     ///
     /// # Errors
     /// If ovs-vswitchd does not answer, or has no such counter.
@@ -168,23 +169,32 @@ impl Lab {
     /// Starts a daemon that does not run, and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// If the daemon fails to start.
     pub fn start_daemon(&mut self, daemon: Daemon) -> Result<()> {
         if self.daemons.contains_key(&daemon) {
             return Ok(());
         }
+
         let (program, in_node) = daemon.program();
-        let is_of_switch = matches!(daemon, Daemon::OvsDatabase | Daemon::Vswitchd);
-        let user = self.state.switch_user.filter(|_| is_of_switch);
-        let path = self.programs.path(program);
-        let first = user.map_or(path.as_os_str(), |_| "setpriv".as_ref());
-        let mut command = if in_node {
-            self.node.command(first)
+        let is_ovs_daemon = matches!(daemon, Daemon::OvsDatabase | Daemon::Vswitchd);
+        let user = if is_ovs_daemon {
+            self.state.switch_user
         } else {
-            Command::new(first)
+            None
+        };
+        let path = self.programs.path(program);
+        let executable = if user.is_some() {
+            "setpriv".as_ref()
+        } else {
+            path.as_os_str()
+        };
+        let mut command = if in_node {
+            self.node.command(executable)
+        } else {
+            Command::new(executable)
         };
         if let Some(user) = user {
-            // Not by `--user`, which drops DAC_OVERRIDE: the lab's directory and /dev/net/tun are root's alone.
+            // Avoid `--user`, which drops DAC_OVERRIDE: the lab's directory and /dev/net/tun are root's alone.
             let capabilities = "+net_admin,+net_raw,+dac_override";
             command
                 .args([format!("--reuid={user}"), format!("--regid={user}")])
@@ -195,6 +205,7 @@ impl Lab {
         command
             .args(daemon.arguments(self.directory()))
             .envs(self.environment());
+
         let output = self.directory().join(format!("{}.out", daemon.name()));
         let mut process = Process::spawn(command, self.directory(), &output)?;
         let ready = process.wait_ready(daemon, self.directory());
@@ -211,9 +222,11 @@ impl Lab {
         let bridges = self.vsctl(["list-br"])?;
         for bridge in bridges.lines() {
             let socket = self.management_socket(bridge);
-            wait_until(SYNC, format_args!("{bridge} to be there again"), || {
-                UnixStream::connect(&socket).map(drop)
-            })?;
+            wait_until(
+                SYNC_TIMEOUT,
+                format_args!("{bridge} to be recreated"),
+                || UnixStream::connect(&socket).map(drop),
+            )?;
         }
         if bridges.lines().any(|bridge| bridge == BRIDGE) {
             self.configure_bridge_interface()?;
@@ -224,7 +237,7 @@ impl Lab {
     /// Stops a daemon by SIGTERM.
     ///
     /// # Errors
-    /// When it does not end.
+    /// If the process does not exit.
     pub fn stop_daemon(&mut self, daemon: Daemon) -> Result<()> {
         self.disconnect(daemon);
         match self.daemons.remove(&daemon) {
@@ -236,7 +249,7 @@ impl Lab {
     /// Kills a daemon.
     ///
     /// # Errors
-    /// When it does not end.
+    /// If the process does not exit.
     pub fn kill_daemon(&mut self, daemon: Daemon) -> Result<()> {
         self.disconnect(daemon);
         match self.daemons.remove(&daemon) {
@@ -249,7 +262,7 @@ impl Lab {
     /// upgrade.
     ///
     /// # Errors
-    /// When it does not end or does not come up.
+    /// If the daemon fails to stop or to start.
     pub fn restart_daemon(&mut self, daemon: Daemon) -> Result<()> {
         if daemon == Daemon::Controller {
             self.appctl(daemon, &["exit", "--restart"])?;
@@ -258,10 +271,10 @@ impl Lab {
         self.start_daemon(daemon)
     }
 
-    /// Sends a signal to a daemon (SIGSTOP makes one that hangs, SIGCONT frees it).
+    /// Sends a signal to a daemon (SIGSTOP freezes it, SIGCONT resumes it).
     ///
     /// # Errors
-    /// When it does not run.
+    /// If the daemon is not running.
     pub fn signal_daemon(&self, daemon: Daemon, signal: Signal) -> Result<()> {
         match self.daemons.get(&daemon) {
             Some(process) => {

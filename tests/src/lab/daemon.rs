@@ -1,4 +1,4 @@
-//! The daemons of a lab: how each is started, when it is ready, what it uses.
+//! Starts and stops a lab's daemons, and reads their CPU and memory usage.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -40,7 +40,7 @@ pub enum Daemon {
 }
 
 impl Daemon {
-    /// All of them, in the order in which they start.
+    /// All daemons, in the order in which they start.
     pub const ALL: [Self; 6] = [
         Self::OvsDatabase,
         Self::Northbound,
@@ -50,7 +50,7 @@ impl Daemon {
         Self::Controller,
     ];
 
-    /// A name for messages and files.
+    /// Returns a name for messages and files.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -63,7 +63,7 @@ impl Daemon {
         }
     }
 
-    /// The program, and whether it runs in the node's network namespace.
+    /// Returns the program, and whether it runs in the node's network namespace.
     pub(crate) fn program(self) -> (&'static str, bool) {
         match self {
             Self::OvsDatabase | Self::Northbound | Self::Southbound => ("ovsdb-server", false),
@@ -73,7 +73,7 @@ impl Daemon {
         }
     }
 
-    /// The arguments, for the lab in `directory`.
+    /// Returns the arguments, for the lab in `directory`.
     pub(crate) fn arguments(self, directory: &Path) -> Vec<String> {
         let path = |name: &str| directory.join(name).display().to_string();
         let mut arguments = vec![
@@ -103,7 +103,7 @@ impl Daemon {
         arguments
     }
 
-    /// For a database server: its socket, its file, its schema.
+    /// Returns the socket, file and schema of a database server.
     pub(crate) fn serves(self) -> Option<(&'static str, &'static str, Schema)> {
         match self {
             Self::OvsDatabase => Some(("db.sock", "ovs.db", Schema::OpenVswitch)),
@@ -113,7 +113,7 @@ impl Daemon {
         }
     }
 
-    /// The socket for `ovs-appctl -t`.
+    /// Returns the socket for `ovs-appctl -t`.
     pub(crate) fn control_socket(self, directory: &Path, pid: u32) -> PathBuf {
         match self {
             Self::Controller => directory.join(format!("ovn-controller.{pid}.ctl")),
@@ -121,7 +121,7 @@ impl Daemon {
         }
     }
 
-    /// The socket that answers once the daemon is ready.
+    /// Returns the socket that answers once the daemon is ready.
     fn ready_socket(self, directory: &Path, pid: u32) -> PathBuf {
         match self.serves() {
             Some((socket, ..)) => directory.join(socket),
@@ -155,7 +155,7 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(file)
             .stderr(errors)
-            // ^C is for the lab's owner, which then ends its members in order.
+            // Only the lab's owner gets Ctrl-C. It then stops the lab's processes in order.
             .process_group(0)
             .spawn()
             .map_err(|source| LabError::Spawn { program, source })?;
@@ -165,7 +165,7 @@ impl Process {
         })
     }
 
-    /// A member that another process started.
+    /// Wraps a process of the lab that is not our child.
     pub(crate) fn existing(pid: u32) -> Self {
         Self { pid, child: None }
     }
@@ -175,11 +175,11 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        // Until it is waited for, a child's number cannot be another process's.
+        // A child's PID cannot be reused until the child is reaped.
         let _ = kill(pid(self.pid), signal);
     }
 
-    /// The exit status, if it has ended. Always `None` for a process of another's.
+    /// Returns the exit status if the process has exited. Always `None` if it is not our child.
     pub(crate) fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         match &mut self.child {
             Some(child) => child.try_wait().map_err(LabError::io("wait for", self.pid)),
@@ -187,7 +187,7 @@ impl Process {
         }
     }
 
-    /// Whether it has ended, waited for or not.
+    /// Checks whether the process has exited, even if it is not reaped yet.
     pub(crate) fn has_ended(&self) -> bool {
         // A zombie has ended, but its parent has not waited for it.
         fs::read_to_string(format!("/proc/{}/stat", self.pid))
@@ -196,7 +196,7 @@ impl Process {
             .unwrap_or(true)
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     pub(crate) fn wait(&mut self, deadline: Duration, name: &str) -> Result<Option<ExitStatus>> {
         let process = self.pid;
         wait_until_clean(
@@ -205,16 +205,16 @@ impl Process {
             || match &mut self.child {
                 Some(child) => match child.try_wait() {
                     Ok(Some(status)) => Ok(Some(status)),
-                    Ok(None) => Err("it runs".to_owned()),
+                    Ok(None) => Err("still running".to_owned()),
                     Err(error) => Err(error.to_string()),
                 },
                 None if Self::existing(process).has_ended() => Ok(None),
-                None => Err("it runs".to_owned()),
+                None => Err("still running".to_owned()),
             },
         )
     }
 
-    /// Ends it: SIGTERM, and SIGKILL when that does not do.
+    /// Sends SIGTERM, and SIGKILL after a timeout.
     pub(crate) fn terminate(&mut self, name: &str) -> Result<()> {
         self.signal(Signal::SIGTERM);
         if self.wait(TIMEOUT, name).is_err() {
@@ -223,7 +223,7 @@ impl Process {
         Ok(())
     }
 
-    /// Kills it and waits for its end.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub(crate) fn kill(&mut self, name: &str) -> Result<()> {
         self.signal(Signal::SIGKILL);
         self.wait(TIMEOUT, name).map(drop)
@@ -238,14 +238,12 @@ impl Process {
                 return Ok(Ok(()));
             }
             match self.try_wait() {
-                // Read only when it is needed.
-                Ok(None) => Err(fmt::from_fn(|f| {
-                    f.write_str(&last_words(directory, daemon))
-                })),
+                // Read the log lazily: only a timeout prints it.
+                Ok(None) => Err(fmt::from_fn(|f| f.write_str(&log_tail(directory, daemon)))),
                 Ok(Some(status)) => Ok(Err(LabError::DaemonEnded {
                     daemon: daemon.name(),
                     status,
-                    output: last_words(directory, daemon),
+                    output: log_tail(directory, daemon),
                 })),
                 Err(error) => Ok(Err(error)),
             }
@@ -253,7 +251,7 @@ impl Process {
     }
 }
 
-fn last_words(directory: &Path, daemon: Daemon) -> String {
+fn log_tail(directory: &Path, daemon: Daemon) -> String {
     ["log", "out"]
         .map(|extension| {
             let file = directory.join(format!("{}.{extension}", daemon.name()));
@@ -262,7 +260,7 @@ fn last_words(directory: &Path, daemon: Daemon) -> String {
         .join("\n")
 }
 
-/// The end of a log.
+/// Returns the end of a log.
 pub(crate) fn last_lines(text: &str) -> String {
     let lines: Vec<_> = text.lines().collect();
     lines.split_at(lines.len().saturating_sub(8)).1.join("\n")
@@ -270,14 +268,14 @@ pub(crate) fn last_lines(text: &str) -> String {
 
 /// Kills every member of the lab in `directory`, and waits until none is left.
 ///
-/// Members are known by their environment, so that none is missed, and no stranger hit that got
-/// the number of one that is gone.
+/// Members are identified by their environment. This finds all of them, and never an unrelated
+/// process that has reused a PID.
 pub(crate) fn kill_members(directory: &Path) -> Result<()> {
-    let ours = this_process_and_those_above();
+    let spared = this_process_and_ancestors();
     wait_until_clean(TIMEOUT, "the lab's processes to end", || {
         let mut members = pids_of_members(directory);
         // A process that ends the lab from a shell inside it is a member too.
-        members.retain(|member| !ours.contains(member));
+        members.retain(|member| !spared.contains(member));
         if members.is_empty() {
             return Ok(());
         }
@@ -288,7 +286,7 @@ pub(crate) fn kill_members(directory: &Path) -> Result<()> {
     })
 }
 
-fn this_process_and_those_above() -> Vec<u32> {
+fn this_process_and_ancestors() -> Vec<u32> {
     let parent = |process: &u32| {
         let text = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
         // After the name, in parentheses: state, parent (proc(5)).
@@ -298,10 +296,10 @@ fn this_process_and_those_above() -> Vec<u32> {
     std::iter::successors(Some(std::process::id()), parent).collect()
 }
 
-/// A process's CPU time, all its threads', in user and kernel mode.
+/// Returns the user and system CPU time of all threads of a process.
 ///
 /// # Errors
-/// When there is no such process.
+/// If there is no such process.
 pub fn cpu_time(process: u32) -> Result<Duration> {
     let file = format!("/proc/{process}/stat");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;
@@ -324,10 +322,10 @@ pub fn cpu_time(process: u32) -> Result<Duration> {
     }
 }
 
-/// A process's memory in bytes, by a field of /proc/PID/status (proc(5)): `VmRSS`, `VmHWM`, `RssAnon`.
+/// Returns a process's memory in bytes, by a field of /proc/PID/status (proc(5)): `VmRSS`, `VmHWM`, `RssAnon`.
 ///
 /// # Errors
-/// When there is no such process.
+/// If there is no such process.
 pub fn memory_bytes(process: u32, field: &str) -> Result<u64> {
     let file = format!("/proc/{process}/status");
     let text = fs::read_to_string(&file).map_err(LabError::io("read", file))?;

@@ -1,7 +1,7 @@
 //! A small blocking OVSDB client (RFC 7047), enough to fill a database and to look at rows.
 //!
-//! It is apart from the agent's own client on purpose: what the agent wrote is checked with other
-//! code than the code that wrote it.
+//! This client is separate from the agent's on purpose, so that independent code checks the agent's
+//! writes.
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufReader, Write as _};
@@ -15,7 +15,7 @@ use serde_json::{StreamDeserializer, Value, json};
 use super::error::{LabError, Result};
 
 /// The longest time that the server may take for one answer.
-const ANSWER: Duration = Duration::from_secs(120);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Messages = StreamDeserializer<'static, IoRead<BufReader<UnixStream>>, Value>;
 
@@ -30,12 +30,12 @@ pub struct Database {
 impl Database {
     /// Connects to the server's socket; `name` is the schema's (`OVN_Southbound`, …).
     pub(crate) fn connect(socket: &Path, name: &'static str) -> Result<Self> {
-        let shown = &socket.display();
-        let stream = UnixStream::connect(socket).map_err(LabError::io("connect to", shown))?;
+        let path = &socket.display();
+        let stream = UnixStream::connect(socket).map_err(LabError::io("connect to", path))?;
         stream
-            .set_read_timeout(Some(ANSWER))
-            .map_err(LabError::io("set up", shown))?;
-        let reader = stream.try_clone().map_err(LabError::io("set up", shown))?;
+            .set_read_timeout(Some(REPLY_TIMEOUT))
+            .map_err(LabError::io("set up", path))?;
+        let reader = stream.try_clone().map_err(LabError::io("set up", path))?;
         let messages = StreamDeserializer::new(IoRead::new(BufReader::new(reader)));
         Ok(Self {
             name,
@@ -48,13 +48,13 @@ impl Database {
     /// Runs operations in one transaction; returns each one's result.
     ///
     /// # Errors
-    /// When the server refuses any of them: then none was done.
+    /// If the server rejects an operation. The whole transaction is then rolled back.
     pub fn transact(&self, operations: Vec<Value>) -> Result<Vec<Value>> {
         let mut parameters = vec![json!(self.name)];
         parameters.extend(operations);
         let id = self.next_id.replace(self.next_id.get() + 1);
         self.write(&json!({"method": "transact", "params": parameters, "id": id}))?;
-        let answer = loop {
+        let reply = loop {
             let message = self.read()?;
             if message["method"] == "echo" {
                 self.write(
@@ -68,11 +68,11 @@ impl Database {
             database: self.name,
             error: error.clone(),
         };
-        if !answer["error"].is_null() {
-            return Err(refused(&answer["error"]));
+        if !reply["error"].is_null() {
+            return Err(refused(&reply["error"]));
         }
-        let Value::Array(results) = &answer["result"] else {
-            return Err(refused(&answer));
+        let Value::Array(results) = &reply["result"] else {
+            return Err(refused(&reply));
         };
         // A constraint that fails at commit is an extra last element (RFC 7047, 4.1.3).
         match results.iter().find(|result| result.get("error").is_some()) {
@@ -81,10 +81,10 @@ impl Database {
         }
     }
 
-    /// The rows of a table that meet all conditions (`[["column", "==", value], …]`).
+    /// Returns the rows of a table that meet all conditions (`[["column", "==", value], …]`).
     ///
     /// # Errors
-    /// When the server refuses the operation.
+    /// If the server refuses the operation.
     pub fn select(&self, table: &str, conditions: Value, columns: &[&str]) -> Result<Vec<Value>> {
         let operation =
             json!({"op": "select", "table": table, "where": conditions, "columns": columns});
@@ -124,7 +124,7 @@ impl std::fmt::Debug for Database {
     }
 }
 
-/// An OVSDB map of strings.
+/// Returns an OVSDB map of strings.
 pub(crate) fn map<const N: usize>(pairs: [(&str, String); N]) -> Value {
     let pairs: Vec<_> = pairs
         .iter()
@@ -133,12 +133,12 @@ pub(crate) fn map<const N: usize>(pairs: [(&str, String); N]) -> Value {
     json!(["map", pairs])
 }
 
-/// An OVSDB set.
+/// Returns an OVSDB set.
 pub(crate) fn set(values: &[Value]) -> Value {
     json!(["set", values])
 }
 
-/// A reference to a row that the same transaction inserts.
+/// Returns a reference to a row that the same transaction inserts.
 pub(crate) fn named(uuid_name: &str) -> Value {
     json!(["named-uuid", uuid_name])
 }

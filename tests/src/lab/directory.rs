@@ -17,12 +17,12 @@ const STATE: &str = "lab.json";
 /// Where the agent pins its programs and maps.
 const PINS: &str = "/sys/fs/bpf/neighsteer";
 
-/// What a lab's directory says about it.
+/// A lab's settings and owner, as stored in its directory.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
 pub struct State {
     /// Six characters that make names unique.
     pub id: String,
-    /// The process that owns the lab, as (number, start time in clock ticks since boot): the lab
+    /// The process that owns the lab, as (PID, start time in clock ticks since boot): the lab
     /// ends with it. `None` when the lab is to stay until `neighsteer-lab down`.
     pub owner: Option<(u32, u64)>,
     /// How many UDNs it was started with.
@@ -34,13 +34,13 @@ pub struct State {
     /// `mac_binding_age_threshold` in seconds.
     pub age_threshold: u32,
     /// The versions of Open vSwitch and OVN.
-    // A lab of an older build says nothing of it, and must not be taken for half removed.
+    // Older builds omit this field. A parse error would make their labs look half removed.
     #[serde(default)]
     pub ovn: OvnVersion,
-    /// What forwards frames.
+    /// The datapath of the lab's bridges.
     #[serde(default)]
     pub datapath: Datapath,
-    /// Whether routers and host have what belongs to the masquerade subnets.
+    /// Whether routers and host have the routes and addresses of the masquerade subnets.
     #[serde(default)]
     pub masquerade: bool,
     /// The user and group of ovs-vswitchd and its database server; `None` = root.
@@ -57,7 +57,7 @@ pub struct State {
     pub shuffle: Option<u64>,
 }
 
-/// What forwards frames between the ports of a lab's bridges.
+/// An Open vSwitch datapath.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum Datapath {
@@ -69,7 +69,7 @@ pub enum Datapath {
 }
 
 impl Datapath {
-    /// As `Bridge.datapath_type` has it.
+    /// Returns the value for `Bridge.datapath_type`.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Userspace => "netdev",
@@ -86,14 +86,14 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Makes one with an ID of its own, in which `state` puts what the directory is to say.
+    /// Creates a directory with a random ID, and stores the result of `state(id)` in it.
     pub(crate) fn create(state: impl Fn(&str) -> State) -> Result<(Self, State)> {
         let id: String = std::iter::repeat_with(fastrand::alphanumeric)
             .map(|letter| letter.to_ascii_lowercase())
             .take(6)
             .collect();
         let path = std::env::temp_dir().join(format!("{PREFIX}{id}"));
-        // Under another name until its state is there: without an owner it would be swept.
+        // Use a hidden name until the state is written, since `sweep` removes labs without a state.
         let unfinished = Self {
             path: std::env::temp_dir().join(format!(".{PREFIX}{id}")),
             id,
@@ -109,7 +109,7 @@ impl Directory {
         Ok((Self { path, id }, state))
     }
 
-    /// All labs on this machine.
+    /// Returns all labs on this machine.
     pub(crate) fn all() -> Vec<Self> {
         let Ok(entries) = fs::read_dir(std::env::temp_dir()) else {
             return Vec::new();
@@ -145,7 +145,7 @@ impl Directory {
             .map_err(|error| LabError::io("read", file.display())(error.into()))
     }
 
-    /// The name that starts those of the lab's namespaces.
+    /// Returns the prefix of the lab's namespace names.
     pub(crate) fn namespace_prefix(&self) -> String {
         format!("nsl{}-", self.id)
     }
@@ -154,14 +154,15 @@ impl Directory {
         Namespace::named(format!("{}{role}", self.namespace_prefix()))
     }
 
-    /// The uplink's name: the lab's own, as pins are named after it and are not per namespace.
+    /// Returns the uplink's name. It is unique to the lab, because BPF pins are named after it and
+    /// all namespaces share them.
     pub(crate) fn uplink(&self) -> String {
         format!("eth{}", self.id)
     }
 
-    /// Ends the lab's processes and removes its namespaces, its pins and itself.
+    /// Kills the lab's processes, and removes its namespaces, pins and directory.
     ///
-    /// Goes on after an error, and returns the first.
+    /// Continues after an error, and returns the first.
     pub(crate) fn remove(&self) -> Result<()> {
         let mut result = kill_members(&self.path);
         for namespace in Namespace::with_prefix(&self.namespace_prefix()) {
@@ -177,30 +178,30 @@ impl Directory {
             }
         }
         result.and(match fs::remove_dir_all(&self.path) {
-            // Its owner has ended it meanwhile.
+            // The lab's owner has removed the directory meanwhile.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(LabError::io("remove", self.path.display())),
         })
     }
 }
 
-/// Where a lab's shell has its pins.
+/// Returns the folder of a lab's BPF pins.
 pub(crate) fn pins(id: &str) -> PathBuf {
     PathBuf::from(format!("{PINS}-lab-{id}"))
 }
 
-/// This process as an owner.
+/// Returns the PID and start time of this process.
 pub(crate) fn this_process() -> Option<(u32, u64)> {
     let pid = std::process::id();
     Some((pid, start_time(pid)?))
 }
 
-/// Whether a lab's owner still runs.
+/// Returns whether a lab's owner still runs.
 pub(crate) fn is_alive((pid, started): (u32, u64)) -> bool {
     start_time(pid) == Some(started)
 }
 
-/// When a process started, in clock ticks since boot: field 22 of /proc/PID/stat.
+/// Returns a process's start time in clock ticks since boot: field 22 of /proc/PID/stat.
 fn start_time(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = text.rsplit_once(')')?;

@@ -1,4 +1,4 @@
-//! The lab's node as a DPU: the host is a namespace of its own, and a veth stands for its
+//! The lab's node as a DPU: the host is a namespace of its own, and a veth simulates its
 //! representor.
 
 use std::fs;
@@ -21,7 +21,7 @@ impl Lab {
     /// Ethernet address, no row says which port is the uplink, and `representor` leads to the host.
     ///
     /// # Errors
-    /// When it was done before.
+    /// If called twice.
     pub fn become_dpu(&self, representor: &str) -> Result<()> {
         self.node.ip(&format!("addr flush dev {BRIDGE}\n"))?;
         self.vsctl([
@@ -38,22 +38,22 @@ impl Lab {
         self.describe_port(representor, "c1pf0")
     }
 
-    /// The network namespace of a DPU's host.
+    /// Returns the network namespace of a DPU's host.
     #[must_use]
     pub fn host_netns(&self) -> Namespace {
         self.directory.namespace("host")
     }
 
-    /// The directory that stands for sysfs: `--sysfs`.
+    /// Returns the directory that simulates sysfs: `--sysfs`.
     #[must_use]
     pub fn sysfs(&self) -> PathBuf {
         self.directory().join("sys")
     }
 
-    /// Writes what sysfs says of a port of the embedded switch.
+    /// Writes the sysfs attributes of a port of the embedded switch.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If a file cannot be written.
     pub fn describe_port(&self, interface: &str, port_name: &str) -> Result<()> {
         let directory = self.sysfs().join("class/net").join(interface);
         fs::create_dir_all(&directory)
@@ -65,7 +65,7 @@ impl Lab {
     /// Makes the representor's interface, and the host's behind it with the node's addresses.
     ///
     /// # Errors
-    /// When it is there.
+    /// If the interface already exists.
     pub fn make_representor(&self, name: &str) -> Result<()> {
         let host = self.host_netns();
         self.node.ip(&veth(name, HOST_INTERFACE, &host))?;
@@ -81,7 +81,7 @@ impl Lab {
     /// device.
     ///
     /// # Errors
-    /// When it is not there.
+    /// If the interface does not exist.
     pub fn remove_representor(&self, name: &str) -> Result<()> {
         self.node.ip(&format!("link del {name}\n"))
     }
@@ -89,7 +89,7 @@ impl Lab {
     /// Gives the representor another name, in the kernel and then on the bridge.
     ///
     /// # Errors
-    /// When it is not there.
+    /// If the interface does not exist.
     pub fn rename_representor(&self, from: &str, to: &str) -> Result<()> {
         self.node.ip(&format!(
             "link set {from} down\nlink set {from} name {to}\nlink set {to} up\n"

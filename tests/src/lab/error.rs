@@ -1,4 +1,4 @@
-//! What can go wrong in a lab, and the one way to wait in it.
+//! The lab's error type, and polling with a timeout.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub enum LabError {
     Spawn {
         /// The program's name.
         program: String,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// A command ended with an exit code other than 0.
@@ -30,9 +30,9 @@ pub enum LabError {
     Command {
         /// The command line.
         command: String,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
-        /// What it wrote to standard error.
+        /// The command's standard error.
         stderr: String,
     },
     /// A file, socket or system call failed.
@@ -42,7 +42,7 @@ pub enum LabError {
         action: &'static str,
         /// On which file, socket or interface.
         object: String,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// A condition did not come true in time.
@@ -50,22 +50,22 @@ pub enum LabError {
     Deadline {
         /// The condition.
         what: String,
-        /// How long it was waited for.
+        /// The time spent waiting.
         waited: Duration,
-        /// What the last look at it found instead.
+        /// The state that the last poll observed.
         last: String,
     },
-    /// A daemon ended by itself.
+    /// A daemon exited during its startup.
     #[error("{daemon} ended with {status} while it started; its output ends with:\n{output}")]
     DaemonEnded {
         /// The daemon's name.
         daemon: &'static str,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
-        /// The end of what it wrote.
+        /// The last lines of the daemon's output.
         output: String,
     },
-    /// A daemon is gone that something is expected from.
+    /// A daemon exited while the lab was waiting for it.
     #[error("{daemon} has ended; its log ends with:\n{log}")]
     DaemonGone {
         /// The daemon's name.
@@ -81,7 +81,7 @@ pub enum LabError {
         /// The server's error object.
         error: serde_json::Value,
     },
-    /// Something answered in a form that the lab does not know.
+    /// A reply or a program's output cannot be parsed.
     #[error("cannot make sense of {what}: {text}")]
     Unexpected {
         /// What was read.
@@ -98,7 +98,7 @@ pub enum LabError {
         path.display()
     )]
     NoAgent {
-        /// Where it was looked for.
+        /// The expected path.
         path: PathBuf,
     },
     /// The tree with these versions is not there.
@@ -113,7 +113,7 @@ pub enum LabError {
     /// The user pressed ^C or the process got SIGTERM.
     #[error("interrupted")]
     Interrupted,
-    /// It took longer than [`limit`] allows.
+    /// The run took longer than [`limit`] allows.
     #[error("broken off: it took too long")]
     TooLong,
 }
@@ -122,7 +122,7 @@ pub enum LabError {
 pub type Result<T, E = LabError> = std::result::Result<T, E>;
 
 impl LabError {
-    /// For `map_err`: names what was tried on which object.
+    /// Returns a closure for `map_err` that adds the action and its object to an I/O error.
     pub(crate) fn io(
         action: &'static str,
         object: impl Display,
@@ -135,7 +135,7 @@ impl LabError {
         }
     }
 
-    /// For `map_err` on `nix` calls.
+    /// Works like [`Self::io`], for errors from `nix`.
     pub(crate) fn errno(
         action: &'static str,
         object: impl Display,
@@ -172,10 +172,10 @@ pub(crate) fn check_interrupted() -> Result<()> {
     Ok(())
 }
 
-/// Looks at a condition until it holds or the deadline is over.
+/// Polls a condition until it holds or the deadline passes.
 ///
-/// The probe returns `Ok` with its finding when the condition holds, and `Err` with what it saw
-/// instead when not: that text is in the error of a wait that fails.
+/// The probe returns `Ok` if the condition holds, and otherwise `Err` with the observed state. A
+/// timeout error includes that state.
 ///
 /// # Errors
 /// [`LabError::Deadline`] when time is over, [`LabError::Interrupted`] after [`interrupt`].
@@ -208,7 +208,7 @@ fn poll<T, E: Display>(
     let deadline = vm::scaled(deadline);
     let mut pause = Duration::from_millis(2);
     loop {
-        let looked = Instant::now();
+        let probe_start = Instant::now();
         let seen = match probe()? {
             Ok(found) => return Ok(found),
             Err(seen) => seen,
@@ -220,11 +220,11 @@ fn poll<T, E: Display>(
                 last: seen.to_string(),
             });
         }
-        // The one place where tests wait: between two looks, until the deadline above. A look that starts a program
-        // must not take the processor from what is waited for.
-        thread::sleep(
-            pause.max((looked.elapsed() * 3).min(vm::scaled(Duration::from_millis(200)))),
-        );
+        // Sleep longer after a slow probe, such as one that starts a program, so that polling does
+        // not starve the daemons of CPU.
+        let max_backoff = vm::scaled(Duration::from_millis(200));
+        let backoff = (probe_start.elapsed() * 3).min(max_backoff);
+        thread::sleep(pause.max(backoff));
         pause = (pause * 2).min(Duration::from_millis(50));
     }
 }

@@ -15,7 +15,7 @@ use super::network::Network;
 /// The pause between two packets, in ms. OVN's meter passes five packet-ins in this time. The pause varies, so that
 /// the packets meet every phase of a churn.
 const PAUSE: Range<u64> = 170..230;
-/// So many packets wait at most, so that the backlog of a stalled machine fits into the meter's bucket.
+/// The max number of pings in flight, so that the backlog of a stalled machine fits into the meter's bucket.
 const MAX_WAITING: usize = 4;
 /// Longer than the 10 s for which OVN buffers a packet.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -68,11 +68,11 @@ impl FirstConnections {
 }
 
 impl Lab {
-    /// These networks' pods take turns to ping `count` new neighbours, about five a second. Each echo request is sent
+    /// Pings `count` new neighbours from these networks' pods in turn, about five a second. Each echo request is sent
     /// once, so a slow machine delays a reply but causes no retry.
     ///
     /// # Errors
-    /// When a network has no pod.
+    /// If a network has no pod.
     pub fn first_connections(
         &self,
         pods: &[Network],

@@ -1,7 +1,6 @@
 //! The flows that `ovnkube-node` keeps on the external bridge, rendered for the lab's ports.
 //!
-//! Only what ARP, NDP and a pod's way to the outside need; services, egress IPs and the like are
-//! left out.
+//! These flows cover only ARP, NDP and pod egress. Services, egress IPs and the like are left out.
 
 use std::fmt::Write as _;
 
@@ -11,13 +10,13 @@ use super::release::Release;
 /// Which flows the bridge's manager has installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlowSet {
-    /// Those of the lab's [`Release`]: [`FlowSet::Base`], the fan-out, and a static FDB entry for the bridge's address.
+    /// The flows of the lab's [`Release`]: [`FlowSet::Base`], the fan-out, and a static FDB entry for the bridge's address.
     /// Master also sets no-flood on the UDNs' patch ports.
     Legacy,
     /// Egress, conntrack, validation of what comes from OVN, and the catch-all. No fan-out: the program that
     /// steers has to add flows, no-flood and the FDB entry.
     Base,
-    /// Those of newer releases with `disable-udn-arp-ndp-flood`: [`FlowSet::Base`], four steering flows for the
+    /// The flows of newer releases with `disable-udn-arp-ndp-flood`: [`FlowSet::Base`], four steering flows for the
     /// uplink, no-flood and the FDB entry.
     Steering,
 }
@@ -35,8 +34,8 @@ pub(crate) struct BridgePorts {
 }
 
 impl BridgePorts {
-    /// The patch ports in the order of the fan-out. ovnkube iterates over a Go map when it starts and when a network
-    /// comes or goes, and keeps that order for its syncs.
+    /// Returns the patch ports in the order of the fan-out. ovnkube iterates over a Go map when it starts and when a network
+    /// is added or removed, and keeps that order for its syncs.
     pub(crate) fn fan_out(&self) -> Vec<(Network, u32)> {
         let mut patches = self.patches.clone();
         if let Some(seed) = self.shuffle {
@@ -45,7 +44,7 @@ impl BridgePorts {
         patches
     }
 
-    /// The match for the gateway VLAN, and the actions that remove and add its tag. Each is empty or ends with a comma.
+    /// Returns the match for the gateway VLAN, and the actions that remove and add its tag. Each is empty or ends with a comma.
     fn vlan_parts(&self) -> [String; 3] {
         let parts = |vlan| {
             [
@@ -60,7 +59,7 @@ impl BridgePorts {
 
 const COOKIE: &str = "cookie=0xdeff105";
 const HOST_MARK: u32 = 2;
-/// (match, source field, node address)
+/// The protocol match and the source address field of each IP family.
 const FAMILIES: [(&str, &str); 2] = [("ip", "nw_src"), ("ipv6", "ipv6_src")];
 
 /// Renders flows in `ovs-ofctl` syntax, one a line.
@@ -89,7 +88,8 @@ fn steering(flows: &mut String, ports: &BridgePorts) {
     ] {
         let _ = writeln!(
             flows,
-            "{COOKIE},table=0,priority=52,in_port={uplink},{tagged}dl_dst={mac},{kind},actions={default},NORMAL"
+            "{COOKIE},table=0,priority=52,in_port={uplink},{tagged}dl_dst={mac},{kind},\
+             actions={default},NORMAL"
         );
     }
 }
@@ -101,6 +101,7 @@ fn base(flows: &mut String, ports: &BridgePorts) {
     let mut add = |table: u8, priority: u16, rest: String| {
         let _ = writeln!(flows, "{COOKIE},table={table},priority={priority},{rest}");
     };
+
     for (network, port) in &ports.patches {
         add(0, 10, format!("in_port={port},dl_src={mac},actions=NORMAL"));
         add(0, 9, format!("in_port={port},actions=drop"));
@@ -130,6 +131,7 @@ fn base(flows: &mut String, ports: &BridgePorts) {
             on_link(&mut add, &format!("{port},dl_src={mac}"), mark);
         }
     }
+
     for (family, _) in FAMILIES {
         add(
             0,
@@ -193,7 +195,7 @@ fn on_link(add: &mut impl FnMut(u8, u16, String), from: &str, mark: u32) {
     }
 }
 
-/// The flows that hand inbound ARP and NDP to every gateway router.
+/// Adds the flows that hand inbound ARP and NDP to every gateway router.
 fn fan_out(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
@@ -211,6 +213,7 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
             "{COOKIE},table={table},priority={priority},{matched},actions={actions}"
         );
     };
+
     let all = outputs(ports, |_| true);
     let [tagged, strip, _] = ports.vlan_parts();
     let to_host = match ports.release {
@@ -218,6 +221,7 @@ fn fan_out(flows: &mut String, ports: &BridgePorts) {
         Release::V1_3 | Release::Master => "NORMAL".to_owned(),
     };
     add(0, 10, format!("{tagged}dl_dst={mac}"), &[&all, &to_host]);
+
     let is_master = ports.release == Release::Master;
     let no_flood = if is_master { udns.as_str() } else { "" };
     for kind in [134, 136] {
@@ -280,14 +284,17 @@ mod tests {
     #[test]
     fn a_shuffled_fan_out_has_every_port_once_in_the_order_of_its_seed() {
         let patches: Vec<_> = (0..20).map(|id| (Network(id), u32::from(id) + 2)).collect();
-        let [mut first, again, other] = [1, 1, 2].map(|seed| {
+        let fan_out_with = |seed| {
             let ports = BridgePorts {
                 patches: patches.clone(),
                 shuffle: Some(seed),
                 ..ports()
             };
             ports.fan_out()
-        });
+        };
+        let mut first = fan_out_with(1);
+        let again = fan_out_with(1);
+        let other = fan_out_with(2);
         assert_eq!(first, again);
         assert_ne!(first, other);
         first.sort();

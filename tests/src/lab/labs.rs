@@ -1,4 +1,4 @@
-//! Labs that outlive a process: giving one up, taking one over, removing what was left.
+//! Detaches, attaches and removes labs that outlive their process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,15 +12,15 @@ use super::network::Network;
 use super::programs::OvnVersion;
 
 impl Lab {
-    /// Gives the lab up: it stays until [`Lab::attach`] and a drop, or `neighsteer-lab down`.
+    /// Detaches the lab: it keeps running until [`Lab::attach`] and a drop, or `neighsteer-lab down`.
     ///
     /// # Errors
-    /// When its directory cannot be written.
+    /// If its directory cannot be written.
     pub fn detach(mut self) -> Result<State> {
         self.state.owner = None;
         self.directory.write_state(&self.state)?;
         let state = self.state.clone();
-        // Drop would end it.
+        // Dropping the lab would stop it.
         std::mem::forget(self);
         Ok(state)
     }
@@ -28,7 +28,7 @@ impl Lab {
     /// Takes over the lab with an ID that [`Lab::detach`] left.
     ///
     /// # Errors
-    /// When there is none, or a process owns it.
+    /// If the lab does not exist, or a running process owns it.
     pub fn attach(id: &str) -> Result<Self> {
         let directory = Directory::all()
             .into_iter()
@@ -68,7 +68,7 @@ impl Lab {
     }
 }
 
-/// The labs on this machine: state, directory, and whether their owner (if any) runs.
+/// Returns the labs on this machine: state, directory, and whether their owner (if any) runs.
 #[must_use]
 pub fn labs() -> Vec<(State, PathBuf, bool)> {
     Directory::all()
@@ -81,7 +81,7 @@ pub fn labs() -> Vec<(State, PathBuf, bool)> {
         .collect()
 }
 
-/// Removes the labs for which `wanted` says so, however they were left.
+/// Removes the labs that `wanted` selects, in whatever state they are.
 ///
 /// # Errors
 /// The first failure; the other labs are removed all the same.
@@ -89,7 +89,7 @@ pub fn remove_labs(mut wanted: impl FnMut(&State) -> bool) -> Result<Vec<String>
     let mut removed = Vec::new();
     let mut result = Ok(());
     for directory in Directory::all() {
-        // Without a state it is half removed.
+        // A lab without a state file is half removed. Treat its owner as dead.
         let state = directory.state().unwrap_or_else(|_| State {
             id: directory.id.clone(),
             owner: Some((0, 0)),

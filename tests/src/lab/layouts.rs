@@ -24,7 +24,7 @@ pub const UPLINK_PATCH: &str = "patch-ex-to-phy";
 pub const EGRESS_BRIDGE: &str = "br-ex1";
 /// The external host on that bridge's network.
 pub const EGRESS_GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(172, 19, 0, 1);
-/// The same for IPv6.
+/// The IPv6 address of that host.
 pub const EGRESS_GATEWAY_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x19, 0, 0, 0, 0, 0, 1);
 
 const EGRESS_MAC: Mac = Mac([0x02, 0x42, 0xac, 0x13, 0x00, 0x03]);
@@ -46,9 +46,9 @@ impl Lab {
     /// to a bridge that stands in for a switch which knows nothing of the bond.
     ///
     /// # Errors
-    /// When it was done before, or Open vSwitch refuses.
+    /// If called twice, or Open vSwitch refuses.
     pub fn bond_uplink(&self, place: BondOn, flows: FlowSet) -> Result<()> {
-        let former = self.uplink();
+        let old_uplink = self.uplink();
         let datapath = self.state.datapath.kind();
         let bridge =
             |name| format!("-- add-br {name} -- set bridge {name} datapath_type={datapath}");
@@ -56,9 +56,9 @@ impl Lab {
             BondOn::PhysicalBridge(Some(vlan)) => format!("tag={vlan}"),
             _ => String::new(),
         };
-        self.vsctl(["del-port", &former])?;
+        self.vsctl(["del-port", &old_uplink])?;
         let mut text = format!(
-            "{} -- add-port br-switch {former} {tag}",
+            "{} -- add-port br-switch {old_uplink} {tag}",
             bridge("br-switch")
         );
         for member in MEMBERS {
@@ -66,7 +66,8 @@ impl Lab {
             self.node.ip(&format!("{cable}link set {member}-sw up\n"))?;
             text += &format!(" -- add-port br-switch {member}-sw");
         }
-        let (holder, uplink) = match place {
+
+        let (bond_bridge, uplink) = match place {
             BondOn::ExternalBridge => (BRIDGE, BOND),
             BondOn::PhysicalBridge(_) => {
                 text += &format!(
@@ -80,7 +81,7 @@ impl Lab {
             }
         };
         text += &format!(
-            " -- add-bond {holder} {BOND} {} bond_mode=balance-slb \
+            " -- add-bond {bond_bridge} {BOND} {} bond_mode=balance-slb \
              -- set bridge {BRIDGE} external_ids:bridge-uplink={uplink}",
             MEMBERS.join(" ")
         );
@@ -97,7 +98,7 @@ impl Lab {
     /// Pulls a member's cable, or plugs it in.
     ///
     /// # Errors
-    /// When there is no such member.
+    /// If there is no such member.
     pub fn set_carrier(&self, member: &str, has_carrier: bool) -> Result<()> {
         let state = if has_carrier { "up" } else { "down" };
         self.node.ip(&format!("link set {member}-sw {state}\n"))
@@ -106,7 +107,7 @@ impl Lab {
     /// Gives every router a second external port on [`EGRESS_BRIDGE`], which has the manager's fan-out.
     ///
     /// # Errors
-    /// When it was done before, or OVN does not follow.
+    /// If called twice, or OVN does not apply the change in time.
     pub fn add_egress_gateway_bridge(&self) -> Result<()> {
         let uplink = "egress0";
         self.node.ip(&veth(uplink, "ext1", &self.external))?;
@@ -125,6 +126,7 @@ impl Lab {
         );
         self.vsctl(text.split_whitespace())?;
         self.node.ip(&format!("link set {EGRESS_BRIDGE} up\n"))?;
+
         let localnet = |network: Network| format!("{EGRESS_BRIDGE}_{}{NODE}", network.prefix());
         let commands = self.networks().map(|network| {
             let router = network.gateway_router();
@@ -143,6 +145,7 @@ impl Lab {
             .tool("ovn-nbctl")
             .args(commands.collect::<String>().split_whitespace()))?;
         self.sync()?;
+
         let patches = wait_until(TIMEOUT, "the routers' second patch ports", || {
             let patch = |network| self.ofport(&format!("patch-{}-to-br-int", localnet(network)));
             let patches = self
@@ -166,7 +169,7 @@ impl Lab {
             .args(REPLACE_FLOWS)
             .args([&self.management_remote(EGRESS_BRIDGE), "-"]);
         run_with_input(&mut replace, &flows)?;
-        // Again: ovn-controller installs the flows of a patch port once that has a number.
+        // Sync again: ovn-controller installs the flows of a patch port once that has a number.
         self.sync()
     }
 }

@@ -1,4 +1,5 @@
-//! A manager of the external bridge's flows: `ovnkube-node`'s whole set, put back again and again.
+//! Simulates the flow manager of `ovnkube-node`, which periodically replaces all flows of the
+//! external bridge.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -24,15 +25,15 @@ const SERVICES_IPV6: &str = "fd00:10:96::/112";
 /// The cluster's pod network.
 const PODS_IPV4: &str = "10.128.0.0/14";
 /// Flows that one service of type NodePort takes.
-const FLOWS_A_SERVICE: usize = 2;
-/// In the lab's directory: the flows that its manager installs, if any, and the lock of these.
+const FLOWS_PER_SERVICE: usize = 2;
+/// The file in the lab's directory with the manager's flows. `LOCK` guards it.
 const FLOWS: &str = "manager.flows";
 const LOCK: &str = "manager.lock";
-/// In the lab's directory: the numbers of the ports that its manager keeps no-flood.
+/// The file in the lab's directory with the port numbers that the manager keeps no-flood.
 const NO_FLOOD: &str = "manager.no-flood";
 /// The arguments of `ovs-ofctl` with which `ovnkube-node` replaces the flows.
 pub(super) const REPLACE_FLOWS: [&str; 4] = ["-O", "OpenFlow13", "--bundle", "replace-flows"];
-/// Between two replacements of a churn, so that others get the lock.
+/// The minimum pause between two replacements of a churn, so that other threads get the lock.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 /// Seconds between two replacements by `ovnkube-node`.
 const INTERVAL: &str = "15";
@@ -78,7 +79,7 @@ impl Lab {
     /// Keeps the lab's manager off the bridge until the next [`Lab::set_flows`].
     ///
     /// # Errors
-    /// When the lab's directory cannot be written.
+    /// If the lab's directory cannot be written.
     pub fn pause_manager(&self) -> Result<()> {
         let _lock = lock(self.directory())?;
         let file = self.directory().join(FLOWS);
@@ -103,28 +104,28 @@ impl Lab {
         fs::write(&file, line).map_err(LabError::io("write", file.display()))
     }
 
-    /// Today's whole set of flows: [`FlowSet::Legacy`], and services, egress addresses, hairpin
+    /// Renders a full set of ovnkube's flows: [`FlowSet::Legacy`], and services, egress addresses, hairpin
     /// and encapsulation (priorities 9 to 700, tables 0 to 7), with as many services as it takes to
     /// have `at_least` flows. One flow a line, as `ovs-ofctl` takes them.
     ///
     /// # Errors
-    /// When a port is missing.
+    /// If a port is missing.
     pub fn manager_flows(&self, at_least: usize) -> Result<String> {
         let ports = self.bridge_ports()?;
         let mut flows = render(FlowSet::Legacy, &ports);
-        others(&mut flows, &ports);
+        add_feature_flows(&mut flows, &ports);
         let missing = at_least.saturating_sub(flows.lines().count());
-        for service in 0..missing.div_ceil(FLOWS_A_SERVICE) {
+        for service in 0..missing.div_ceil(FLOWS_PER_SERVICE) {
             node_port(&mut flows, &ports, service);
         }
         Ok(flows)
     }
 
     /// Starts a manager that replaces all flows of the bridge with these, now and then every
-    /// `interval`: flows of others go each time. The lab's own manager is paused.
+    /// `interval`: each replacement removes all other flows. The lab's own manager is paused.
     ///
     /// # Errors
-    /// When Open vSwitch refuses the flows.
+    /// If Open vSwitch refuses the flows.
     pub fn manager(&self, flows: String, interval: Duration) -> Result<Manager> {
         self.pause_manager()?;
         self.replace_flows(&flows)?;
@@ -138,12 +139,12 @@ impl Lab {
         })
     }
 
-    /// Replaces the flows up to so many times a second, as `ovnkube-node` does while services or endpoints change: by
-    /// those of the latest [`Lab::set_flows`], and one flow that differs each time. That flow goes when the churn ends.
+    /// Replaces the flows up to `per_second` times a second, as `ovnkube-node` does while services or endpoints change: by
+    /// those of the latest [`Lab::set_flows`], and one flow that differs each time. That flow is removed when the churn ends.
     /// [`Lab::pause_manager`] also pauses the churn.
     ///
     /// # Errors
-    /// When the rate is 0, or a port is missing.
+    /// If the rate is 0, or a port is missing.
     pub fn churn(&self, per_second: u32) -> Result<Manager> {
         let interval = Duration::from_secs(1).checked_div(per_second);
         let interval =
@@ -175,7 +176,7 @@ impl Lab {
         })
     }
 
-    /// A function that replaces all flows of the bridge, for another thread.
+    /// Returns a function that replaces all flows of the bridge, for another thread.
     fn replacer(&self) -> impl Fn(&str) -> Result<()> + use<> {
         let remote = self.management_remote(BRIDGE);
         let environment = self.environment();
@@ -196,7 +197,7 @@ fn lock(directory: &Path) -> Result<File> {
     locked.map_err(LabError::io("lock", path.display()))
 }
 
-/// A manager at work; dropping it ends it.
+/// A running flow manager. Dropping it stops its thread.
 #[derive(Debug)]
 pub struct Manager {
     stop: Option<Sender<()>>,
@@ -223,16 +224,16 @@ impl Manager {
         })
     }
 
-    /// How often it has replaced the flows so far.
+    /// Returns the number of replacements so far.
     #[must_use]
     pub fn replacements(&self) -> u32 {
         self.replacements.load(Ordering::Relaxed)
     }
 
-    /// Ends it; how often it has replaced the flows, the first time included.
+    /// Stops the manager. Returns the number of replacements, including the initial one.
     ///
     /// # Errors
-    /// When Open vSwitch refused a replacement.
+    /// If Open vSwitch refused a replacement.
     pub fn stop(mut self) -> Result<u32> {
         self.end()
     }
@@ -254,7 +255,8 @@ impl Drop for Manager {
     }
 }
 
-fn others(flows: &mut String, ports: &BridgePorts) {
+/// Adds ovnkube's flows for services, egress IPs, hairpin traffic, BFD and Geneve.
+fn add_feature_flows(flows: &mut String, ports: &BridgePorts) {
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
     let mut add = |table: u8, priority: u16, rest: &str| {
@@ -281,7 +283,8 @@ fn others(flows: &mut String, ports: &BridgePorts) {
             0,
             500,
             &format!(
-                "{from},ip,nw_dst=169.254.0.2,nw_src={NODE_IPV4},actions=ct(commit,zone=64001,nat(dst={NODE_IPV4}),table=4)"
+                "{from},ip,nw_dst=169.254.0.2,nw_src={NODE_IPV4},\
+                 actions=ct(commit,zone=64001,nat(dst={NODE_IPV4}),table=4)"
             ),
         );
         add(
@@ -328,14 +331,16 @@ fn others(flows: &mut String, ports: &BridgePorts) {
         0,
         500,
         &format!(
-            "in_port=LOCAL,ip,nw_dst={SERVICES_IPV4},actions=ct(commit,zone=64001,nat(src=169.254.0.2),table=2)"
+            "in_port=LOCAL,ip,nw_dst={SERVICES_IPV4},\
+             actions=ct(commit,zone=64001,nat(src=169.254.0.2),table=2)"
         ),
     );
     add(
         0,
         500,
         &format!(
-            "in_port=LOCAL,ipv6,ipv6_dst={SERVICES_IPV6},actions=ct(commit,zone=64001,nat(src=fd69::2),table=2)"
+            "in_port=LOCAL,ipv6,ipv6_dst={SERVICES_IPV6},\
+             actions=ct(commit,zone=64001,nat(src=fd69::2),table=2)"
         ),
     );
     add(
@@ -391,19 +396,20 @@ fn others(flows: &mut String, ports: &BridgePorts) {
     add(7, 100, &format!("actions=output:{uplink}"));
 }
 
-/// The way in and the way back of one service's port.
+/// Adds the inbound flow and the reply flow of one NodePort service.
 fn node_port(flows: &mut String, ports: &BridgePorts, service: usize) {
     let Some((_, default)) = ports.patches.first() else {
         return;
     };
     let mac = BRIDGE_MAC;
     let uplink = ports.uplink;
-    // 30000 to 32767 is the range of node ports; what is beyond counts as another protocol's.
+    // Node ports range from 30000 to 32767. Further services use the next protocol.
     let number = 30_000 + service % 2_768;
     let protocol = ["tcp", "udp", "sctp"].get(service / 2_768);
-    let (Some(protocol), cookie) = (protocol, 0x5e00_0000_0000 + service) else {
+    let Some(protocol) = protocol else {
         return;
     };
+    let cookie = 0x5e00_0000_0000 + service;
     let start = format!("cookie={cookie:#x},table=0,priority=110");
     let _ = writeln!(
         flows,

@@ -42,15 +42,19 @@ pub(super) const SUBNETS: [Subnet; 2] = [
     },
 ];
 
-/// The subnets of a lab with or without IPv6.
+/// Returns the subnets of a lab with or without IPv6.
 pub(super) fn subnets(ipv6: bool) -> impl Iterator<Item = &'static Subnet> {
     SUBNETS.iter().take(1 + usize::from(ipv6))
 }
 
 impl Subnet {
-    /// The static bindings of a network's router: the next hop, and in a UDN the host.
+    /// Returns the static bindings of a network's router: the next hop, and in a UDN the host.
     pub(super) fn rows(&self, network: Network) -> impl Iterator<Item = Entry> + use<> {
-        std::iter::once(self.next_hop).chain((!network.is_default()).then_some(self.host))
+        let mut rows = vec![self.next_hop];
+        if !network.is_default() {
+            rows.push(self.host);
+        }
+        rows.into_iter()
     }
 }
 
@@ -71,8 +75,10 @@ impl Lab {
         }
         let fixed = subnets(self.state.ipv6).flat_map(|subnet| [subnet.next_hop, subnet.router]);
         let fixed = fixed.map(|(ip, mac)| (ip.to_owned(), mac.to_owned()));
-        let routers = networks.flat_map(|network| self.masquerade_addresses(network));
-        for (ip, mac) in fixed.chain(routers.map(|ip| (ip.to_string(), made_up(ip).to_string()))) {
+        let routers = networks
+            .flat_map(|network| self.masquerade_addresses(network))
+            .map(|ip| (ip.to_string(), derived_mac(ip).to_string()));
+        for (ip, mac) in fixed.chain(routers) {
             let _ = writeln!(
                 lines,
                 "neigh replace {ip} lladdr {mac} dev {BRIDGE} nud permanent"
@@ -81,17 +87,21 @@ impl Lab {
         self.node.ip(&lines)
     }
 
-    /// The addresses that a network's router has for itself in the subnets.
+    /// Returns the addresses that a network's router has for itself in the subnets.
     fn masquerade_addresses(&self, network: Network) -> Vec<IpAddr> {
+        if network.is_default() {
+            return Vec::new();
+        }
         let mut addresses = vec![network.snat_ipv4().into()];
-        addresses.extend(self.state.ipv6.then(|| IpAddr::from(network.snat_ipv6())));
-        addresses.retain(|_| !network.is_default());
+        if self.state.ipv6 {
+            addresses.push(network.snat_ipv6().into());
+        }
         addresses
     }
 }
 
-/// A MAC of the address's last four bytes. OVN-Kubernetes takes a hash for IPv6, which makes no difference here.
-fn made_up(address: IpAddr) -> Mac {
+/// Derives a MAC from the address's last four bytes. OVN-Kubernetes takes a hash for IPv6, which makes no difference here.
+fn derived_mac(address: IpAddr) -> Mac {
     let [.., a, b, c, d] = match address {
         IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
         IpAddr::V6(ip) => ip.octets(),

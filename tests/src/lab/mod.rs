@@ -2,9 +2,9 @@
 //! ovn-northd and ovn-controller, network namespaces for the node, an external host and pods, and
 //! N primary UDNs whose gateway routers share one MAC address and the node's addresses.
 //!
-//! A lab lives in one directory and in namespaces with names of its own, so that several can be
-//! up at once. It ends with the value that owns it, also by a panic; what an owner that was killed
-//! leaves behind is found by [`sweep`]. Needs root.
+//! Each lab has its own directory and namespace names, so several can run at once. Dropping a
+//! [`Lab`] removes it, also during a panic. [`sweep`] removes labs whose owner was killed. Labs
+//! need root.
 
 mod agent;
 mod bare_metal;
@@ -87,96 +87,95 @@ pub use self::uplink::UPLINK_BRIDGE;
 pub use self::versions::Versions;
 
 impl Lab {
-    /// A lab's description, to be filled in and started.
+    /// Returns a builder with the default settings.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// The directory of sockets, databases and logs; also `OVS_RUNDIR`.
+    /// Returns the directory of sockets, databases and logs; also `OVS_RUNDIR`.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory.path
     }
 
-    /// What the lab's directory says about it.
+    /// Returns the lab's settings and owner.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The networks that exist, the default one first.
+    /// Returns the networks that exist, the default one first.
     pub fn networks(&self) -> impl DoubleEndedIterator<Item = Network> {
         self.networks.iter().copied()
     }
 
-    /// The primary UDNs that exist.
+    /// Returns the primary UDNs that exist.
     pub fn udns(&self) -> impl DoubleEndedIterator<Item = Network> {
         self.networks().filter(|network| !network.is_default())
     }
 
-    /// The socket of a database server.
+    /// Returns the socket of a database server.
     fn socket(&self, daemon: Daemon) -> PathBuf {
         let socket = daemon.serves().map_or("", |(socket, ..)| socket);
         self.directory().join(socket)
     }
 
-    /// Where the Open_vSwitch database listens, as an OVSDB remote (`unix:…`).
+    /// Returns the Open_vSwitch database's socket as an OVSDB remote (`unix:…`).
     #[must_use]
     pub fn ovs_remote(&self) -> String {
         format!("unix:{}", self.socket(Daemon::OvsDatabase).display())
     }
 
-    /// Where the northbound database listens, as an OVSDB remote.
+    /// Returns the northbound database's socket as an OVSDB remote.
     #[must_use]
     pub fn northbound_remote(&self) -> String {
         format!("unix:{}", self.socket(Daemon::Northbound).display())
     }
 
-    /// Where the southbound database listens, as an OVSDB remote.
+    /// Returns the southbound database's socket as an OVSDB remote.
     #[must_use]
     pub fn southbound_remote(&self) -> String {
         format!("unix:{}", self.socket(Daemon::Southbound).display())
     }
 
-    /// The socket for OpenFlow with a bridge.
+    /// Returns the socket for OpenFlow with a bridge.
     #[must_use]
     pub fn management_socket(&self, bridge: &str) -> PathBuf {
         self.directory().join(format!("{bridge}.mgmt"))
     }
 
-    /// The node's network namespace: uplink, bridge and agent are in it.
+    /// Returns the node's network namespace: uplink, bridge and agent are in it.
     #[must_use]
     pub fn node_netns(&self) -> &Namespace {
         &self.node
     }
 
-    /// The external host's network namespace.
+    /// Returns the external host's network namespace.
     #[must_use]
     pub fn external_netns(&self) -> &Namespace {
         &self.external
     }
 
-    /// The network namespace of a network's pod.
+    /// Returns the network namespace of a network's pod.
     #[must_use]
     pub fn pod_netns(&self, network: Network) -> Namespace {
         self.directory.namespace(&format!("pod{}", network.0))
     }
 
-    /// The uplink's interface in the node's namespace; unique to the lab.
+    /// Returns the uplink's interface in the node's namespace; unique to the lab.
     #[must_use]
     pub fn uplink(&self) -> String {
         self.directory.uplink()
     }
 
-    /// The chassis' name: `options:chassis` of the routers, `system-id` of Open vSwitch.
+    /// Returns the chassis' name: `options:chassis` of the routers, `system-id` of Open vSwitch.
     #[must_use]
     pub fn chassis(&self) -> String {
         format!("chassis-{}", self.state.id)
     }
 
-    /// A command that runs a tool of Open vSwitch's or OVN's, of the lab's version, with the
-    /// environment that it needs for this lab.
+    /// Builds a command for an Open vSwitch or OVN tool, with this lab's version and environment.
     #[must_use]
     pub fn tool(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.path(program));
@@ -184,7 +183,7 @@ impl Lab {
         command
     }
 
-    /// Variables that direct OVS's and OVN's tools to this lab.
+    /// Returns variables that direct OVS's and OVN's tools to this lab.
     #[must_use]
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         let directory = self.directory().display().to_string();
@@ -221,11 +220,11 @@ impl Drop for Lab {
             let _ = manager.kill("the manager");
         }
         for (daemon, process) in &mut self.daemons {
-            // Children must be waited for; the rest is found by its environment.
+            // Reap our children here. `remove` finds the other processes by their environment.
             let _ = process.kill(daemon.name());
         }
         if let Err(error) = self.directory.remove() {
-            // A drop cannot fail, and hiding what stays behind would be worse than a line.
+            // `drop` cannot return an error, so report the leftovers.
             eprintln!("neighsteer-lab: {}: {error}", self.directory.path.display());
         }
     }

@@ -14,14 +14,14 @@ use super::error::{LabError, Result};
 /// Where iproute2 keeps named network namespaces.
 const DIRECTORY: &str = "/run/netns";
 
-/// A named network namespace. Removing it is its lab's business.
+/// A named network namespace. The lab removes it, not this handle.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Namespace {
     name: String,
 }
 
 impl Namespace {
-    /// A handle on a namespace that exists or will be created.
+    /// Returns a handle on a namespace that exists or will be created.
     pub(crate) fn named(name: impl Into<String>) -> Self {
         Self { name: name.into() }
     }
@@ -43,7 +43,7 @@ impl Namespace {
         run(Command::new("ip").args(["netns", "del", &self.name])).map(drop)
     }
 
-    /// The namespaces on this machine whose name starts with `prefix`.
+    /// Returns the namespaces on this machine whose name starts with `prefix`.
     pub(crate) fn with_prefix(prefix: &str) -> Vec<Self> {
         let Ok(entries) = fs::read_dir(DIRECTORY) else {
             return Vec::new();
@@ -55,19 +55,19 @@ impl Namespace {
             .collect()
     }
 
-    /// The name, as `ip netns` prints it.
+    /// Returns the name, as `ip netns` prints it.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The file that stands for the namespace.
+    /// Returns the namespace's file in `/run/netns`.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         PathBuf::from(DIRECTORY).join(&self.name)
     }
 
-    /// A command that will run inside. Only the network changes: `ip netns exec` would also mount
+    /// Builds a command that runs in the namespace. Only the network changes: `ip netns exec` would also mount
     /// another /sys, and BPF pins would be out of sight.
     #[must_use]
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
@@ -79,7 +79,7 @@ impl Namespace {
         command
     }
 
-    /// Runs lines of `ip` commands inside, in one process; the first that fails ends it.
+    /// Runs `ip -batch` in the namespace, which stops at the first line that fails.
     ///
     /// # Errors
     /// If a line fails.
@@ -92,15 +92,15 @@ impl Namespace {
     /// Sets a kernel parameter of the namespace; `key` is its path below /proc/sys.
     ///
     /// # Errors
-    /// When the kernel does not have it or refuses the value.
+    /// If the kernel does not have it or refuses the value.
     pub fn sysctl(&self, key: &str, value: &str) -> Result<()> {
         let file = format!("/proc/sys/{key}");
         let value = value.to_owned();
         self.enter(move || fs::write(&file, value).map_err(LabError::io("write", file)))?
     }
 
-    /// Lets the sender fill in checksums of one interface: a userspace datapath forwards frames
-    /// as it reads them, and a checksum left to hardware that is not there would be wrong.
+    /// Disables TX checksum offload. The userspace datapath forwards frames unchanged, so an
+    /// offloaded checksum would never be filled in.
     pub(crate) fn disable_checksum_offload(&self, interface: &str) -> Result<()> {
         run(self.command("ethtool").args(["-K", interface, "tx", "off"])).map(drop)
     }
@@ -108,10 +108,10 @@ impl Namespace {
     /// Runs a closure in a thread inside the namespace, and waits for it.
     ///
     /// # Errors
-    /// When the namespace cannot be entered.
+    /// If the namespace cannot be entered.
     ///
     /// # Panics
-    /// If the closure does: its panic goes on here.
+    /// If the closure panics.
     pub fn enter<T: Send>(&self, closure: impl FnOnce() -> T + Send) -> Result<T> {
         thread::scope(|scope| {
             let worker = scope.spawn(|| {
@@ -132,7 +132,7 @@ impl Namespace {
     }
 }
 
-/// `ip` lines that make a veth pair: `inside` here, `outside` in the namespace `peer`.
+/// Returns `ip` commands that make a veth pair: `inside` here, `outside` in the namespace `peer`.
 pub(crate) fn veth(inside: &str, outside: &str, peer: &Namespace) -> String {
     let mut lines = String::new();
     let _ = writeln!(

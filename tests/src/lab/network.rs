@@ -1,4 +1,4 @@
-//! What OVN-Kubernetes calls things, and the lab's addresses.
+//! OVN-Kubernetes' object names, and the lab's addresses.
 //!
 //! Names follow its `GetNetworkScopedName`: the network's name with `-` and `/` replaced by `.`, an
 //! underscore, and the object's name. The node's and the networks' names hold `-` and `.` on purpose: code
@@ -43,13 +43,13 @@ impl Network {
     /// The cluster's default network.
     pub const DEFAULT: Self = Self(0);
 
-    /// Whether it is the cluster's default network.
+    /// Returns whether this is the cluster's default network.
     #[must_use]
     pub fn is_default(self) -> bool {
         self == Self::DEFAULT
     }
 
-    /// The network's name (`k8s.ovn.org/network`) as for a ClusterUserDefinedNetwork.
+    /// Returns the network's name (`k8s.ovn.org/network`) as for a ClusterUserDefinedNetwork.
     #[must_use]
     pub fn name(self) -> String {
         if self.is_default() {
@@ -58,7 +58,7 @@ impl Network {
         format!("cluster_udn_tenant-{}", self.0)
     }
 
-    /// What stands before the names of the network's objects; empty for the default network.
+    /// Returns the prefix for the names of the network's objects; empty for the default network.
     #[must_use]
     pub fn prefix(self) -> String {
         if self.is_default() {
@@ -67,55 +67,55 @@ impl Network {
         self.name().replace(['-', '/'], ".") + "_"
     }
 
-    /// The gateway router.
+    /// Returns the gateway router.
     #[must_use]
     pub fn gateway_router(self) -> String {
         format!("GR_{}{NODE}", self.prefix())
     }
 
-    /// The gateway router's external port.
+    /// Returns the gateway router's external port.
     #[must_use]
     pub fn external_port(self) -> String {
         format!("rtoe-{}", self.gateway_router())
     }
 
-    /// The gateway router's port towards the pods.
+    /// Returns the gateway router's port towards the pods.
     #[must_use]
     pub fn join_port(self) -> String {
         format!("rtoj-{}", self.gateway_router())
     }
 
-    /// The external switch.
+    /// Returns the external switch.
     #[must_use]
     pub fn external_switch(self) -> String {
         format!("ext_{}{NODE}", self.prefix())
     }
 
-    /// The localnet port of the external switch, which is the network's interface ID.
+    /// Returns the localnet port of the external switch, which is the network's interface ID.
     #[must_use]
     pub fn localnet_port(self) -> String {
         format!("{BRIDGE}_{}{NODE}", self.prefix())
     }
 
-    /// The patch port on the external bridge.
+    /// Returns the patch port on the external bridge.
     #[must_use]
     pub fn patch_port(self) -> String {
         format!("patch-{}-to-br-int", self.localnet_port())
     }
 
-    /// The switch of the pods.
+    /// Returns the switch of the pods.
     #[must_use]
     pub fn pod_switch(self) -> String {
         format!("{}{NODE}", self.prefix())
     }
 
-    /// The pod's logical switch port.
+    /// Returns the pod's logical switch port.
     #[must_use]
     pub fn pod_port(self) -> String {
         format!("{}lab_pod", self.prefix())
     }
 
-    /// What pods' packets leave the gateway router with: the node's address in the default
+    /// Returns the gateway router's SNAT address: the node's address in the default
     /// network, a masquerade address in a UDN (OVN-Kubernetes: base + 10 + 2 × ID − 1).
     #[must_use]
     pub fn snat_ipv4(self) -> Ipv4Addr {
@@ -136,7 +136,7 @@ impl Network {
         Ipv6Addr::from(base + 9 + 2 * u128::from(self.0))
     }
 
-    /// The conntrack mark of the network's connections on the external bridge.
+    /// Returns the conntrack mark of the network's connections on the external bridge.
     #[must_use]
     pub fn conntrack_mark(self) -> u32 {
         if self.is_default() {

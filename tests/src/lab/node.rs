@@ -1,4 +1,4 @@
-//! Bringing a lab up, and changing what is on the node while it runs.
+//! Starts a lab, and adds or removes networks, pods and hosts while it runs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,9 +21,10 @@ use super::secondary_localnet::SecondaryLocalnet;
 use super::{Database, Lab};
 
 /// How long ovn-controller may take to make patch ports after it has caught up.
-const PORTS: Duration = Duration::from_secs(60);
-/// OVN 25.03 continues the flood of a larger switch by way of ovn-controller, so one switch never reaches the limit.
-const LOCALNET_PORTS: u16 = 100;
+const PORTS_TIMEOUT: Duration = Duration::from_secs(60);
+/// The max ports of one localnet switch. OVN 25.03 continues the flood of a larger switch through
+/// ovn-controller, so a single switch never reaches the resubmit limit.
+const MAX_LOCALNET_PORTS: u16 = 100;
 
 impl Lab {
     pub(super) fn bring_up(
@@ -38,15 +39,17 @@ impl Lab {
             self.start_daemon(daemon)?;
         }
         self.with_database(Daemon::Northbound, |northbound| {
-            // As `ovn-nbctl init`: without it there is nothing for `sync` to count with.
+            // Create the row that `ovn-nbctl init` would. `sync` needs its `nb_cfg` counter.
             northbound.transact(vec![
                 json!({"op": "insert", "table": "NB_Global", "row": {}}),
             ])
         })?;
+
         self.configure_chassis()?;
         self.start_daemon(Daemon::Vswitchd)?;
         self.create_bridges()?;
         self.start_daemon(Daemon::Northd)?;
+
         let networks: Vec<_> = self.networks().collect();
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
@@ -58,6 +61,7 @@ impl Lab {
         for network in pods {
             self.connect_pod(*network)?;
         }
+
         // ovn-controller 23.03 crashes when it finds no row in SB_Global.
         self.sync_northd()?;
         self.start_daemon(Daemon::Controller)?;
@@ -72,7 +76,7 @@ impl Lab {
             return Ok(());
         };
         let database = self.directory().join(database);
-        let _is_new = std::fs::remove_file(&database);
+        let _ = std::fs::remove_file(&database);
         run(self
             .tool("ovsdb-tool")
             .arg("create")
@@ -84,7 +88,7 @@ impl Lab {
     /// Replaces the southbound database with an empty one, and waits until OVN has filled it.
     ///
     /// # Errors
-    /// When OVN does not follow.
+    /// If OVN does not apply the change in time.
     pub fn rebuild_southbound(&mut self) -> Result<()> {
         // ovn-controller 25.03 can crash if its database is replaced. Its flows stay on br-int.
         self.kill_daemon(Daemon::Controller)?;
@@ -104,8 +108,8 @@ impl Lab {
         self.external.create()?;
         self.node.sysctl("net/ipv6/conf/all/disable_ipv6", "0")?;
         let uplink = self.uplink();
-        // The kernel sees the uplink's frames beside the userspace datapath: with the kernel's own
-        // datapath it would not, so it must not answer them.
+        // With the userspace datapath, the kernel also receives the uplink's frames. It must not
+        // reply, because with the kernel datapath it would never see them.
         for (key, value) in [
             ("ipv4/conf/all/rp_filter", "0"),
             ("ipv4/conf/default/arp_ignore", "8"),
@@ -114,6 +118,7 @@ impl Lab {
         ] {
             self.node.sysctl(&format!("net/{key}"), value)?;
         }
+
         let lines = self.uplink_cables();
         let address = format!("link set {uplink} address {}\n", BRIDGE_MAC);
         self.node.ip(&(lines + &address))?;
@@ -145,8 +150,8 @@ impl Lab {
             .to_vec();
         arguments.extend(settings.map(|setting| format!("external_ids:{setting}")));
         arguments.push("other_config:vlan-limit=0".to_owned());
-        // As it does, too: ovn-controller sends its flows as one bundle, and is busy with something else
-        // for more than the 10 s of the default if there are some hundred thousand.
+        // OVN-Kubernetes sets this too. ovn-controller sends its flows as one bundle, and with
+        // several hundred thousand flows it pauses for longer than the default of 10 s.
         arguments.push("other_config:bundle-idle-timeout=180".to_owned());
         self.vsctl(arguments).map(drop)
     }
@@ -164,7 +169,7 @@ impl Lab {
              -- add-port {BRIDGE} {uplink}"
         );
         self.vsctl(text.split_whitespace())?;
-        // Until the bridge has its flows: routers announce themselves as they come up, and each
+        // Drop all frames until the bridge has its flows: routers announce themselves as they come up, and each
         // announcement would flood to all of them.
         self.drop_everything()?;
         self.configure_vlan()?;
@@ -190,36 +195,45 @@ impl Lab {
         self.node.disable_checksum_offload(BRIDGE)
     }
 
-    /// Without a chassis, northd takes every configuration for installed.
+    /// Waits for the chassis to register. Until then, northd reports every configuration as
+    /// installed.
     fn wait_for_chassis(&self) -> Result<()> {
-        wait_until(PORTS, "ovn-controller to register its chassis", || {
-            let rows = self
-                .with_database(Daemon::Southbound, |southbound| {
-                    southbound.select("Chassis_Private", json!([]), &["name", "_uuid"])
-                })
-                .map_err(|error| error.to_string())?;
-            match rows.len() {
-                0 => self.check_daemons(Err("no row in Chassis_Private".to_owned())),
-                _ => Ok(Ok(())),
-            }
-        })?
+        wait_until(
+            PORTS_TIMEOUT,
+            "ovn-controller to register its chassis",
+            || {
+                let rows = self
+                    .with_database(Daemon::Southbound, |southbound| {
+                        southbound.select("Chassis_Private", json!([]), &["name", "_uuid"])
+                    })
+                    .map_err(|error| error.to_string())?;
+                match rows.len() {
+                    0 => self.check_daemons(Err("no row in Chassis_Private".to_owned())),
+                    _ => Ok(Ok(())),
+                }
+            },
+        )?
     }
 
     fn wait_for_patch_ports(&self, wanted: impl Iterator<Item = String>) -> Result<()> {
         let wanted: Vec<String> = wanted.collect();
-        wait_until(PORTS, "ovn-controller to make all patch ports", || {
-            let ports = self.openflow_ports().map_err(|error| error.to_string())?;
-            match wanted.iter().find(|port| !ports.contains_key(*port)) {
-                None => Ok(Ok(())),
-                Some(missing) => self.check_daemons(Err(format!("no port {missing}"))),
-            }
-        })?
+        wait_until(
+            PORTS_TIMEOUT,
+            "ovn-controller to make all patch ports",
+            || {
+                let ports = self.openflow_ports().map_err(|error| error.to_string())?;
+                match wanted.iter().find(|port| !ports.contains_key(*port)) {
+                    None => Ok(Ok(())),
+                    Some(missing) => self.check_daemons(Err(format!("no port {missing}"))),
+                }
+            },
+        )?
     }
 
     /// Makes a pod: a namespace with one interface, and the port that binds it to its network.
     fn connect_pod(&self, network: Network) -> Result<()> {
-        let outside = format!("pod{}", network.0);
-        self.plug(&outside, network, &network.pod_port())?;
+        let node_interface = format!("pod{}", network.0);
+        self.plug(&node_interface, network, &network.pod_port())?;
         let pod = self.pod_netns(network);
         let mut lines = format!(
             "link set eth0 address {} mtu 1400 up\n\
@@ -235,20 +249,20 @@ impl Lab {
         pod.disable_checksum_offload("eth0")
     }
 
-    fn plug(&self, outside: &str, network: Network, logical_port: &str) -> Result<()> {
+    fn plug(&self, node_interface: &str, network: Network, logical_port: &str) -> Result<()> {
         let pod = self.pod_netns(network);
         pod.create()?;
-        self.node.ip(&veth(outside, "eth0", &pod))?;
+        self.node.ip(&veth(node_interface, "eth0", &pod))?;
         let external_id = format!("external_ids:iface-id={logical_port}");
         self.vsctl([
             "--",
             "add-port",
             "br-int",
-            outside,
+            node_interface,
             "--",
             "set",
             "interface",
-            outside,
+            node_interface,
             &external_id,
         ])
         .map(drop)
@@ -257,7 +271,7 @@ impl Lab {
     /// Adds a pod to a network that has none, and waits until it is connected.
     ///
     /// # Errors
-    /// When it has one already, or OVN does not follow.
+    /// If the network already has a pod, or OVN does not apply the change in time.
     pub fn add_pod(&mut self, network: Network) -> Result<()> {
         self.connect_pod(network)?;
         self.state.pods.push(network.0);
@@ -269,7 +283,7 @@ impl Lab {
     /// touched: see [`Lab::set_flows`].
     ///
     /// # Errors
-    /// When it exists, or OVN does not follow.
+    /// If the network already exists, or OVN does not apply the change in time.
     pub fn add_udn(&mut self, id: u16) -> Result<Network> {
         let network = Network(id);
         if !self.networks.insert(network) {
@@ -288,7 +302,7 @@ impl Lab {
     /// Removes a primary UDN, and waits until its patch port is gone.
     ///
     /// # Errors
-    /// When OVN does not follow.
+    /// If OVN does not apply the change in time.
     pub fn remove_udn(&mut self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.remove(&network) {
@@ -298,12 +312,12 @@ impl Lab {
             northbound::remove_network(northbound, network)
         })?;
         let port = network.patch_port();
-        wait_until(PORTS, format_args!("{port} to go"), || {
+        wait_until(PORTS_TIMEOUT, format_args!("{port} to be removed"), || {
             // ovn-controller keeps ports in its first 10 seconds and 20 updates; each call is one.
             self.sync().map_err(|error| error.to_string())?;
             let ports = self.openflow_ports().map_err(|error| error.to_string())?;
             if ports.contains_key(&port) {
-                Err("it is there".to_owned())
+                Err("the port still exists".to_owned())
             } else {
                 Ok(())
             }
@@ -313,7 +327,7 @@ impl Lab {
     /// Removes a primary UDN and makes it again under the same name. Does not wait for OVN.
     ///
     /// # Errors
-    /// When the northbound database refuses.
+    /// If the northbound database refuses.
     pub fn recreate_udn(&self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.contains(&network) {
@@ -330,26 +344,26 @@ impl Lab {
     /// ovn-controller makes its patch port; waits for that.
     ///
     /// # Errors
-    /// When OVN does not follow.
+    /// If OVN does not apply the change in time.
     pub fn add_secondary_localnet(&mut self, name: &str) -> Result<SecondaryLocalnet> {
         self.add_localnet(name, 1, None)
     }
 
-    /// Adds so many localnet ports, on a VLAN or untagged, in secondary networks of up to 100. With 300 ports, a
+    /// Adds `ports` localnet ports, on a VLAN or untagged, in secondary networks of up to 100. With 300 ports, a
     /// broadcast on that VLAN exceeds Open vSwitch's limit of 4,096 resubmits. Returns the first network.
     ///
     /// # Errors
-    /// When OVN does not follow.
+    /// If OVN does not apply the change in time.
     pub fn crowd_localnet(&mut self, ports: u16, vlan: Option<u16>) -> Result<SecondaryLocalnet> {
-        let mut add = |before: u16| {
+        let mut add = |added: u16| {
             let name = format!("crowd-{}", self.secondaries.len());
-            self.add_localnet(&name, (ports - before).min(LOCALNET_PORTS), vlan)
+            self.add_localnet(&name, (ports - added).min(MAX_LOCALNET_PORTS), vlan)
         };
         let names = add(0)?;
-        for before in (LOCALNET_PORTS..ports).step_by(LOCALNET_PORTS.into()) {
-            add(before)?;
+        for added in (MAX_LOCALNET_PORTS..ports).step_by(MAX_LOCALNET_PORTS.into()) {
+            add(added)?;
         }
-        // Again: ovn-controller installs the flows of a patch port once that has a number.
+        // Sync again: ovn-controller installs the flows of a patch port once that has a number.
         self.sync()?;
         Ok(names)
     }
@@ -366,11 +380,11 @@ impl Lab {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::add_secondary_localnet(northbound, &names, ports, vlan)
         })?;
-        // Numbers of pods above all of the primary networks'.
-        let place = Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
+        // Count down from the max ID, to avoid the namespaces of the primary networks' pods.
+        let pod_id = Network(u16::MAX - u16::try_from(self.secondaries.len()).unwrap_or_default());
         self.plug(
             &format!("sec{}", self.secondaries.len()),
-            place,
+            pod_id,
             &names.pod_port(),
         )?;
         self.secondaries.push(names.clone());
@@ -382,7 +396,7 @@ impl Lab {
     /// Gives the external host one more address.
     ///
     /// # Errors
-    /// When it has it already.
+    /// If the host already has the address.
     pub fn add_external_host(&self, address: IpAddr) -> Result<()> {
         self.external.ip(&match address {
             IpAddr::V4(ip) => format!("addr add {ip}/16 dev {EXTERNAL_INTERFACE}\n"),
@@ -393,7 +407,7 @@ impl Lab {
     /// Takes an address away from the external host.
     ///
     /// # Errors
-    /// When it does not have it.
+    /// If the host does not have the address.
     pub fn remove_external_host(&self, address: IpAddr) -> Result<()> {
         self.external.ip(&match address {
             IpAddr::V4(ip) => format!("addr del {ip}/16 dev {EXTERNAL_INTERFACE}\n"),
@@ -404,7 +418,7 @@ impl Lab {
     /// Runs a closure with a connection to a database server, which is kept for the next time.
     ///
     /// # Errors
-    /// When the server is not reached, and what the closure returns.
+    /// If the server is unreachable, or the closure fails.
     pub fn with_database<T>(
         &self,
         daemon: Daemon,
@@ -432,10 +446,10 @@ impl Lab {
         result
     }
 
-    /// Ports by name with their OpenFlow numbers; ports that have none yet are left out.
+    /// Returns ports by name with their OpenFlow numbers; ports that have none yet are left out.
     ///
     /// # Errors
-    /// When the Open_vSwitch database is not reached.
+    /// If the Open_vSwitch database is unreachable.
     pub fn openflow_ports(&self) -> Result<std::collections::BTreeMap<String, u32>> {
         let rows = self.with_database(Daemon::OvsDatabase, |database| {
             database.select("Interface", json!([]), &["name", "ofport", "_uuid"])

@@ -20,7 +20,7 @@ impl Lab {
     /// Gives each gateway router a route through another node's address.
     ///
     /// # Errors
-    /// When the northbound database refuses it.
+    /// If the northbound database refuses it.
     pub fn import_node_route(&self, node: IpAddr) -> Result<()> {
         // A node's pods have a part of the network's subnet.
         let prefix = if node.is_ipv4() {
@@ -47,7 +47,7 @@ impl Lab {
     /// Removes all these routes.
     ///
     /// # Errors
-    /// When the northbound database refuses it.
+    /// If the northbound database refuses it.
     pub fn withdraw_node_routes(&self) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             let routes = northbound.select(

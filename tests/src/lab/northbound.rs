@@ -1,8 +1,8 @@
 //! The northbound rows of networks, as OVN-Kubernetes makes them on one node.
 //!
-//! Kept simpler than in a cluster: the pods' switch hangs right on the gateway router, without the
-//! cluster router and the join switch between them. Everything from the gateway router outwards is
-//! as there: names, external_ids, options, addresses.
+//! The topology is simpler than in a cluster: the pods' switch connects directly to the gateway
+//! router, without a cluster router or join switch. From the gateway router outwards, names,
+//! external_ids, options and addresses match a real cluster.
 
 use serde_json::{Value, json};
 
@@ -16,14 +16,14 @@ use super::network::{
 use super::secondary_localnet::SecondaryLocalnet;
 use super::static_rows;
 
-/// What OVN-Kubernetes allows: packets a second for which OVN resolves a neighbour, or learns one, of all
-/// routers of a node.
+/// OVN-Kubernetes' rate limit for packet-ins that resolve or learn a neighbour, per second. All
+/// routers of a node share it.
 pub const COPP_RATE: u32 = 25;
 /// Networks in one transaction: few enough for the server to stay responsive.
 const NETWORKS_PER_TRANSACTION: usize = 100;
 /// The name of the control-plane policy that all routers share.
 const POLICY: &str = "ovnkube-default";
-/// What it limits, each by a meter of its own. `nd-na`, `nd-ns` and `nd-ns-resolve` are not among them.
+/// The protocols that the policy limits, each with its own meter. `nd-na`, `nd-ns` and `nd-ns-resolve` are not among them.
 const METERED: [&str; 9] = [
     "arp",
     "arp-resolve",
@@ -37,19 +37,19 @@ const METERED: [&str; 9] = [
 ];
 const JOIN_MAC: &str = "0a:58:0a:64:00:01";
 
-/// What all routers of a lab share.
+/// The settings that all routers of a lab share.
 #[derive(Debug, Clone)]
 pub(crate) struct RouterOptions {
     pub(crate) chassis: String,
     /// `mac_binding_age_threshold` in seconds.
     pub(crate) age_threshold: u32,
     pub(crate) ipv6: bool,
-    /// Whether they have the masquerade route and its static bindings.
+    /// Whether the routers have the masquerade route and its static bindings.
     pub(crate) masquerade: bool,
     pub(crate) vlan: Option<u16>,
 }
 
-/// Adds the policy that networks get which are added from now on.
+/// Adds the control-plane protection (CoPP) policy. Only networks that are added later use it.
 pub(crate) fn add_policy(northbound: &Database) -> Result<()> {
     let meters = METERED.map(|name| (name, format!("{name}-rate-limiter")));
     let mut operations = vec![
@@ -91,7 +91,7 @@ pub(crate) fn add_networks(
     Ok(())
 }
 
-/// Removes a network's router and switches; what hangs on them goes with them, and so do its masquerade rows.
+/// Removes a network's router and switches, their child rows, and its masquerade bindings.
 pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<()> {
     let delete = |table: &str, name: String| json!({"op": "delete", "table": table, "where": [["name", "==", name]]});
     let mut operations = vec![
@@ -108,7 +108,7 @@ pub(crate) fn remove_network(northbound: &Database, network: Network) -> Result<
 }
 
 /// Adds a secondary localnet network: a switch with a localnet port on the same physical network
-/// and so many ports for pods. All but `pod_port` are its child ports: each costs a flood as many resubmits
+/// and `ports` ports for pods. All but `pod_port` are its child ports: each costs a flood as many resubmits
 /// as any other port, but needs no interface.
 pub(crate) fn add_secondary_localnet(
     northbound: &Database,
@@ -158,7 +158,7 @@ fn insert(table: &str, uuid_name: &str, row: Value) -> Value {
     json!({"op": "insert", "table": table, "uuid-name": uuid_name, "row": row})
 }
 
-/// The external_ids that OVN-Kubernetes puts on routers and switches of a UDN.
+/// Returns the external_ids that OVN-Kubernetes puts on routers and switches of a UDN.
 fn udn_external_ids(network: Network) -> Vec<(&'static str, String)> {
     if network.is_default() {
         return Vec::new();
@@ -197,30 +197,33 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
             GATEWAY_IPV6.to_string(),
         ));
     }
-    for (family, (pods, snat, everything, gateway)) in families.into_iter().enumerate() {
+    for (family, (pods, snat, default_route, gateway)) in families.into_iter().enumerate() {
         let name = format!("nat{id}_{family}");
         nat.push(named(&name));
         let row = json!({"type": "snat", "logical_ip": pods, "external_ip": snat});
         rows.push(insert("NAT", &name, row));
         let name = format!("route{id}_{family}");
         routes.push(named(&name));
-        let row = json!({"ip_prefix": everything, "nexthop": gateway, "output_port": network.external_port()});
+        let row = json!({"ip_prefix": default_route, "nexthop": gateway, "output_port": network.external_port()});
         rows.push(insert("Logical_Router_Static_Route", &name, row));
     }
-    let masquerade = subnets(options.ipv6).filter(|_| options.masquerade);
-    for (family, subnet) in masquerade.enumerate() {
-        let name = format!("masquerade{id}_{family}");
-        let port = network.external_port();
-        routes.push(named(&name));
-        let row = json!({"ip_prefix": subnet.prefix, "nexthop": subnet.next_hop.0, "output_port": port,
-            "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
-        rows.push(insert("Logical_Router_Static_Route", &name, row));
-        rows.extend(
-            subnet
-                .rows(network)
-                .map(|(ip, mac)| static_rows::insert(&port, ip, mac)),
-        );
+
+    if options.masquerade {
+        for (family, subnet) in subnets(options.ipv6).enumerate() {
+            let name = format!("masquerade{id}_{family}");
+            let port = network.external_port();
+            routes.push(named(&name));
+            let row = json!({"ip_prefix": subnet.prefix, "nexthop": subnet.next_hop.0, "output_port": port,
+                "external_ids": map([("k8s.ovn.org/node-masquerade-subnet", String::new())])});
+            rows.push(insert("Logical_Router_Static_Route", &name, row));
+            rows.extend(
+                subnet
+                    .rows(network)
+                    .map(|(ip, mac)| static_rows::insert(&port, ip, mac)),
+            );
+        }
     }
+
     let external = format!("external{id}");
     rows.push(insert(
         "Logical_Router_Port",
@@ -235,6 +238,7 @@ fn network_rows(network: Network, options: &RouterOptions, policy: &Value) -> Ve
     let row =
         json!({"name": network.join_port(), "mac": JOIN_MAC, "networks": set(&join_networks)});
     rows.push(insert("Logical_Router_Port", &join, row));
+
     let router = json!({
         "name": network.gateway_router(),
         "ports": set(&[named(&external), named(&join)]),
@@ -276,7 +280,7 @@ fn external_port(network: Network, options: &RouterOptions) -> Value {
 }
 
 fn router_options(network: Network, options: &RouterOptions) -> Value {
-    let mut all = vec![
+    let mut entries = vec![
         ("chassis", options.chassis.clone()),
         ("always_learn_from_arp_request", "false".to_owned()),
         ("dynamic_neigh_routers", "false".to_owned()),
@@ -286,16 +290,16 @@ fn router_options(network: Network, options: &RouterOptions) -> Value {
         ),
     ];
     if network.is_default() {
-        all.push(("snat-ct-zone", "0".to_owned()));
+        entries.push(("snat-ct-zone", "0".to_owned()));
     } else {
-        all.push(("disable_garp_rarp", "true".to_owned()));
+        entries.push(("disable_garp_rarp", "true".to_owned()));
     }
-    pairs(&all)
+    pairs(&entries)
 }
 
 fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
-    let mut all = udn_external_ids(network);
-    all.push(("physical_ip", NODE_IPV4.to_string()));
+    let mut entries = udn_external_ids(network);
+    entries.push(("physical_ip", NODE_IPV4.to_string()));
     let mut addresses = vec![NODE_IPV4.to_string()];
     if options.ipv6 {
         addresses.push(NODE_IPV6.to_string());
@@ -306,8 +310,8 @@ fn router_external_ids(network: Network, options: &RouterOptions) -> Value {
             addresses.push(network.snat_ipv6().to_string());
         }
     }
-    all.push(("physical_ips", addresses.join(",")));
-    pairs(&all)
+    entries.push(("physical_ips", addresses.join(",")));
+    pairs(&entries)
 }
 
 fn switches(network: Network, vlan: Option<u16>) -> Vec<Value> {

@@ -1,4 +1,4 @@
-//! Raw frames out of and into a namespace, and pings from pods.
+//! Sends and captures raw frames, and pings from pods.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -23,14 +23,14 @@ use super::network::Network;
 
 /// Larger than any frame on the lab's links.
 const FRAME_BUFFER: usize = 65_536;
-/// How often a capture looks whether it is to end.
-const POLL: TimeVal = TimeVal::new(0, 20_000);
+/// The interval at which a capture thread checks its stop flag.
+const POLL_INTERVAL: TimeVal = TimeVal::new(0, 20_000);
 
 impl Lab {
     /// Sends frames from an interface, one each `pace` (zero: as fast as it goes).
     ///
     /// # Errors
-    /// When there is no such interface, or a frame is refused.
+    /// If there is no such interface, or a frame is refused.
     pub fn send(
         &self,
         namespace: &Namespace,
@@ -43,7 +43,7 @@ impl Lab {
             let start = Instant::now();
             for (due, frame) in (0_u32..).map(|nth| pace * nth).zip(frames) {
                 check_interrupted()?;
-                // The requested rate, not a wait for something to be true.
+                // This sleep sets the send rate. It does not wait for a condition.
                 thread::sleep(due.saturating_sub(start.elapsed()));
                 sendto(socket.as_raw_fd(), frame, &address, MsgFlags::empty())
                     .map_err(LabError::errno("send on", interface))?;
@@ -63,7 +63,7 @@ impl Lab {
     /// Captures what an interface sends and receives from now on.
     ///
     /// # Errors
-    /// When there is no such interface.
+    /// If there is no such interface.
     pub fn capture(&self, namespace: &Namespace, interface: &str) -> Result<Capture> {
         Capture::start(namespace.clone(), interface.to_owned())
     }
@@ -76,12 +76,12 @@ impl Lab {
         self.capture(&self.external, super::EXTERNAL_INTERFACE)
     }
 
-    /// One echo request from a network's pod, with no second try: the time until the answer, or
-    /// `None` when there is none within `timeout`. To an address that the router has not
-    /// resolved, it is the packet that OVN buffered that is answered.
+    /// Sends a single echo request from a network's pod. Returns the round-trip time, or `None`
+    /// after `timeout`. If the router has not resolved the address yet, a reply shows that OVN
+    /// buffered the request.
     ///
     /// # Errors
-    /// When the network has no pod.
+    /// If the network has no pod.
     pub fn ping(
         &self,
         network: Network,
@@ -98,7 +98,7 @@ impl Lab {
                 what: "the output of ping",
                 text: text.into_owned(),
             }),
-            // No answer. Anything else is an error of ping's own.
+            // Exit code 1 means no reply. Any other code is an error of ping itself.
             Some(1) => Ok(None),
             _ => Err(LabError::Command {
                 command: format!("ping {address}"),
@@ -109,7 +109,7 @@ impl Lab {
     }
 }
 
-/// The time in `64 bytes from 172.18.0.1: icmp_seq=1 ttl=63 time=12.3 ms`.
+/// Returns the time in `64 bytes from 172.18.0.1: icmp_seq=1 ttl=63 time=12.3 ms`.
 fn round_trip(text: &str) -> Option<Duration> {
     let (_, rest) = text.split_once("time=")?;
     let milliseconds: f64 = rest.split_whitespace().next()?.parse().ok()?;
@@ -124,11 +124,11 @@ pub struct Capture {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What a capture has collected, and the notification of more.
+/// The captured frames, and a condition variable that signals new ones.
 #[derive(Debug, Default)]
 struct Frames {
     list: Mutex<Vec<Vec<u8>>>,
-    more: Condvar,
+    arrived: Condvar,
 }
 
 impl Frames {
@@ -138,7 +138,7 @@ impl Frames {
 
     fn push(&self, frame: Vec<u8>) {
         self.lock().push(frame);
-        self.more.notify_all();
+        self.arrived.notify_all();
     }
 }
 
@@ -179,22 +179,22 @@ impl Capture {
         self.frames.lock()
     }
 
-    /// The frames so far, sent ones included.
+    /// Returns the frames so far, sent ones included.
     #[must_use]
     pub fn frames(&self) -> Vec<Vec<u8>> {
         self.lock().clone()
     }
 
-    /// How many of the frames so far are wanted.
+    /// Counts the captured frames that match `wanted`.
     #[must_use]
     pub fn count(&self, wanted: impl Fn(&[u8]) -> bool) -> usize {
         self.lock().iter().filter(|frame| wanted(frame)).count()
     }
 
-    /// The number of wanted frames once no further one has come for `quiet`.
+    /// Waits until no matching frame has arrived for `quiet`, and returns their number.
     ///
     /// # Errors
-    /// When the wait is interrupted.
+    /// If the wait is interrupted.
     pub fn count_when_quiet(
         &self,
         quiet: Duration,
@@ -207,7 +207,7 @@ impl Capture {
             let seen = count(&frames);
             let (later, result) = self
                 .frames
-                .more
+                .arrived
                 .wait_timeout_while(frames, quiet, |frames| count(frames) == seen)
                 .unwrap_or_else(PoisonError::into_inner);
             if result.timed_out() {
@@ -242,10 +242,10 @@ fn collect(socket: &OwnedFd, frames: &Frames, stop: &AtomicBool) {
     }
 }
 
-/// A packet socket (packet(7)) bound to an interface of the calling thread's namespace.
+/// Opens a packet socket (packet(7)) bound to an interface of the calling thread's namespace.
 ///
 /// # Errors
-/// When there is no such interface.
+/// If there is no such interface.
 pub fn packet_socket(interface: &str) -> Result<(OwnedFd, LinkAddr)> {
     let address = link_address(interface)?;
     let socket = socket(
@@ -255,7 +255,7 @@ pub fn packet_socket(interface: &str) -> Result<(OwnedFd, LinkAddr)> {
         SockProtocol::EthAll,
     )
     .map_err(LabError::errno("open a packet socket on", interface))?;
-    setsockopt(&socket, ReceiveTimeout, &POLL)
+    setsockopt(&socket, ReceiveTimeout, &POLL_INTERVAL)
         .and_then(|()| bind(socket.as_raw_fd(), &address))
         .map_err(LabError::errno("bind a packet socket to", interface))?;
     Ok((socket, address))

@@ -1,4 +1,4 @@
-//! Other nodes of the cluster: hosts of their own on the wire, and the manifests that say so.
+//! Simulates other nodes of the cluster: hosts on the external network, and their manifests.
 
 use std::{
     fs,
@@ -33,20 +33,20 @@ impl Lab {
     /// Puts another node on the wire; `number` identifies it.
     ///
     /// # Errors
-    /// When it is there already.
+    /// If the peer already exists.
     pub fn add_peer_node(&self, number: u8) -> Result<PeerNode> {
         let peer = PeerNode {
             number,
             mac: Mac([0x02, 0x42, 0xac, 0x12, 0x01, number]),
             namespace: self.directory.namespace(&format!("peer{number}")),
         };
-        let made = format!("peer{number}");
+        let macvlan = format!("peer{number}");
         let mac = peer.mac;
         peer.namespace.create()?;
         // An interface of the external host must not answer for the peer's addresses.
         self.external.ip(&format!(
-            "link add link {EXTERNAL_INTERFACE} name {made} address {mac} type macvlan mode bridge\n\
-             link set {made} netns {} name {INTERFACE}\n",
+            "link add link {EXTERNAL_INTERFACE} name {macvlan} address {mac} type macvlan mode bridge\n\
+             link set {macvlan} netns {} name {INTERFACE}\n",
             peer.namespace.name()
         ))?;
         peer.namespace.ip(&format!(
@@ -64,7 +64,7 @@ impl Lab {
     /// wait for such a confirmation of a node's MAC.
     ///
     /// # Errors
-    /// When the bridge has no interface.
+    /// If the bridge has no interface.
     pub fn host_resolves(&self, bridge: &str, addresses: [IpAddr; 2], mac: Mac) -> Result<()> {
         let entry = |ip| format!("neigh replace {ip} lladdr {mac} dev {bridge} nud permanent\n");
         self.node_netns()
@@ -76,46 +76,46 @@ impl Lab {
 }
 
 impl PeerNode {
-    /// The node's name.
+    /// Returns the node's name.
     #[must_use]
     pub fn name(&self) -> String {
         format!("ovn-worker{}.lab", self.number)
     }
 
-    /// Its IPv4 address.
+    /// Returns the peer's IPv4 address.
     #[must_use]
     pub fn ipv4(&self) -> Ipv4Addr {
         Ipv4Addr::new(172, 18, 1, self.number)
     }
 
-    /// Its IPv6 address.
+    /// Returns the peer's IPv6 address.
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
         Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 1, self.number.into())
     }
 
-    /// Both addresses.
+    /// Returns both addresses.
     #[must_use]
     pub fn addresses(&self) -> [IpAddr; 2] {
         [self.ipv4().into(), self.ipv6().into()]
     }
 
-    /// Where its programs run.
+    /// Returns the peer's network namespace.
     #[must_use]
     pub fn namespace(&self) -> &Namespace {
         &self.namespace
     }
 
-    /// The MAC that it has now.
+    /// Returns the peer's current MAC.
     #[must_use]
     pub fn mac(&self) -> Mac {
         self.mac
     }
 
-    /// Gives it another MAC. It announces nothing: only a manifest has it.
+    /// Changes the peer's MAC, without a gratuitous ARP or an unsolicited NA.
     ///
     /// # Errors
-    /// When its interface is gone.
+    /// If its interface is gone.
     pub fn set_mac(&mut self, mac: Mac) -> Result<()> {
         self.namespace.sysctl("net/ipv4/conf/all/arp_notify", "0")?;
         self.namespace
@@ -126,21 +126,21 @@ impl PeerNode {
         Ok(())
     }
 
-    /// Takes it off the wire.
+    /// Removes the peer from the network.
     ///
     /// # Errors
-    /// When its namespace cannot be removed.
+    /// If its namespace cannot be removed.
     pub fn remove(self) -> Result<()> {
         self.namespace.remove()
     }
 
-    /// Its Node object.
+    /// Returns the peer's Node object.
     #[must_use]
     pub fn manifest(&self) -> Value {
         self.manifest_with(self.mac)
     }
 
-    /// Its Node object, with another MAC than it has.
+    /// Returns the peer's Node object, with `mac` in place of its real MAC.
     #[must_use]
     pub fn manifest_with(&self, mac: Mac) -> Value {
         node_manifest(
@@ -153,10 +153,10 @@ impl PeerNode {
     }
 }
 
-/// A Node object, as far as it matters here.
+/// Returns a Node object with only the relevant fields.
 #[must_use]
 pub fn node_manifest(name: &str, chassis: &str, mac: Mac, ipv4: Ipv4Addr, ipv6: Ipv6Addr) -> Value {
-    // The annotation is a text, and all that it holds is text again.
+    // The annotation is JSON in a string, and its numbers and booleans are strings too.
     let gateway = json!({"default": {
         "mode": "shared",
         "bridge-id": BRIDGE,
@@ -185,7 +185,7 @@ pub fn node_manifest(name: &str, chassis: &str, mac: Mac, ipv4: Ipv4Addr, ipv6: 
     })
 }
 
-/// An UplinkState object, as far as it matters here: a node's end of the uplink `up`.
+/// Returns an UplinkState object with only the relevant fields: a node's end of the uplink `up`.
 #[must_use]
 pub fn uplink_manifest(
     node: &str,
@@ -208,7 +208,7 @@ pub fn uplink_manifest(
     })
 }
 
-/// A directory of manifests, one file a node: what `--nodes` is directed at.
+/// A directory with one manifest per node, for the agent's `--nodes`.
 #[derive(Debug)]
 pub struct Manifests {
     directory: PathBuf,
@@ -218,7 +218,7 @@ impl Lab {
     /// Makes the directory of manifests, with this node's own in it.
     ///
     /// # Errors
-    /// When it exists, or cannot be written.
+    /// If it exists, or cannot be written.
     pub fn manifests(&self) -> Result<Manifests> {
         let directory = self.directory().join("nodes");
         fs::create_dir(&directory).map_err(LabError::io("create", directory.display()))?;
@@ -230,16 +230,16 @@ impl Lab {
 }
 
 impl Manifests {
-    /// Where they are.
+    /// Returns the directory's path.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Writes an object's file, or replaces it: whole, so that no reader sees half of it.
+    /// Writes or replaces an object's file atomically.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If a file cannot be written.
     pub fn write(&self, name: &str, object: &Value) -> Result<()> {
         let new = self.directory.join(format!(".{name}.new"));
         let file = self.directory.join(format!("{name}.json"));
@@ -251,7 +251,7 @@ impl Manifests {
     /// Writes a peer's Node object.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If a file cannot be written.
     pub fn put(&self, peer: &PeerNode) -> Result<()> {
         self.write(&peer.name(), &peer.manifest())
     }
@@ -259,7 +259,7 @@ impl Manifests {
     /// Removes a node's file.
     ///
     /// # Errors
-    /// When it is not there.
+    /// If the file does not exist.
     pub fn remove(&self, name: &str) -> Result<()> {
         let file = self.directory.join(format!("{name}.json"));
         fs::remove_file(&file).map_err(LabError::io("remove", file.display()))

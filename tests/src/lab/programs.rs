@@ -1,4 +1,5 @@
-//! Which Open vSwitch and OVN a lab runs: those of a tree that `cargo xtask` has fetched.
+//! Finds the Open vSwitch and OVN programs for a lab. They come from a tree: a folder of Debian
+//! packages that `cargo xtask` has unpacked.
 
 use std::process::Command;
 use std::str::FromStr;
@@ -20,9 +21,9 @@ const TREES: &str = "NEIGHSTEER_TREES";
 /// The folder of a tree that has a script for each program; `.cargo/run` knows it too.
 const WRAPPERS: &str = "wrappers";
 /// The trees of Debian's suites whose packages change; the first has the newest pair of the tests.
-const MOVING: [&str; 2] = ["sid", "experimental"];
+const ROLLING_SUITES: [&str; 2] = ["sid", "experimental"];
 
-/// A release of OVN, with the Open vSwitch that Debian has beside it. Older ones are less.
+/// A release of OVN, with the Open vSwitch that Debian has beside it. Older releases sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct OvnVersion {
@@ -39,22 +40,23 @@ impl OvnVersion {
     pub const V26_03: Self = Self { year: 26, month: 3 };
     /// OVN 26.09, while Debian's sid or experimental has it.
     pub const V26_09: Self = Self { year: 26, month: 9 };
-    /// Those of Debian's releases, which can always be had; the older one first.
+    /// The versions in Debian's stable releases, which are always available. The older one is
+    /// first.
     pub const STABLE: [Self; 2] = [Self::V23_03, Self::V25_03];
 
-    /// The release that came from Debian's sid.
+    /// Returns the release that came from Debian's sid.
     ///
     /// # Panics
-    /// When that tree is not there.
+    /// If that tree is not there.
     #[must_use]
     pub fn newest() -> Self {
         "newest".parse().unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Its programs and schemas.
+    /// Finds the programs and schemas of this version.
     ///
     /// # Errors
-    /// When no tree has it.
+    /// If no tree has it.
     pub(crate) fn programs(self) -> Result<Programs> {
         match self {
             Self::V23_03 => return Programs::of("bookworm"),
@@ -62,7 +64,7 @@ impl OvnVersion {
             _ => {}
         }
         let mut others = String::new();
-        for suite in MOVING {
+        for suite in ROLLING_SUITES {
             let Ok(programs) = Programs::of(suite) else {
                 continue;
             };
@@ -77,13 +79,13 @@ impl OvnVersion {
         )))
     }
 
-    /// What the environment selects, or else the default.
+    /// Returns the version that the environment selects, or the default.
     pub(crate) fn of_environment() -> Result<Self> {
         std::env::var(VERSION_VARIABLE).map_or(Ok(Self::default()), |name| name.parse())
     }
 
-    /// Of `26.03`.
-    fn of_release(name: &str) -> Option<Self> {
+    /// Parses a release name such as `26.03`.
+    fn parse_release(name: &str) -> Option<Self> {
         let (year, month) = name.split_once('.')?;
         let version = Self {
             year: year.parse().ok()?,
@@ -114,9 +116,9 @@ impl FromStr for OvnVersion {
 
     fn from_str(name: &str) -> Result<Self> {
         if name == "newest" {
-            return Programs::of(MOVING[0])?.release();
+            return Programs::of(ROLLING_SUITES[0])?.release();
         }
-        Self::of_release(name).ok_or_else(|| {
+        Self::parse_release(name).ok_or_else(|| {
             LabError::Choice(format!(
                 "no OVN {name} for labs; name a release such as 25.03, or `newest`"
             ))
@@ -149,29 +151,29 @@ impl Programs {
         find_tree(suite).map(|tree| Self { tree })
     }
 
-    /// The release of its OVN, by `ovn-controller 26.03.1`.
+    /// Reads the OVN release from version output such as `ovn-controller 26.03.1`.
     fn release(&self) -> Result<OvnVersion> {
         let text = run(Command::new(self.path("ovn-controller")).arg("--version"))?;
         let version = text.split_whitespace().nth(1);
         let release =
-            version.and_then(|version| OvnVersion::of_release(version.rsplit_once('.')?.0));
+            version.and_then(|version| OvnVersion::parse_release(version.rsplit_once('.')?.0));
         release.ok_or(LabError::Unexpected {
             what: "ovn-controller's version",
             text,
         })
     }
 
-    /// What to run for a program of Open vSwitch's or OVN's.
+    /// Returns the path of the wrapper script for an Open vSwitch or OVN program.
     pub(crate) fn path(&self, program: &str) -> PathBuf {
         self.folder().join(program)
     }
 
-    /// The folder to be first in `PATH`.
+    /// Returns the folder to be first in `PATH`.
     pub(crate) fn folder(&self) -> PathBuf {
         self.tree.join(WRAPPERS)
     }
 
-    /// The file of a schema.
+    /// Returns the file of a schema.
     pub(crate) fn schema(&self, schema: Schema) -> PathBuf {
         self.tree.join(schema.installed().trim_start_matches('/'))
     }
@@ -179,7 +181,7 @@ impl Programs {
 
 impl AsRef<Path> for Schema {
     /// # Panics
-    /// When the programs are not there.
+    /// If the programs are not there.
     fn as_ref(&self) -> &Path {
         static FILES: LazyLock<[PathBuf; 3]> = LazyLock::new(|| {
             let programs = OvnVersion::V23_03.programs();
@@ -196,7 +198,7 @@ impl AsRef<Path> for Schema {
     }
 }
 
-/// The tree with a name: in the folder that the environment names, or beside this executable's build.
+/// Returns the tree with a name: in the folder that the environment names, or beside this executable's build.
 fn find_tree(name: &str) -> Result<PathBuf> {
     let mut candidates: Vec<PathBuf> = Vec::new();
     match std::env::var_os(TREES) {
@@ -204,7 +206,11 @@ fn find_tree(name: &str) -> Result<PathBuf> {
         None => {
             let executable =
                 std::env::current_exe().map_err(LabError::io("find", "this executable"))?;
-            candidates.extend(executable.ancestors().map(|above| above.join("trees")));
+            candidates.extend(
+                executable
+                    .ancestors()
+                    .map(|ancestor| ancestor.join("trees")),
+            );
         }
     }
     candidates
@@ -230,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_no_tree_has_is_refused_with_those_that_there_are() {
+    fn the_error_for_an_unknown_release_lists_the_available_ones() {
         let version: OvnVersion = "24.09".parse().unwrap();
         let error = version.programs().unwrap_err().to_string();
         assert!(error.starts_with("no OVN 24.09 for labs; there are 23.03, 25.03"));

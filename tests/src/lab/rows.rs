@@ -51,18 +51,18 @@ impl MacBinding {
 }
 
 impl Lab {
-    /// The bindings of one address, on whichever ports, sorted by port.
+    /// Returns the bindings of one address, on whichever ports, sorted by port.
     ///
     /// # Errors
-    /// When the southbound database is not reached.
+    /// If the southbound database is unreachable.
     pub fn mac_bindings(&self, address: IpAddr) -> Result<Vec<MacBinding>> {
         self.select_mac_bindings(json!([["ip", "==", address.to_string()]]))
     }
 
-    /// All bindings, sorted by port.
+    /// Returns all bindings, sorted by port.
     ///
     /// # Errors
-    /// When the southbound database is not reached.
+    /// If the southbound database is unreachable.
     pub fn all_mac_bindings(&self) -> Result<Vec<MacBinding>> {
         self.select_mac_bindings(json!([]))
     }
@@ -87,7 +87,7 @@ impl Lab {
     /// Writes a binding on a router's external port, as if learned now.
     ///
     /// # Errors
-    /// When there is one for the port and address already, or no such router.
+    /// If the port already has a row for the address, or no such router.
     pub fn insert_mac_binding(
         &self,
         network: Network,
@@ -118,7 +118,7 @@ impl Lab {
     /// Deletes the bindings of one address on one network's external port.
     ///
     /// # Errors
-    /// When the southbound database is not reached.
+    /// If the southbound database is unreachable.
     pub fn delete_mac_binding(&self, network: Network, ip: &str) -> Result<()> {
         let conditions = json!([
             ["logical_port", "==", network.external_port()],
@@ -130,7 +130,7 @@ impl Lab {
     /// Deletes all bindings, and waits until ovn-controller has forgotten them.
     ///
     /// # Errors
-    /// When OVN does not follow.
+    /// If OVN does not apply the change in time.
     pub fn clear_mac_bindings(&self) -> Result<()> {
         self.delete_mac_bindings(json!([]))?;
         self.sync()

@@ -25,7 +25,7 @@ pub struct Lab {
     pub(super) external: Namespace,
     pub(super) networks: BTreeSet<Network>,
     pub(super) daemons: BTreeMap<Daemon, Process>,
-    /// What replaces the flows, if this process has started it.
+    /// The flow manager, if this process has started it.
     pub(super) manager: Option<Process>,
     pub(super) databases: Mutex<BTreeMap<Daemon, Database>>,
     pub(super) secondaries: Vec<SecondaryLocalnet>,

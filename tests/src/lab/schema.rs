@@ -1,6 +1,7 @@
 //! The schemas of Open vSwitch's and OVN's databases.
 
-/// A schema; as a path it is the older versions' file, which fits the programs in `PATH`.
+/// A database schema. As a path, it is the file of the oldest version, which matches the programs
+/// in `PATH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Schema {
     /// The database of ovs-vswitchd.
@@ -12,7 +13,7 @@ pub enum Schema {
 }
 
 impl Schema {
-    /// Where the packages install it.
+    /// Returns the path at which Debian's packages install the schema.
     pub(crate) fn installed(self) -> &'static str {
         match self {
             Self::OpenVswitch => "/usr/share/openvswitch/vswitch.ovsschema",

@@ -7,7 +7,7 @@ pub struct SecondaryLocalnet {
 }
 
 impl SecondaryLocalnet {
-    /// The network's name.
+    /// Returns the network's name.
     #[must_use]
     pub fn network(&self) -> String {
         format!("cluster_udn_{}", self.name)
@@ -21,13 +21,13 @@ impl SecondaryLocalnet {
         format!("{}ovn_localnet_switch", self.prefix())
     }
 
-    /// The localnet port.
+    /// Returns the localnet port.
     #[must_use]
     pub fn localnet_port(&self) -> String {
         format!("{}ovn_localnet_port", self.prefix())
     }
 
-    /// The patch port on the external bridge.
+    /// Returns the patch port on the external bridge.
     #[must_use]
     pub fn patch_port(&self) -> String {
         format!("patch-{}-to-br-int", self.localnet_port())

@@ -11,7 +11,7 @@ impl Lab {
     /// Sets OVN-Kubernetes' flows, with those of a service of the default network that has these addresses.
     ///
     /// # Errors
-    /// When a port is missing, or Open vSwitch refuses the flows.
+    /// If a port is missing, or Open vSwitch refuses the flows.
     pub fn set_flows_with_service(&self, addresses: &[IpAddr]) -> Result<()> {
         let mut flows = String::new();
         for address in addresses {
@@ -20,11 +20,11 @@ impl Lab {
         self.set_flows_and(FlowSet::Legacy, &flows)
     }
 
-    /// The ARP bypass for an address of a network's service, as `ovs-ofctl` takes it: requests from the uplink go to
+    /// Returns the ARP bypass for an address of a network's service, as `ovs-ofctl` takes it: requests from the uplink go to
     /// every port but that network's.
     ///
     /// # Errors
-    /// When a port is missing.
+    /// If a port is missing.
     pub fn service_flow(
         &self,
         network: Network,
@@ -40,8 +40,7 @@ impl Lab {
         let outputs = others
             .iter()
             .map(|port| format!("output:{port},"))
-            .collect::<Vec<_>>()
-            .concat();
+            .collect::<String>();
         let request = match address {
             IpAddr::V4(address) => format!("arp,arp_op=1,arp_tpa={address}"),
             IpAddr::V6(address) => format!("icmp6,icmp_type=135,icmp_code=0,nd_target={address}"),
@@ -51,7 +50,8 @@ impl Lab {
             None => Default::default(),
         };
         Ok(format!(
-            "cookie=0x25223f00bbd09464,priority=110,in_port={},{tag}{request},actions={strip}{outputs}LOCAL\n",
+            "cookie=0x25223f00bbd09464,priority=110,in_port={},{tag}{request},\
+             actions={strip}{outputs}LOCAL\n",
             ports.uplink
         ))
     }

@@ -1,4 +1,5 @@
-//! What makes a lab one node of several: addresses of its own, a place on a shared segment, and a real node's socket names.
+//! Turns a lab into one node of a cluster: unique addresses, a port on a shared segment, and
+//! standard socket names.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -29,7 +30,7 @@ const COLUMNS: [(&str, &str); 5] = [
     ("NAT", "external_ip"),
 ];
 
-/// What a node's bridge, host and gateway routers share.
+/// The addresses that a node's bridge, host and gateway routers share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Addresses {
     pub(crate) mac: Mac,
@@ -38,7 +39,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// Those that end in this number.
+    /// Returns the default addresses with `last` as their last byte.
     pub(crate) fn ending_in(last: u8) -> Self {
         let [a, b, c, d, e, _] = BRIDGE_MAC.0;
         let [w, x, y, _] = NODE_IPV4.octets();
@@ -49,8 +50,8 @@ impl Addresses {
         }
     }
 
-    /// A text with these in place of the addresses that every lab starts with.
-    fn put_into(&self, text: &str) -> String {
+    /// Replaces the lab's default addresses in `text` with these addresses.
+    fn substitute(&self, text: &str) -> String {
         text.replace(&BRIDGE_MAC.to_string(), &self.mac.to_string())
             .replace(&NODE_IPV4.to_string(), &self.ipv4.to_string())
             .replace(&NODE_IPV6.to_string(), &self.ipv6.to_string())
@@ -64,7 +65,7 @@ impl Lab {
             let mut updates = Vec::new();
             for (table, column) in COLUMNS {
                 for row in northbound.select(table, json!([]), &["_uuid", column])? {
-                    let text = to.put_into(&row[column].to_string());
+                    let text = to.substitute(&row[column].to_string());
                     let value: Value = serde_json::from_str(&text).map_err(|_| {
                         let what = "a northbound row";
                         LabError::Unexpected { what, text }
@@ -92,7 +93,7 @@ impl Lab {
         self.masquerade_host(self.networks())?;
         let entry = ["fdb/add", BRIDGE, BRIDGE, "0", &mac.to_string()];
         self.appctl(Daemon::Vswitchd, &entry)?;
-        self.manage_flows(&to.put_into(&render(FlowSet::Legacy, &self.bridge_ports()?)))?;
+        self.manage_flows(&to.substitute(&render(FlowSet::Legacy, &self.bridge_ports()?)))?;
         self.sync()
     }
 
@@ -157,7 +158,7 @@ mod tests {
     fn a_flow_gets_all_three_addresses_of_another_node_and_keeps_the_gateways() {
         let flow = "dl_dst=02:42:ac:12:00:03,172.18.0.3/16,fd00:18::3,172.18.0.1";
         assert_eq!(
-            Addresses::ending_in(11).put_into(flow),
+            Addresses::ending_in(11).substitute(flow),
             "dl_dst=02:42:ac:12:00:0b,172.18.0.11/16,fd00:18::b,172.18.0.1"
         );
     }

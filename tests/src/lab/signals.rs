@@ -1,15 +1,15 @@
-//! ^C while labs are up.
+//! Cleans up running labs on Ctrl-C.
 
 use std::{io, thread};
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Turns ^C and SIGTERM into the end of every wait, so that labs are dropped and not left behind.
+/// Makes SIGINT and SIGTERM abort every wait, so that labs are dropped and not left behind.
 ///
 /// # Errors
-/// When the signals cannot be caught.
+/// If the signals cannot be caught.
 pub fn end_labs_on_signals() -> io::Result<()> {
-    // Handlers and not a blocked mask, which daemons that are started would inherit.
+    // Use handlers, because child daemons would inherit a blocked signal mask.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -1,4 +1,4 @@
-//! Northbound `Static_MAC_Binding` rows: those that tests look at, and those that OVN-Kubernetes makes.
+//! Reads and writes northbound `Static_MAC_Binding` rows.
 
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ pub struct StaticBinding {
     pub ip: String,
     /// The neighbour's MAC address, as text.
     pub mac: String,
-    /// Whether it goes before a learnt one.
+    /// Whether the row takes precedence over a learned binding.
     pub override_dynamic_mac: bool,
     /// The row's UUID.
     pub uuid: String,
@@ -41,10 +41,10 @@ impl StaticBinding {
 }
 
 impl Lab {
-    /// All rows, sorted by port.
+    /// Returns all rows, sorted by port.
     ///
     /// # Errors
-    /// When the northbound database is not reached.
+    /// If the northbound database is unreachable.
     pub fn static_bindings(&self) -> Result<Vec<StaticBinding>> {
         let columns = ["_uuid", "logical_port", "ip", "mac", "override_dynamic_mac"];
         let rows = self.with_database(Daemon::Northbound, |northbound| {
@@ -66,7 +66,7 @@ impl Lab {
     /// Writes a row as another client would.
     ///
     /// # Errors
-    /// When there is one for the port and address already.
+    /// If the port already has a row for the address.
     pub fn insert_static_binding(&self, port: &str, ip: &str, mac: &str) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound.transact(vec![insert(port, ip, mac)]).map(drop)
@@ -76,7 +76,7 @@ impl Lab {
     /// Deletes all rows of a port.
     ///
     /// # Errors
-    /// When the northbound database is not reached.
+    /// If the northbound database is unreachable.
     pub fn delete_static_bindings(&self, port: &str) -> Result<()> {
         self.with_database(Daemon::Northbound, |northbound| {
             northbound
@@ -86,10 +86,10 @@ impl Lab {
         })
     }
 
-    /// The rows that OVN-Kubernetes makes for its masquerade addresses, sorted by port.
+    /// Returns the rows that OVN-Kubernetes makes for its masquerade addresses, sorted by port.
     ///
     /// # Errors
-    /// When the northbound database is not reached.
+    /// If the northbound database is unreachable.
     pub fn masquerade_bindings(&self) -> Result<Vec<StaticBinding>> {
         let mut rows = self.static_bindings()?;
         rows.retain(StaticBinding::is_masquerade);
@@ -98,7 +98,7 @@ impl Lab {
 }
 
 impl StaticBinding {
-    /// Whether it is one of [`Lab::masquerade_bindings`].
+    /// Returns whether this is one of [`Lab::masquerade_bindings`].
     #[must_use]
     pub fn is_masquerade(&self) -> bool {
         let mut all = SUBNETS.iter().flat_map(|subnet| subnet.rows(Network(1)));

@@ -1,4 +1,4 @@
-//! Reading what `ofproto/trace` says about one frame.
+//! Parses the output of `ofproto/trace` for one frame.
 
 /// One lookup in a flow table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,13 +88,13 @@ impl Trace {
         }
     }
 
-    /// The priority of the first flow taken in table 0 of the external bridge.
+    /// Returns the priority of the first flow taken in table 0 of the external bridge.
     #[must_use]
     pub fn priority(&self) -> Option<u16> {
         self.external.first()?.priority
     }
 
-    /// Whether the frame leaves the datapath through a port, by its name.
+    /// Returns whether the frame leaves the datapath through a port, by its name.
     #[must_use]
     pub fn outputs_to(&self, port: &str) -> bool {
         self.datapath_actions
@@ -107,7 +107,7 @@ fn bridge_heading(text: &str) -> Option<&str> {
     text.strip_prefix("bridge(\"")?.strip_suffix("\")")
 }
 
-/// `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab`, or `0. No match.`
+/// Parses a line such as `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab`, or `0. No match.`
 fn lookup(text: &str) -> Option<Lookup> {
     let (table, rest) = text.split_once(". ")?;
     let table = table.parse().ok()?;

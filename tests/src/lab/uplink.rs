@@ -16,10 +16,10 @@ use super::network::{BRIDGE, BRIDGE_MAC, Network, PHYSICAL_NETWORK};
 pub const UPLINK_BRIDGE: &str = "br-up";
 const UPLINK_NETWORK: &str = "physnet-up";
 /// How long ovn-controller may take to move patch ports.
-const PORTS: Duration = Duration::from_secs(60);
+const PORTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Lab {
-    /// The interface of [`UPLINK_BRIDGE`] in the node's namespace.
+    /// Returns the interface of [`UPLINK_BRIDGE`] in the node's namespace.
     #[must_use]
     pub fn second_uplink(&self) -> String {
         self.uplink().replacen("eth", "upl", 1)
@@ -29,17 +29,17 @@ impl Lab {
     /// their patch ports have followed.
     ///
     /// # Errors
-    /// When it was done before, or OVN does not follow.
+    /// If called twice, or OVN does not apply the change in time.
     pub fn move_to_uplink(&self, networks: &[u16]) -> Result<()> {
         self.add_uplink_bridge(&format!("{UPLINK_NETWORK}:{UPLINK_BRIDGE}"))?;
         self.move_more_to_uplink(networks)
     }
 
-    /// The same, each by a physical network of its own name, as OVN-Kubernetes does for networks that
-    /// name an uplink.
+    /// Works like [`Lab::move_to_uplink`], but gives each UDN a physical network of the same name,
+    /// as OVN-Kubernetes does for networks that name an uplink.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Lab::move_to_uplink`].
     pub fn move_to_named_uplink(&self, networks: &[u16]) -> Result<()> {
         let mappings = networks
             .iter()
@@ -64,10 +64,10 @@ impl Lab {
         self.vsctl(text.split_whitespace()).map(drop)
     }
 
-    /// Moves further UDNs there.
+    /// Moves further UDNs to [`UPLINK_BRIDGE`].
     ///
     /// # Errors
-    /// When OVN does not follow.
+    /// If OVN does not apply the change in time.
     pub fn move_more_to_uplink(&self, networks: &[u16]) -> Result<()> {
         self.move_networks(networks, |_| UPLINK_NETWORK.to_owned())
     }
@@ -84,24 +84,25 @@ impl Lab {
             })?;
         }
         self.sync()?;
+
         let wanted: Vec<String> = networks
             .iter()
             .map(|id| Network(*id).patch_port())
             .collect();
-        // ovn-controller 23.03 makes what is missing, and leaves what has its name on another bridge;
-        // 25.03 has moved the ports already.
-        let left = self.vsctl(["list-ports", BRIDGE])?;
-        for port in left
-            .lines()
-            .filter(|left| wanted.iter().any(|name| name == left))
-        {
-            self.vsctl(["--if-exists", "del-port", port])?;
+        // ovn-controller 23.03 creates missing patch ports, but does not move existing ones to
+        // another bridge. 25.03 has moved them already.
+        let old_ports = self.vsctl(["list-ports", BRIDGE])?;
+        for port in old_ports.lines() {
+            if wanted.iter().any(|name| name == port) {
+                self.vsctl(["--if-exists", "del-port", port])?;
+            }
         }
-        wait_until(PORTS, "patch ports to move", || {
+
+        wait_until(PORTS_TIMEOUT, "patch ports to move", || {
             self.sync().map_err(|error| error.to_string())?;
-            let there = self.vsctl(["list-ports", UPLINK_BRIDGE]);
-            let there = there.map_err(|error| error.to_string())?;
-            let missing = |port: &&String| !there.lines().any(|line| line == **port);
+            let moved = self.vsctl(["list-ports", UPLINK_BRIDGE]);
+            let moved = moved.map_err(|error| error.to_string())?;
+            let missing = |port: &&String| !moved.lines().any(|line| line == **port);
             match wanted.iter().find(missing) {
                 None => Ok(()),
                 Some(missing) => Err(format!("{missing} is not there")),
@@ -113,7 +114,7 @@ impl Lab {
     /// external bridge's flows pauses the lab's manager, which would undo it: see [`Lab::pause_manager`].
     ///
     /// # Errors
-    /// When it fails.
+    /// If the command fails.
     pub fn ofctl_on(&self, bridge: &str, command: &[&str], arguments: &[&str]) -> Result<String> {
         let changes = [
             "add-flow",
@@ -130,10 +131,10 @@ impl Lab {
         run(tool.args(arguments))
     }
 
-    /// The OpenFlow number of a port.
+    /// Returns the OpenFlow number of a port.
     ///
     /// # Errors
-    /// When it has none.
+    /// If the port does not exist or has no number yet.
     pub fn ofport(&self, port: &str) -> Result<u32> {
         let ports = self.openflow_ports()?;
         let number = ports.get(port).copied();

@@ -8,7 +8,7 @@ use super::{
     running::Lab,
 };
 
-/// What the running daemons say of themselves.
+/// The versions that the running daemons report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Versions {
     /// ovn-controller's release.
@@ -21,7 +21,7 @@ impl Lab {
     /// Queries the running daemons for their versions.
     ///
     /// # Errors
-    /// When one does not answer.
+    /// If a daemon does not answer.
     pub fn versions(&self) -> Result<Versions> {
         let query = |daemon| -> Result<String> {
             let text = self.appctl(daemon, &["version"])?;

@@ -13,7 +13,7 @@ const TRUNK: &str = "trunk0";
 const ACCESS: &str = "access0";
 
 impl Lab {
-    /// `ip` lines for the links between the uplink and the external host.
+    /// Returns `ip` commands for the links between the uplink and the external host.
     pub(super) fn uplink_cables(&self) -> String {
         if self.state.vlan.is_none() {
             return veth(&self.uplink(), EXTERNAL_INTERFACE, &self.external);
@@ -44,13 +44,11 @@ impl Lab {
         self.vsctl(text.split_whitespace()).map(drop)
     }
 
-    /// The VLAN of the static FDB entry. Releases use 0 even with a gateway VLAN.
+    /// Returns the VLAN of the static FDB entry. Releases use 0 even with a gateway VLAN.
     pub(super) fn fdb_vlan(&self) -> String {
-        let is_master = self.state.release == Release::Master;
-        self.state
-            .vlan
-            .filter(|_| is_master)
-            .unwrap_or(0)
-            .to_string()
+        match self.state.vlan {
+            Some(vlan) if self.state.release == Release::Master => vlan.to_string(),
+            _ => "0".to_owned(),
+        }
     }
 }

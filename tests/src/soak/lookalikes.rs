@@ -23,13 +23,13 @@ pub(super) const SERVICE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(172, 18, 5, 2)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 5, 2)),
 ];
-/// Two routers reply for it in turn, each with its own MAC.
+/// An address for which two routers reply in turn, each with its own MAC.
 const BALANCED: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 3);
-/// Two switches reply to each request for it, both with one MAC.
+/// An address for which two switches reply to each request, both with the same MAC.
 const PAIRED: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 4);
 /// Long enough for four SYNs.
-const CONNECTING: Duration = Duration::from_secs(8);
-const PING: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The hosts of these behaviours.
@@ -56,6 +56,7 @@ impl Lookalikes {
             ];
             run(outside.command("ip").args(rule))?;
         }
+
         let routers = [lab.add_peer_node(1)?, lab.add_peer_node(2)?];
         for router in &routers {
             // The kernel takes packets for these addresses, and leaves ARP to `reply`.
@@ -66,6 +67,7 @@ impl Lookalikes {
                 "link set lo up\naddr add {BALANCED}/32 dev lo\naddr add {PAIRED}/32 dev lo\n"
             ))?;
         }
+
         let drained = lab.add_peer_node(3)?;
         drained
             .namespace()
@@ -91,7 +93,7 @@ impl Lookalikes {
                 Err(Errno::EAGAIN | Errno::EINTR) => continue,
                 received => received?,
             };
-            let Some((destination, sender, target)) = request(&buffer[..length]) else {
+            let Some((destination, sender, target)) = parse_request(&buffer[..length]) else {
                 continue;
             };
             // Each reply's source, and the MAC in it.
@@ -114,14 +116,18 @@ impl Lookalikes {
         Ok(())
     }
 
-    /// A pod meets each behaviour. Rounds differ in the address family, and in whether the other node is up.
+    /// Sends traffic from a pod to each of these hosts. Rounds differ in the address family, and in whether the other node is up.
     pub(super) fn visit(&self, lab: &Lab, network: Network, round: u32) -> Result<()> {
         let reach = |address: IpAddr| {
             wait_until(TIMEOUT, format!("a reply of {address}"), || {
-                ensure!(lab.ping(network, address, PING)?.is_some(), "none");
+                ensure!(
+                    lab.ping(network, address, PING_TIMEOUT)?.is_some(),
+                    "no reply"
+                );
                 Ok(())
             })
         };
+
         let family = usize::from(round % 2 == 1);
         let firewall = addresses(1)[family];
         for address in [BALANCED.into(), PAIRED.into(), firewall] {
@@ -131,21 +137,23 @@ impl Lookalikes {
         match round % 5 {
             0 => {
                 self.drained.namespace().ip("link set eth0 up\n")?;
-                self.drained.addresses().into_iter().try_for_each(reach)?;
+                for address in self.drained.addresses() {
+                    reach(address)?;
+                }
             }
             1 => self.drained.namespace().ip("link set eth0 down\n")?,
             _ => {}
         }
         for address in [firewall, SERVICE[family]] {
-            let answers = lab.connect_together(&[network], 1, address, CONNECTING)?;
+            let answers = lab.connect_together(&[network], 1, address, CONNECT_TIMEOUT)?;
             ensure!(answers == [None], "{address} has answered");
         }
         Ok(())
     }
 }
 
-/// The destination, sender and target of an ARP request of the node.
-fn request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
+/// Returns the destination, sender and target of an ARP request of the node.
+fn parse_request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     let packet = SlicedPacket::from_ethernet(frame).ok()?;
     let (Some(LinkSlice::Ethernet2(link)), Some(NetSlice::Arp(body))) = (&packet.link, &packet.net)
     else {
@@ -155,7 +163,10 @@ fn request(frame: &[u8]) -> Option<(Mac, Ipv4Addr, Ipv4Addr)> {
     let sender = ip(body.sender_protocol_addr())?;
     let target = ip(body.target_protocol_addr())?;
     let is_request = body.operation().0 == arp::REQUEST && Mac(link.source()) == BRIDGE_MAC;
-    is_request.then(|| (Mac(link.destination()), sender, target))
+    if !is_request {
+        return None;
+    }
+    Some((Mac(link.destination()), sender, target))
 }
 
 pub(super) fn addresses(host: u8) -> [IpAddr; 2] {

@@ -27,7 +27,7 @@ const GATES: [&str; 2] = [
     "--enable-network-segmentation",
     "--disable-udn-arp-ndp-flood",
 ];
-/// The commands that must end with 0.
+/// The commands that must exit with 0.
 const COMMANDS: [&str; 5] = ["status", "incidents", "audit", "bindings", "doctor"];
 const HTTP: &str = "127.0.0.1:9477";
 /// Few enough for the fan-out of an observed node to stay within OVN's meter.
@@ -45,14 +45,14 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// An address that fails over between two hosts.
 const VIRTUAL: Ipv4Addr = Ipv4Addr::new(172, 18, 5, 1);
 
-/// What a run did, and what alarmed.
+/// The counters and alarms of a soak run.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Rounds of all commands.
     pub rounds: usize,
     /// Pings that were answered.
     pub pings: usize,
-    /// Each command that did not end with 0, with its output, and each alert.
+    /// Each command that did not exit with 0, with its output, and each alert.
     pub alarms: Vec<String>,
 }
 
@@ -78,6 +78,7 @@ pub fn run(
     for host in (1..=HOSTS).flat_map(addresses) {
         lab.add_external_host(host)?;
     }
+
     let flags = if steers { &GATES[..] } else { &[] };
     let command = |name: &str| {
         let mut command = lab.neighsteer(&[name])?;
@@ -150,8 +151,8 @@ pub fn run(
     })
 }
 
-/// Pods ping hosts and gateways, hosts resolve the node and each other, an address fails over, and a network comes and
-/// goes. Returns the number of answered pings.
+/// Generates load: pods ping hosts and gateways, hosts resolve the node and each other, an address
+/// fails over, and a network is added and removed. Returns the number of answered pings.
 fn keep_busy(
     lab: &mut Lab,
     udns: u16,
@@ -169,14 +170,17 @@ fn keep_busy(
         let network = Network(rng.u16(..=udns));
         let target = targets[usize::from(rng.bool())];
         pings += usize::from(lab.ping(network, target, Duration::from_secs(2))?.is_some());
+
         let mac = Mac([2, 0, 0, 0, 8, host]);
         let ip = Ipv4Addr::new(172, 18, 8, host);
         let mut frames = vec![who_has(mac, ip, GATEWAY_IPV4)];
+        // Fail the virtual address over to the other host.
         if event % 200 == 0 {
             let mac = Mac([2, 0, 0, 0, 5, u8::from(event % 400 == 0)]);
             frames.extend(vec![arp_announcement(mac, VIRTUAL); 3]);
         }
         lab.send_from_outside(&frames, Duration::ZERO)?;
+
         if event % 20 == 0 {
             let mut ping = lab.external_netns().command("ping");
             ping.args(["-c", "1", "-W", "2", &NODE_IPV4.to_string()])
@@ -185,6 +189,8 @@ fn keep_busy(
         if event % 60 == 0 {
             lookalikes.visit(lab, Network(rng.u16(1..=udns)), event / 60)?;
         }
+
+        // Add a network, and remove it half a cycle later.
         match event % 240 {
             20 => drop(lab.add_udn(udns + 1)?),
             140 => lab.remove_udn(udns + 1)?,

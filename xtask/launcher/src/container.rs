@@ -39,7 +39,7 @@ pub(crate) fn probe(program: &str, argument: &str) -> Result<(), String> {
     Err(format!("`{program} {argument}` failed: {reason}"))
 }
 
-/// The engines to try, at least one.
+/// Returns the engines to try, at least one.
 pub(crate) fn installed_engines() -> Result<Vec<String>, String> {
     let mut engines = match env::var(ENGINE) {
         Ok(engine) if !engine.is_empty() => vec![engine],
@@ -91,7 +91,7 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     }
     for (from, to) in [
         (clone.clone(), clone.clone()),
-        // What the machine has linked may need a newer C library than the container's.
+        // Binaries built on the host may need a newer C library than the container has.
         (target.join("container"), clone.join("target")),
         (target.join("package"), clone.join("target/package")),
         (target.join("crates"), "/usr/local/cargo/registry".into()),
@@ -113,10 +113,12 @@ pub(crate) fn prepare(is_privileged: bool) -> Result<Command, String> {
     Ok(run)
 }
 
-/// The top of the clone, and cargo's target folder.
+/// Returns the top of the clone, and cargo's target folder.
 fn folders() -> Option<(PathBuf, PathBuf)> {
-    let above = |path: PathBuf| Some(path.parent()?.parent()?.to_owned());
-    above(env::var_os("CARGO_MANIFEST_DIR")?.into()).zip(above(env::current_exe().ok()?))
+    let grandparent = |path: PathBuf| Some(path.parent()?.parent()?.to_owned());
+    let clone = grandparent(env::var_os("CARGO_MANIFEST_DIR")?.into())?;
+    let target = grandparent(env::current_exe().ok()?)?;
+    Some((clone, target))
 }
 
 fn build(engine: &str, clone: &Path) -> Result<(), String> {

@@ -1,4 +1,5 @@
-//! What `cargo xtask` runs first: reports what the machine lacks, and starts xtask here or in a container.
+//! The entry point of `cargo xtask`: reports missing prerequisites, and starts xtask on the host or
+//! in a container.
 #![forbid(unsafe_code)]
 
 mod container;
@@ -20,37 +21,48 @@ use crate::{
 fn main() -> ExitCode {
     match command() {
         Ok(mut command) => {
-            // In this process's place: the terminal's signals are for the lab, which cleans up after itself.
+            // Use exec, so that the terminal's signals reach the lab, which cleans up after itself.
             let error = command.args(env::args_os().skip(1)).exec();
             let program = command.get_program().display();
             eprintln!("error: cannot run {program}: {error}");
         }
         Err(errors) => {
-            errors.iter().for_each(|error| eprintln!("error: {error}"));
-            eprintln!("\n{}", privileges::WITHOUT);
+            for error in errors {
+                eprintln!("error: {error}");
+            }
+            eprintln!("\n{}", privileges::UNPRIVILEGED_HINT);
         }
     }
     ExitCode::FAILURE
 }
 
-/// The command that starts xtask, or everything that is missing.
+/// Returns the command that starts xtask, or everything that is missing.
 fn command() -> Result<Command, Vec<String>> {
     let words: Vec<_> = env::args_os()
         .skip(1)
         .map(|word| word.display().to_string())
         .collect();
-    let needs = Needs::of(&words.iter().map(String::as_str).collect::<Vec<_>>());
-    let typed = format!("cargo xtask {}", words.join(" "));
+    let words: Vec<_> = words.iter().map(String::as_str).collect();
+    let needs = Needs::of(&words);
+    let command_line = format!("cargo xtask {}", words.join(" "));
     if !cfg!(target_os = "linux") && needs.debian == Debian::Required {
         return Err(vec![format!(
-            "`{typed}` needs Linux: run it in a virtual machine"
+            "`{command_line}` needs Linux: run it in a virtual machine"
         )]);
     }
+
     let mut errors = Vec::new();
-    let missing = (needs.root != Root::Unused).then(Missing::here).flatten();
-    if needs.root == Root::Required {
-        errors.extend(missing.as_ref().map(|missing| missing.error(&typed)));
+    let missing = if needs.root == Root::Unused {
+        None
+    } else {
+        Missing::here()
+    };
+    if needs.root == Root::Required
+        && let Some(missing) = &missing
+    {
+        errors.push(missing.error(&command_line));
     }
+
     if needs.debian != Debian::Unused && !container::is_disabled() && !is_debian() {
         if errors.is_empty() {
             match container::prepare(needs.root != Root::Unused && missing.is_none()) {
@@ -63,16 +75,19 @@ fn command() -> Result<Command, Vec<String>> {
             errors.extend(container::installed_engines().err());
         }
     }
+
     if errors.is_empty() {
-        let mut command = here();
-        command.envs(missing.as_ref().map(|it| (privileges::VARIABLE, it.name())));
+        let mut command = host_command();
+        if let Some(missing) = &missing {
+            command.env(privileges::VARIABLE, missing.name());
+        }
         Ok(command)
     } else {
         Err(errors)
     }
 }
 
-/// Whether apt can fetch Debian's packages here. Ubuntu has apt, but another archive.
+/// Returns whether apt can fetch Debian's packages here. Ubuntu has apt, but another archive.
 fn is_debian() -> bool {
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let runs = |program| container::probe(program, "--version").is_ok();
@@ -81,8 +96,8 @@ fn is_debian() -> bool {
         && ["apt-get", "dpkg", "dpkg-deb"].into_iter().all(runs)
 }
 
-fn here() -> Command {
-    if env::current_exe().is_ok_and(|me| !me.with_file_name("xtask").exists()) {
+fn host_command() -> Command {
+    if env::current_exe().is_ok_and(|launcher| !launcher.with_file_name("xtask").exists()) {
         eprintln!("… building xtask, which takes about a minute");
     }
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

@@ -1,11 +1,12 @@
-//! What a command line needs of the machine. xtask parses it properly, and reports its mistakes.
+//! Determines whether a command needs root or Debian. Full parsing and usage errors are left to
+//! xtask.
 
 /// Whether a command runs in a container if the machine is not Debian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Debian {
-    /// It always runs on the machine.
+    /// The command always runs on the host.
     Unused,
-    /// Without a container, it does a part of its work.
+    /// Without a container, the command does only part of its work.
     Preferred,
     /// Without a container, it cannot run.
     Required,
@@ -15,7 +16,7 @@ pub(crate) enum Debian {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Root {
     Unused,
-    /// Without root, it does a part of its work.
+    /// Without root, the command does only part of its work.
     Preferred,
     Required,
 }

@@ -5,8 +5,8 @@ use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
 /// The variable that tells xtask which privileges are missing.
 pub(crate) const VARIABLE: &str = "XTASK_MISSING_PRIVILEGES";
 
-/// What a newcomer can run without any privilege.
-pub(crate) const WITHOUT: &str = "\
+/// A hint that lists commands which need no privileges.
+pub(crate) const UNPRIVILEGED_HINT: &str = "\
 These commands need no privileges:
   cargo run --package neighsteer-kubectl --bin kubectl-neighsteer -- check --from tests/sample   # the verdict on a sample must-gather
   cargo test --workspace --lib                                                                   # the unit tests";
@@ -14,7 +14,7 @@ These commands need no privileges:
 /// The capabilities that labs need, by their bits.
 const CAPABILITIES: [(u8, &str); 2] = [(12, "CAP_NET_ADMIN"), (21, "CAP_SYS_ADMIN")];
 
-/// What this process lacks.
+/// The privileges that this process lacks.
 pub(crate) enum Missing {
     Root,
     /// The process is root, as in an ordinary container, but lacks this.
@@ -22,9 +22,9 @@ pub(crate) enum Missing {
 }
 
 impl Missing {
-    /// `None` if nothing is known to be missing.
+    /// Checks this process. Returns `None` if no privilege is known to be missing.
     pub(crate) fn here() -> Option<Self> {
-        if !fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0) {
+        if !fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
             return Some(Self::Root);
         }
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -37,7 +37,12 @@ impl Missing {
             .args(["--mount", "--net", "true"])
             .output();
         let is_refused = probe.is_ok_and(|output| !output.status.success());
-        is_refused.then(|| Self::Confined("the permission to unshare and mount".to_owned()))
+        if is_refused {
+            return Some(Self::Confined(
+                "the permission to unshare and mount".to_owned(),
+            ));
+        }
+        None
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -47,11 +52,12 @@ impl Missing {
         }
     }
 
-    /// The error for the command line `typed`.
+    /// Returns the error for the command line `typed`.
     pub(crate) fn error(&self, typed: &str) -> String {
         let advice = match self {
             Self::Root => format!(
-                "Run:\n  sudo env PATH=\"$PATH:/usr/sbin\" RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {typed}"
+                "Run:\n  sudo env PATH=\"$PATH:/usr/sbin\" \
+                 RUSTUP_HOME=\"${{RUSTUP_HOME:-$HOME/.rustup}}\" {typed}"
             ),
             Self::Confined(_) => {
                 "In a container, root is not enough: start it with --privileged.".to_owned()
@@ -62,7 +68,7 @@ impl Missing {
     }
 }
 
-/// The needed capabilities that `/proc/self/status` does not list as effective.
+/// Returns the needed capabilities that `/proc/self/status` does not list as effective.
 fn missing_capabilities(status: &str) -> Vec<&'static str> {
     let mask = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
@@ -77,15 +83,18 @@ mod tests {
 
     #[test]
     fn root_in_an_ordinary_container_lacks_both_capabilities() {
-        let of = |mask| missing_capabilities(&format!("CapPrm:\t0\nCapEff:\t{mask}\n"));
-        assert_eq!(of("00000000a80425fb"), ["CAP_NET_ADMIN", "CAP_SYS_ADMIN"]);
-        assert_eq!(of("00000000a80435fb"), ["CAP_SYS_ADMIN"]);
-        assert!(of("000001ffffffffff").is_empty());
+        let missing_with = |mask| missing_capabilities(&format!("CapPrm:\t0\nCapEff:\t{mask}\n"));
+        assert_eq!(
+            missing_with("00000000a80425fb"),
+            ["CAP_NET_ADMIN", "CAP_SYS_ADMIN"]
+        );
+        assert_eq!(missing_with("00000000a80435fb"), ["CAP_SYS_ADMIN"]);
+        assert!(missing_with("000001ffffffffff").is_empty());
     }
 
     #[test]
     fn the_sample_that_is_offered_exists() {
-        assert!(WITHOUT.contains("--from tests/sample "));
+        assert!(UNPRIVILEGED_HINT.contains("--from tests/sample "));
         assert!(fs::exists(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sample")).unwrap());
     }
 }

@@ -1,4 +1,4 @@
-//! What cargo-semver-checks does not compare: re-exports of another crate's items, such as `neighsteer::mirror`, type
+//! Compares the exports that cargo-semver-checks ignores: re-exports of another crate's items, such as `neighsteer::mirror`, type
 //! aliases, and traits that are not built-in derives, such as `Display` and `Serialize`.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ const TRAITS: [&str; 12] = [
     "Serialize",
 ];
 
-/// The public paths and their traits that the former JSON of a crate has, and the present one lacks.
+/// Returns the public paths and their traits that the former JSON of a crate has, and the present one lacks.
 pub(super) fn lost(former: &str, present: &str) -> anyhow::Result<Vec<String>> {
     let former = exports(former)?;
     let present = exports(present)?;
@@ -43,49 +43,52 @@ fn exports(json: &str) -> anyhow::Result<BTreeSet<String>> {
 struct Crate(Value);
 
 impl Crate {
-    /// `None` for an item of another crate.
+    /// Looks up an item. Returns `None` if it belongs to another crate.
     fn item(&self, id: &Value) -> Option<&Value> {
         self.0.get("index")?.get(id.to_string())
     }
 
-    /// The items whose IDs an array has.
-    fn items<'a>(&'a self, of: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> {
-        let ids = of.pointer(pointer).and_then(Value::as_array);
+    /// Resolves the array of item IDs at the JSON `pointer` in `parent`.
+    fn items<'a>(&'a self, parent: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> {
+        let ids = parent.pointer(pointer).and_then(Value::as_array);
         ids.into_iter().flatten().filter_map(|id| self.item(id))
     }
 
-    /// Adds what a module exports at `path`. `above` are the modules that led here: re-exports may form a loop.
-    fn add_module(&self, path: &str, module: &Value, above: &[&Value], to: &mut BTreeSet<String>) {
-        if above
+    /// Adds what a module exports at `path`. `ancestors` are the modules that led here: re-exports may form a loop.
+    fn add_module(
+        &self,
+        path: &str,
+        module: &Value,
+        ancestors: &[&Value],
+        found: &mut BTreeSet<String>,
+    ) {
+        if ancestors
             .iter()
             .any(|ancestor| ancestor.get("id") == module.get("id"))
         {
             return;
         }
-        let above = [above, &[module]].concat();
+        let ancestors = [ancestors, &[module]].concat();
         let items = self.items(module, "/inner/module/items");
-        for item in items.filter(|item| {
-            item.get("visibility")
-                .is_some_and(|visibility| visibility == "public")
-        }) {
+        for item in items.filter(|item| is_public(item)) {
             let (export, target) = match item.pointer("/inner/use") {
                 Some(import) => (import, import.get("id").and_then(|id| self.item(id))),
                 None => (item, Some(item)),
             };
-            let path = if is(export, "is_glob") {
+            let path = if has_flag(export, "is_glob") {
                 path.to_owned()
             } else {
                 format!("{path}::{}", name(export))
             };
             if let Some(target) = target {
-                self.add_module(&path, target, &above, to);
-                to.extend(self.traits(target).map(|name| format!("{path}: {name}")));
+                self.add_module(&path, target, &ancestors, found);
+                found.extend(self.traits(target).map(|name| format!("{path}: {name}")));
             }
-            to.insert(path);
+            found.insert(path);
         }
     }
 
-    /// Those of [`TRAITS`] that a struct or enum implements.
+    /// Returns the [`TRAITS`] that a struct or enum implements.
     fn traits<'a>(&'a self, item: &'a Value) -> impl Iterator<Item = &'a str> {
         ["/inner/struct/impls", "/inner/enum/impls"]
             .into_iter()
@@ -101,7 +104,12 @@ fn name(item: &Value) -> &str {
     item.get("name").and_then(Value::as_str).unwrap_or_default()
 }
 
-fn is(item: &Value, flag: &str) -> bool {
+fn is_public(item: &Value) -> bool {
+    item.get("visibility")
+        .is_some_and(|visibility| visibility == "public")
+}
+
+fn has_flag(item: &Value, flag: &str) -> bool {
     item.get(flag) == Some(&Value::Bool(true))
 }
 
@@ -111,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    /// A crate whose root has these items. The type `Mac` has these `impl` blocks.
+    /// Returns a crate whose root has these items. The type `Mac` has these `impl` blocks.
     fn document(root: &[u8], impls: &[u8]) -> String {
         let item = |id: u8, name: &str, visibility: &str, inner: Value| {
             let item = json!({"id": id, "name": name, "visibility": visibility, "inner": inner});

@@ -18,10 +18,10 @@ use crate::{
     workspace::{self, Workspace},
 };
 
-/// The last release. It has all that is left of those before it.
+/// The commit of the last release. Its API includes all that remains of earlier releases.
 const BASELINE: &str = "ca3b8118";
 
-/// The folders of the product's crates. Those of tests and tools promise nothing.
+/// The folders of the product's crates. Test and tool crates have no stable API.
 const PRODUCT: [&str; 2] = ["common", "userspace"];
 
 /// rustdoc with the unstable JSON output. Only rustdoc gets `RUSTC_BOOTSTRAP`: build scripts watch that variable, and
@@ -44,6 +44,7 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let mut released: Vec<_> = files::list(&baseline).collect();
     ensure!(!released.is_empty(), "{} is empty", baseline.display());
     released.sort();
+
     let mut broken = Vec::new();
     for former in released {
         let file = files::name(&former);
@@ -61,13 +62,18 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
 }
 
 /// Compares two JSON files of a crate, and prints what breaks.
-fn is_compatible(program: &Path, name: &str, former: &Path, now: &Path) -> anyhow::Result<bool> {
-    if !now.exists() {
+fn is_compatible(
+    program: &Path,
+    name: &str,
+    former: &Path,
+    current: &Path,
+) -> anyhow::Result<bool> {
+    if !current.exists() {
         eprintln!("the crate {name} is gone");
         return Ok(false);
     }
     let former_text = files::read(former)?;
-    let text = files::read(now)?;
+    let text = files::read(current)?;
     if former_text == text {
         return Ok(true);
     }
@@ -76,11 +82,12 @@ fn is_compatible(program: &Path, name: &str, former: &Path, now: &Path) -> anyho
     for export in &lost {
         eprintln!("gone: {export}");
     }
+
     // Below 1.0, SemVer would let a new minor version break anything. Ours may only add and deprecate.
     let mut compare = Command::new(program);
     compare.args(["semver-checks", "--release-type=minor"]);
     compare.arg("--baseline-rustdoc").arg(former);
-    compare.arg("--current-rustdoc").arg(now);
+    compare.arg("--current-rustdoc").arg(current);
     let mut report = String::new();
     let status = exec::each_line(&mut compare, |line| report.extend([line, "\n"]))?;
     // Warnings, such as for reordered variants that `PartialOrd` compares, do not fail it.
@@ -90,36 +97,41 @@ fn is_compatible(program: &Path, name: &str, former: &Path, now: &Path) -> anyho
     Ok(status.success() && lost.is_empty())
 }
 
-/// The folder with the JSON of the release. It is made once for each version of rustdoc, whose format changes.
+/// Returns the folder with the JSON of the release. It is made once for each version of rustdoc, whose format changes.
 fn baseline(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let rustdoc = exec::stdout(Command::new("rustdoc").arg("--version"))?;
     let version = rustdoc.split(' ').nth(1).unwrap_or_default();
-    let (kept, _lock) = tools::folder(workspace, &format!("api-{BASELINE}-rustdoc-{version}"))?;
-    if kept.exists() {
-        return Ok(kept);
+    let (cached, _lock) = tools::folder(workspace, &format!("api-{BASELINE}-rustdoc-{version}"))?;
+    if cached.exists() {
+        return Ok(cached);
     }
+
     let source = workspace.target.join("api/source");
     workspace.unpack(BASELINE, &source)?;
-    // The crates have the same names and versions as today's, so cargo would take one's artifacts for the other's. It
-    // keeps those of each wrapper apart, also of this one, which changes nothing.
+    // The old crates have the same names and versions as the current ones, so cargo would mix up
+    // their artifacts. It keeps separate artifacts per rustc wrapper, so a no-op wrapper prevents
+    // that.
     let wrapper = workspace.target.join(format!("api/rustc-{BASELINE}"));
     files::write_program(&wrapper, "#!/bin/sh\nexec \"$@\"\n")?;
     let mut cargo = workspace.cargo();
     cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-    let made = document(workspace, &source, cargo, BASELINE)?;
+    let generated = document(workspace, &source, cargo, BASELINE)?;
+
     // An interrupted copy must not count as a release with fewer crates.
-    let partial = kept.with_added_extension("partial");
+    let partial = cached.with_added_extension("partial");
     files::remove(&partial)?;
     files::make_folder(&partial)?;
-    for file in files::list(&made).filter(|file| {
-        file.extension()
+    for file in files::list(&generated) {
+        if file
+            .extension()
             .is_some_and(|extension| extension == "json")
-    }) {
-        files::copy(&file, &partial.join(files::name(&file)))?;
+        {
+            files::copy(&file, &partial.join(files::name(&file)))?;
+        }
     }
-    files::rename(&partial, &kept)?;
+    files::rename(&partial, &cached)?;
     files::remove(&source)?;
-    Ok(kept)
+    Ok(cached)
 }
 
 /// Writes the JSON of each library crate below `root`, with the features that the product has. Returns its folder.
@@ -132,7 +144,7 @@ fn document(
     let rustdoc = workspace.target.join("api/rustdoc");
     files::write_program(&rustdoc, RUSTDOC)?;
     let output = workspace.target.join("api").join(name);
-    // The file of a crate that is gone must not stay.
+    // Remove stale JSON, which would hide a deleted crate.
     files::remove(&output)?;
     let manifest = root.join("Cargo.toml");
     cargo.args(["doc", "--lib", "--no-deps", "--locked", "--manifest-path"]);

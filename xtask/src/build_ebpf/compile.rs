@@ -25,15 +25,15 @@ const TARGET: &str = "bpfel-unknown-none";
 /// that `core` has it too: BTF of functions whose types are missing is refused by the kernel.
 pub(super) const FLAGS: [&str; 2] = ["-Cdebuginfo=2", "-Clink-arg=--btf"];
 
-/// Runs the linker where the names that sources have in the object lead to them: it copies into the BTF
-/// the lines that the verifier and bpftool show.
+/// A wrapper that runs the linker in a folder where the remapped source paths resolve. The linker
+/// copies source lines into the BTF, for the verifier and bpftool.
 const LINK: &str = "#!/bin/sh\ncd \"${0%/*}\" && exec \"$BPF_LINKER\" \"$@\"\n";
 
-/// What a build has given.
+/// The result of a build.
 pub(super) struct Build {
     /// The objects, in the order in which they were requested.
     pub(super) objects: Vec<Vec<u8>>,
-    /// The files of this clone that went in.
+    /// The input files from this clone.
     pub(super) sources: BTreeSet<PathBuf>,
 }
 
@@ -82,11 +82,9 @@ pub(crate) fn cargo(
     let linker = names.join("bpf-linker");
     files::write_program(&linker, LINK)?;
     let mut flags = FLAGS.map(OsString::from).to_vec();
-    flags.push(
-        ["-Clinker=".as_ref(), linker.as_os_str()]
-            .into_iter()
-            .collect::<OsString>(),
-    );
+    let mut linker_flag = OsString::from("-Clinker=");
+    linker_flag.push(&linker);
+    flags.push(linker_flag);
     for (name, folder) in sources_by_name(workspace, toolchain)? {
         let remap = OsStr::new("--remap-path-prefix=");
         let parts = [remap, folder.as_os_str(), "=".as_ref(), &name];
@@ -97,14 +95,15 @@ pub(crate) fn cargo(
         .args(["--release", "--locked", "-Zbuild-std=core"])
         .args(["--target", TARGET, "--manifest-path"])
         .arg(workspace.manifest("ebpf"))
-        // Its own: the compiler is another one.
+        // A separate target folder, because the compiler differs from the workspace's.
         .env("CARGO_TARGET_DIR", folder(workspace))
         .env("BPF_LINKER", &toolchain.linker)
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f".as_ref()));
     Ok(cargo)
 }
 
-/// What crates are called in the object, and where this machine has them: paths would differ.
+/// Maps each crate's name in the object to its local folder. Real paths would differ between
+/// machines.
 fn sources_by_name(
     workspace: &Workspace,
     toolchain: &Toolchain,
@@ -122,12 +121,13 @@ fn link(to: &Path, name: &Path) -> anyhow::Result<()> {
     if fs::read_link(name).is_ok_and(|old| old == to) {
         return Ok(());
     }
-    // One of another version of a crate, or of another compiler.
+    // Remove a stale link to another version of the crate or compiler.
     let _ = fs::remove_file(name);
     symlink(to, name).with_context(|| format!("cannot create {}", name.display()))
 }
 
-/// An object without DWARF, which is six times as large as all that the kernel and its tools read.
+/// Strips DWARF from an object. It is six times as large as the sections that the kernel and its
+/// tools read.
 fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
     let stripped = built.with_extension("stripped");
     let mut objcopy = Command::new(toolchain.llvm.join("bin/llvm-objcopy"));
@@ -152,7 +152,7 @@ fn stripped(toolchain: &Toolchain, built: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(object)
 }
 
-/// What the objects' bytes depend on beside the sources.
+/// Describes the tool versions and the host architecture, which affect the objects' bytes.
 pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     let rustc = exec::stdout(Command::new(&toolchain.compiler.rustc).arg("--version"))?;
     let llvm = exec::stdout(Command::new(toolchain.llvm.join("bin/llvm-config")).arg("--version"))?;
@@ -166,7 +166,7 @@ pub(super) fn compilers(toolchain: &Toolchain) -> anyhow::Result<String> {
     ))
 }
 
-/// The files that a binary was made of, as cargo lists them: `BINARY: FILE FILE…`.
+/// Returns the files that a binary was made of, as cargo lists them: `BINARY: FILE FILE…`.
 fn sources(dependencies: &str) -> BTreeSet<PathBuf> {
     let (_, files) = dependencies.split_once(": ").unwrap_or_default();
     // A blank within a name is escaped.

@@ -21,9 +21,9 @@ use crate::{
 
 /// The binary that the agent embeds.
 pub(crate) const SHIPPED: &str = "neighsteer";
-/// All that are committed; the second serves tests and benches.
+/// The committed objects. The second one is for tests and benchmarks.
 const COMMITTED: [&str; 2] = [SHIPPED, "neighsteer-bench"];
-/// The feature of the object that speaks through aya-log.
+/// The feature that enables logging through aya-log.
 const LOG: &str = "log";
 
 /// Arguments of `build-ebpf`.
@@ -37,7 +37,7 @@ pub(crate) struct Args {
     check: bool,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 /// If the tools are missing, the build fails, or `--check` finds a difference.
@@ -56,8 +56,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the committed objects again if their sources have changed since: what is run, tested and
-/// measured is what the sources say. Needs no compiler of eBPF if they have not.
+/// Rebuilds the committed objects if their sources have changed, so that tests and benchmarks never
+/// use stale objects. Otherwise no eBPF compiler is needed.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
     if changed(workspace)?.is_empty() {
         Ok(())
@@ -66,7 +66,7 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<()> {
     }
 }
 
-/// Why the committed objects are not what the sources say: one line for each file that has changed.
+/// Lists the reasons why the committed objects are stale: one line for each changed file.
 pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
     let flags = compile::FLAGS.join(" ");
     stamp::changed(&workspace.root, &stamp(workspace), &flags)
@@ -76,7 +76,7 @@ pub(crate) fn changed(workspace: &Workspace) -> anyhow::Result<Vec<String>> {
 fn build_log(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let toolchain = setup::toolchain(workspace)?;
     let build = compile::build(workspace, &toolchain, &[SHIPPED], Some(LOG))?;
-    // Not below CARGO_TARGET_DIR: here is where the datapath's build script looks.
+    // The datapath's build script uses this path, regardless of CARGO_TARGET_DIR.
     let object = workspace.root.join("target/bpf");
     let object = object.join(format!("{SHIPPED}-{LOG}.bpf.o"));
     for bytes in build.objects {
@@ -105,15 +105,16 @@ fn build(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Builds the sources, and compares the result with what is committed. Another compiler gives other bytes. If
-/// the stamp's compiler is not available, a message says so: that is no fault of the change.
+/// the stamp's compiler is not available, the check prints a note and passes.
 fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
     let changed = changed(workspace)?;
     ensure!(changed.is_empty(), "{}", changed.join("\n"));
     let toolchain = match stamped_toolchain(workspace) {
         Ok(toolchain) => toolchain,
-        Err(other) => {
+        Err(error) => {
             eprintln!(
-                "the committed eBPF objects are of these sources by their stamp; their bytes are not compared: {other:#}"
+                "the committed eBPF objects are of these sources by their stamp; their bytes \
+                 are not compared: {error:#}"
             );
             return Ok(ExitCode::SUCCESS);
         }
@@ -131,38 +132,38 @@ fn check(workspace: &Workspace) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The compilers that the committed objects were built with.
+/// Returns the compilers that the committed objects were built with.
 ///
 /// # Errors
-/// If they are not to be had, or have moved on.
+/// If the compilers are unavailable, or their versions differ from the stamp.
 pub(crate) fn stamped_toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
     let toolchain = setup::toolchain(workspace)?;
     let stamped = stamp::compilers(&stamp(workspace))?;
-    let here = compile::compilers(&toolchain)?;
+    let installed = compile::compilers(&toolchain)?;
     ensure!(
-        here == stamped,
-        "the objects were built with {stamped}; this machine has {here}"
+        installed == stamped,
+        "the objects were built with {stamped}; this machine has {installed}"
     );
     Ok(toolchain)
 }
 
-/// Where a committed object lies.
+/// Returns the path of a committed object.
 pub(crate) fn object(workspace: &Workspace, name: &str) -> PathBuf {
     workspace.root.join(format!("ebpf/objects/{name}.bpf.o"))
 }
 
-/// Where their stamp lies.
+/// Returns the path of the objects' stamp.
 fn stamp(workspace: &Workspace) -> PathBuf {
     workspace.root.join("ebpf/objects/STAMP")
 }
 
-/// A file that is the same already keeps its time, so that the agent that embeds it is not built again.
+/// Writes a file only if its content differs. A new mtime would rebuild the agent that embeds it.
 fn write_if_different(path: &Path, new: &[u8]) -> anyhow::Result<()> {
     if fs::read(path).is_ok_and(|old| old == new) {
         return Ok(());
     }
     // A build or a loader that runs at this moment sees the old object or the new one.
-    let half = path.with_extension("part");
-    files::write(&half, new)?;
-    files::rename(&half, path)
+    let partial = path.with_extension("part");
+    files::write(&partial, new)?;
+    files::rename(&partial, path)
 }

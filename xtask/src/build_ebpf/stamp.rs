@@ -1,5 +1,5 @@
-//! The stamp beside the committed objects: what they were built from, and by what. It needs no compiler
-//! of eBPF to be checked.
+//! The stamp file, which records the sources and compilers of the committed objects. Checking it
+//! needs no eBPF compiler.
 
 use std::{
     collections::BTreeSet,
@@ -9,13 +9,13 @@ use std::{
 
 use crate::{exec, files};
 
-/// What the stamp begins with.
+/// The stamp's header.
 const HEAD: &str = "# Written by `cargo xtask build-ebpf`: what made the objects beside this file, and the\n\
                     # SHA-256 of all sources and of the objects.\n";
 const COMPILERS: &str = "compilers: ";
 const FLAGS: &str = "flags: ";
 
-/// The versions of the compiler and the linker, as a stamp says.
+/// Reads the versions of the compiler and the linker from a stamp.
 pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
     let text = files::read(stamp)?;
     let mut lines = text.lines();
@@ -23,7 +23,7 @@ pub(super) fn compilers(stamp: &Path) -> anyhow::Result<String> {
     Ok(compilers.unwrap_or_default().to_owned())
 }
 
-/// Writes the stamp of objects that have just been built; files below `root` are named from there.
+/// Writes the stamp of objects that have just been built; files below `root` get relative paths.
 pub(super) fn write(
     root: &Path,
     stamp: &Path,
@@ -39,12 +39,12 @@ pub(super) fn write(
     files::write(stamp, text)
 }
 
-/// Why the objects are not what the sources say: a line for each difference from their stamp.
+/// Compares the files and flags with the stamp. Returns one line for each difference.
 pub(super) fn changed(root: &Path, stamp: &Path, flags: &str) -> anyhow::Result<Vec<String>> {
     let mut changed = Vec::new();
     let mut check = Command::new("sha256sum");
     check.current_dir(root).env("LC_ALL", "C");
-    // Our own lines are no sums: it passes them over.
+    // sha256sum skips the header lines, which are not checksums.
     let status = exec::each_line(check.args(["--check", "--quiet"]).arg(stamp), |line| {
         if let Some((name, _)) = line.split_once(": FAILED") {
             changed.push(format!(
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_changed_or_went_other_flags_and_no_stamp_are_reported() {
+    fn changed_files_changed_flags_and_a_missing_stamp_are_reported() {
         let root = std::env::temp_dir().join(format!("xtask-stamp-{}", std::process::id()));
         let stamp = root.join("STAMP");
         let sources = ["a.rs", "b.rs", "c.rs"];
@@ -85,7 +85,7 @@ mod tests {
         assert!(reasons[0].starts_with("a.rs has changed"), "{reasons:?}");
         assert!(reasons[1].starts_with("b.rs has changed"), "{reasons:?}");
         files::write(&stamp, "").unwrap();
-        assert_eq!(changed("-Ca").len(), 1, "an empty one");
+        assert_eq!(changed("-Ca").len(), 1, "the stamp is empty");
         files::remove(&root).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! What the manifests do not show: the chart as a subchart, bad values, and values that no profile has.
+//! Checks cases that the manifests do not cover: the chart as a subchart, bad values, and values that no profile has.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::files;
 /// Keys that an umbrella chart has at its top. All other keys are under `neighsteer`.
 const SHARED_KEYS: [&str; 2] = ["global", "tags"];
 
-/// An umbrella chart, made in `folder`, renders the same objects as the chart alone.
+/// Checks that an umbrella chart, created in `folder`, renders the same objects as the chart alone.
 pub(super) fn as_subchart(helm: &Helm, chart: &Path, folder: &Path) -> anyhow::Result<()> {
     let umbrella = folder.join("umbrella");
     files::remove(&umbrella)?;
@@ -79,7 +79,7 @@ fn nested(values: &Values) -> anyhow::Result<Values> {
     Ok(Values::Json(top.into()))
 }
 
-/// Bad values that no release accepted are refused, and for the right reason.
+/// Checks that bad values that no release accepted are refused, and for the right reason.
 pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let shared = |values| json!({ "global": { "neighsteer": values } });
     let against_the_schema = [
@@ -111,7 +111,7 @@ pub(super) fn bad_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Values that no profile has reach the agents.
+/// Checks that values that no profile has reach the agents.
 pub(super) fn other_values(helm: &Helm, chart: &Path) -> anyhow::Result<()> {
     let values: Value = json!({ "global": {
         "image": { "repository": "registry/agent", "tag": "1", "pullPolicy": "Never" },

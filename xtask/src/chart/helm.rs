@@ -40,7 +40,7 @@ impl Helm {
         exec::stdout(package.arg(folder)).map(drop)
     }
 
-    /// The objects of the templates whose paths end with `suffix`, in the order of these paths.
+    /// Returns the objects of the templates whose paths end with `suffix`, in the order of these paths.
     ///
     /// # Errors
     /// If the schema or a template refuses the values.

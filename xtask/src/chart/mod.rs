@@ -1,4 +1,4 @@
-//! `chart`: the Helm chart, as the manifests of `deploy/manifests` show it.
+//! `chart`: checks the Helm chart, and renders it into `deploy/manifests`.
 
 mod checks;
 pub(crate) mod helm;
@@ -26,7 +26,7 @@ pub(crate) struct Args {
     check: bool,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 /// If the chart has a fault, or with `--check` when a manifest differs.
@@ -55,7 +55,8 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
         let committed = workspace.root.join("deploy/manifests").join(&name);
         ensure!(
             files::read(&committed).ok() == Some(files::read(&file)?),
-            "deploy/manifests/{name} is not what the chart renders: run `cargo xtask chart`, and commit what it writes"
+            "deploy/manifests/{name} is not what the chart renders: run `cargo xtask chart`, \
+             and commit what it writes"
         );
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Ordinary values that would harm or do nothing: each has the right result, or a warning.
+//! Checks plausible values that could be harmful or ignored. Each must work, or cause a warning.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -70,8 +70,8 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
 }
 
 fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
-    let of_a_kind = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
-    warns(chart, &of_a_kind, "neighsteer-node.global.neighsteer.remov")?;
+    let misspelt = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
+    warns(chart, &misspelt, "neighsteer-node.global.neighsteer.remov")?;
     let released = json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
     let secret = [("imagePullSecrets/0/name", json!("pull"))];
     chart.expect(&released, "/spec/template/spec", &secret)?;

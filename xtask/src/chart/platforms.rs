@@ -1,4 +1,4 @@
-//! What the chart does on full nodes, on OpenShift and under NVIDIA's DPF.
+//! Checks the chart's behaviour on full nodes, on OpenShift and under NVIDIA's DPF.
 
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn a_surge_pod_preempts_only_on_request(chart: &Chart) -> anyhow::Result<()> {
     let critical = "system-node-critical";
     for (values, class) in [
         (json!({}), "neighsteer"),
-        // What `--reuse-values` brings from 0.2.0.
+        // The values that `--reuse-values` carries over from 0.2.0.
         (
             json!({ "priorityClassName": critical, "priorityClass": null }),
             "neighsteer",

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::helm::Values;
 
-/// What one manifest is rendered from.
+/// The inputs of one manifest.
 pub(super) struct Profile {
     /// The manifest's name, without `.yaml`.
     pub(super) name: &'static str,
@@ -15,7 +15,7 @@ pub(super) struct Profile {
     pub(super) template: &'static str,
 }
 
-/// Every profile of the chart in this folder.
+/// Returns every profile of the chart in this folder.
 pub(super) fn all(chart: &Path) -> [Profile; 8] {
     let file = |name| Values::File(chart.join(name));
     let profile = |name, values, template| Profile {

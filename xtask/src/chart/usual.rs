@@ -1,4 +1,5 @@
-//! What users of other charts expect: the values of `helm create`, one switch, and notes.
+//! Checks common Helm conventions: the values of `helm create`, simple on/off switches, and install
+//! notes.
 
 use std::path::Path;
 
@@ -19,7 +20,7 @@ const NOTES: &str = r#"notes: {{ include (print .Template.BasePath "/NOTES.txt")
 pub(super) fn check(helm: &Helm, chart: &Path, scratch: &Path) -> anyhow::Result<()> {
     let chart = Chart { helm, path: chart };
     chart.values_reach_the_pod()?;
-    chart.own_values_of_a_kind_go_first()?;
+    chart.per_kind_values_take_precedence()?;
     chart.a_kind_can_choose_a_default_quantity()?;
     chart.empty_keys_have_their_defaults()?;
     chart.null_removes_the_limits()?;
@@ -107,6 +108,7 @@ impl Chart<'_> {
             (&format!("{term}/2/values"), json!(["b"])),
         ];
         self.expect(&values, "/spec/template", &pod)?;
+
         let container = [
             ("image", json!("registry.example/net/neighsteer:0.1.7")),
             ("imagePullPolicy", json!("Always")),
@@ -130,12 +132,14 @@ impl Chart<'_> {
             ("volumeMounts/5/mountPath", json!("/tls")),
         ];
         self.expect(&values, CONTAINER, &container)?;
+
         let number = json!({ "image": { "tag": 20_261_227 } });
         self.expect(
             &number,
             CONTAINER,
             &[("image", json!("neighsteer:20261227"))],
         )?;
+
         let roles = self
             .helm
             .template(self.path, &[Values::Json(values)], "/rbac.yaml")?;
@@ -146,7 +150,7 @@ impl Chart<'_> {
         Ok(())
     }
 
-    fn own_values_of_a_kind_go_first(&self) -> anyhow::Result<()> {
+    fn per_kind_values_take_precedence(&self) -> anyhow::Result<()> {
         let values = json!({
             "resources": { "limits": { "memory": "1Gi" }, "requests": { "cpu": "1", "memory": "96Mi" } },
             "nodeSelector": { "pool": "all" },
@@ -288,7 +292,7 @@ impl Chart<'_> {
 
     fn an_upgrade_surges(&self) -> anyhow::Result<()> {
         let node = |values| json!({ "neighsteer-node": values });
-        let ends_first = |count: Value| (json!({ "maxUnavailable": count }), Value::Null);
+        let stops_first = |count: Value| (json!({ "maxUnavailable": count }), Value::Null);
         let surges = |count: Value| {
             (
                 json!({ "maxSurge": count, "maxUnavailable": 0 }),
@@ -298,18 +302,22 @@ impl Chart<'_> {
         for (values, (update, variable)) in [
             (json!({}), surges(json!("5%"))),
             (node(json!({ "maxSurge": 2 })), surges(json!(2))),
-            (node(json!({ "maxSurge": 0 })), ends_first(json!("5%"))),
-            (node(json!({ "maxUnavailable": 3 })), ends_first(json!(3))),
+            (node(json!({ "maxSurge": 0 })), stops_first(json!("5%"))),
+            (node(json!({ "maxUnavailable": 3 })), stops_first(json!(3))),
             (
                 json!({ "global": { "neighsteer": { "remove": true } }, "neighsteer-node": { "maxUnavailable": 0 } }),
-                ends_first(json!("5%")),
+                stops_first(json!("5%")),
             ),
             (
                 json!({ "global": { "neighsteer": { "remove": true } } }),
-                ends_first(json!("5%")),
+                stops_first(json!("5%")),
             ),
         ] {
-            let delay = json!(variable.is_string().then_some(40));
+            let delay = if variable.is_string() {
+                json!(40)
+            } else {
+                Value::Null
+            };
             let fields = [
                 // With `maxSurge`, this field stalls the DaemonSet controller.
                 ("minReadySeconds", Value::Null),

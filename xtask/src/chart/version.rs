@@ -48,10 +48,11 @@ pub(super) fn check(clone: &Path) -> anyhow::Result<()> {
 }
 
 fn with_version(text: &str, version: &str) -> String {
-    let parts = text
+    let parts: Vec<_> = text
         .split(RPM_SUFFIX)
-        .map(|part| replace_after_prefixes(part, version));
-    parts.into_iter().collect::<Vec<_>>().join(RPM_SUFFIX)
+        .map(|part| replace_after_prefixes(part, version))
+        .collect();
+    parts.join(RPM_SUFFIX)
 }
 
 fn replace_after_prefixes(text: &str, version: &str) -> String {
@@ -64,7 +65,7 @@ fn replace_after_prefixes(text: &str, version: &str) -> String {
                 part.to_owned()
             }
         });
-        parts.into_iter().collect::<Vec<_>>().join(prefix)
+        parts.collect::<Vec<_>>().join(prefix)
     })
 }
 

@@ -16,7 +16,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Links all that the machines and the user run into `bin`.
+/// Links the programs that the nodes and the user need into `bin`.
 pub(super) fn write_programs(
     workspace: &Workspace,
     shape: &Shape,
@@ -35,15 +35,20 @@ pub(super) fn write_programs(
         ("neighsteer", &shape.agent),
         ("kubectl-neighsteer", &shape.plugin),
     ];
-    let ours = ours.map(|(name, given)| (name.to_owned(), or_built(workspace, given, name)));
+    let ours = ours.map(|(name, given)| {
+        (
+            name.to_owned(),
+            given_or_debug_build(workspace, given, name),
+        )
+    });
+
     let bin = folder.join("bin");
     files::remove(&bin)?;
     files::make_folder(&bin)?;
-    for (name, program) in programs
+    let fetched = programs
         .into_iter()
-        .map(|program| (files::name(&program), program))
-        .chain(ours)
-    {
+        .map(|program| (files::name(&program), program));
+    for (name, program) in fetched.chain(ours) {
         let linked =
             path::absolute(&program).and_then(|absolute| symlink(absolute, bin.join(name)));
         linked
@@ -67,9 +72,10 @@ pub(super) fn write_images(
     if let Some(given) = &shape.image {
         files::copy(given, &archive)?;
     } else {
-        let agent = or_built(workspace, &shape.agent, "neighsteer");
+        let agent = given_or_debug_build(workspace, &shape.agent, "neighsteer");
         image::write_bare(&agent, "neighsteer:built", &scratch, &archive)?;
     }
+
     files::remove(&scratch)?;
     files::make_folder(&scratch.join("root"))?;
     let busybox = CONTAINERS.unwrapped(workspace, "busybox")?;
@@ -87,7 +93,7 @@ pub(super) fn write_images(
     Ok(())
 }
 
-fn or_built(workspace: &Workspace, given: &Option<PathBuf>, name: &str) -> PathBuf {
+fn given_or_debug_build(workspace: &Workspace, given: &Option<PathBuf>, name: &str) -> PathBuf {
     let built = || workspace.target.join("debug").join(name);
     given.clone().unwrap_or_else(built)
 }

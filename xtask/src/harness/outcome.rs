@@ -1,11 +1,11 @@
-//! Reads what the test harness prints: counts, and what is worth showing.
+//! Parses the output of the test harness: counts the results, and selects the lines to show.
 
 use std::{env, fmt, ops::AddAssign, process::ExitCode};
 
-/// What a test prints, on a line of its own, when the machine cannot run it.
+/// The prefix of the line that a test prints if the machine cannot run it.
 const SKIPPED: &str = "SKIPPED: ";
 
-/// How the rows of a table begin.
+/// The prefix of a table row.
 const TABLE: &str = "| ";
 
 /// The numbers of passed, failed and skipped tests.
@@ -38,7 +38,7 @@ impl fmt::Display for Counts {
 pub(crate) struct Reader {
     /// The sum so far.
     pub(crate) counts: Counts,
-    /// Tests of the program under way that passed by skipping themselves.
+    /// The number of tests in the current binary that passed by skipping themselves.
     skipped: usize,
     /// Whether the test whose output is being read has been counted as skipped.
     counted: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Reads a line, and returns it if it is to be shown. The output of tests that passed is not shown,
-    /// but for the reason of a skip and tables of what was measured.
+    /// except for skip reasons and tables of measurements.
     pub(crate) fn read<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         match line {
             "successes:" => {
@@ -82,10 +82,10 @@ impl Reader {
 
     /// Adds a summary such as `ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s`.
     fn take_result(&mut self, result: &str) {
-        let number = |of: &str| {
+        let number = |label: &str| {
             result
                 .split([';', '.'])
-                .filter_map(|part| part.trim().strip_suffix(of))
+                .filter_map(|part| part.trim().strip_suffix(label))
                 .find_map(|number| number.trim().parse::<usize>().ok())
                 .unwrap_or(0)
         };

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 /// The environment variable with the seed, for proptest and `neighsteer_tests::seed`.
 pub(crate) const VARIABLE: &str = "PROPTEST_RNG_SEED";
 
-/// The seed that cargo has passed on: the user's, or the fixed one of `.cargo/config.toml`.
+/// Returns the seed that cargo has passed on: the user's, or the fixed one of `.cargo/config.toml`.
 pub(crate) fn inherited() -> anyhow::Result<u64> {
     // proptest would only warn of a wrong value, and draw seeds that nobody can repeat.
     let seed = env::var(VARIABLE).ok().and_then(|text| text.parse().ok());

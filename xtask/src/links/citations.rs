@@ -7,7 +7,7 @@ pub(crate) const REPOSITORY: &str = "https://github.com/neighsteer/neighsteer/bl
 /// The kinds of files in `docs/`.
 const EXTENSIONS: [&str; 5] = [".md", ".json", ".png", ".svg", ".yaml"];
 
-/// The named pages, as links from the repository's root. A heading is `PAGE#anchor` or `PAGE, "Heading"`.
+/// Returns the named pages, as links from the repository's root. A heading is `PAGE#anchor` or `PAGE, "Heading"`.
 pub(super) fn find(text: &str) -> impl Iterator<Item = String> {
     text.match_indices("docs/").filter_map(|(start, _)| {
         let (before, rest) = text.split_at_checked(start)?;
@@ -19,11 +19,10 @@ pub(super) fn find(text: &str) -> impl Iterator<Item = String> {
         if !is_ours || !EXTENSIONS.iter().any(|ending| file.ends_with(ending)) {
             return None;
         }
-        let heading = rest.strip_prefix(link).and_then(quoted_heading);
-        Some(heading.map_or_else(
-            || link.to_owned(),
-            |heading| format!("{link}#{}", anchor(heading)),
-        ))
+        match rest.strip_prefix(link).and_then(quoted_heading) {
+            Some(heading) => Some(format!("{link}#{}", anchor(heading))),
+            None => Some(link.to_owned()),
+        }
     })
 }
 
@@ -31,7 +30,7 @@ fn is_in_url(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "/.:#-_".contains(letter)
 }
 
-/// The heading in a text that starts with `, "Heading"`. The quotes may be escaped, as in a Rust string.
+/// Returns the heading in a text that starts with `, "Heading"`. The quotes may be escaped, as in a Rust string.
 fn quoted_heading(text: &str) -> Option<&str> {
     let quoted = text.strip_prefix(", ")?.trim_start_matches('\\');
     quoted.strip_prefix('"')?.split('"').next()

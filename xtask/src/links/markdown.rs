@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-/// The targets of all links and images that have no scheme, such as `https:`.
+/// Returns the targets of all links and images that have no scheme, such as `https:`.
 pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
     Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
         Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. })
@@ -16,7 +16,7 @@ pub(crate) fn relative_links(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// The anchors that GitHub gives the page's headings. A repeated heading gets a number.
+/// Returns the anchors that GitHub gives the page's headings. A repeated heading gets a number.
 pub(super) fn anchors(text: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     let mut words = String::new();
@@ -39,7 +39,7 @@ pub(super) fn anchors(text: &str) -> BTreeSet<String> {
     anchors
 }
 
-/// The anchor of a heading: lower case, without punctuation, with hyphens for spaces.
+/// Returns the anchor of a heading: lower case, without punctuation, with hyphens for spaces.
 pub(super) fn anchor(heading: &str) -> String {
     let mut anchor = heading.to_lowercase().replace(' ', "-");
     anchor.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));

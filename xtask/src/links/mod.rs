@@ -28,20 +28,22 @@ pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
         }
     }
     for link in released::links() {
-        let fault = resolve(root, &link).err();
-        faults.extend(fault.map(|fault| format!("a released version prints {link}: {fault}")));
+        if let Err(fault) = resolve(root, &link) {
+            faults.push(format!("a released version prints {link}: {fault}"));
+        }
     }
     ensure!(faults.is_empty(), "broken links:\n{}", faults.join("\n"));
     Ok(())
 }
 
-/// One message for each broken link in `text`, which is the content of `file` below `root`.
+/// Returns one message for each broken link in `text`, which is the content of `file` below `root`.
 fn broken_links(root: &Path, file: &str, text: &str) -> Vec<String> {
     let path = root.join(file);
     let mut faults = Vec::new();
     let mut check = |folder: &Path, link: &str| {
-        let fault = resolve(folder, link).err();
-        faults.extend(fault.map(|fault| format!("{file}: {link}: {fault}")));
+        if let Err(fault) = resolve(folder, link) {
+            faults.push(format!("{file}: {link}: {fault}"));
+        }
     };
     if is_markdown(&path) {
         for link in markdown::relative_links(text) {

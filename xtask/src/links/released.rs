@@ -37,7 +37,7 @@ const TROUBLESHOOTING: [&str; 24] = [
     "neighsteersilent",
 ];
 
-/// All released links, from the repository's root.
+/// Returns all released links, from the repository's root.
 pub(super) fn links() -> impl Iterator<Item = String> {
     let sections = TROUBLESHOOTING.map(|anchor| format!("docs/troubleshooting.md#{anchor}"));
     PAGES.map(str::to_owned).into_iter().chain(sections)

@@ -10,13 +10,13 @@ use crate::{files, workspace::Workspace};
 pub(crate) struct Agent {
     /// The architecture, by its name in Debian and in images.
     pub(super) architecture: &'static str,
-    /// The same, by its name in Rust, GCC and RPM.
+    /// The architecture, by its name in Rust, GCC and RPM.
     pub(super) cpu: &'static str,
     pub(super) binary: PathBuf,
 }
 
 impl Agent {
-    /// The build that `cargo xtask arm64 --release` makes.
+    /// Returns the build that `cargo xtask arm64 --release` makes.
     pub(crate) fn arm64(workspace: &Workspace) -> anyhow::Result<Self> {
         let built = "arm64/aarch64-unknown-linux-gnu/release/neighsteer";
         Self::read(workspace.target.join(built))
@@ -40,7 +40,7 @@ impl Agent {
         })
     }
 
-    /// Whether this machine can run it.
+    /// Returns whether this machine can run it.
     pub(super) fn is_native(&self) -> bool {
         self.cpu == env::consts::ARCH
     }
@@ -54,7 +54,7 @@ impl Agent {
         }
     }
 
-    /// The `strip` that knows the architecture.
+    /// Returns the `strip` that knows the architecture.
     pub(super) fn strip(&self) -> String {
         if self.is_native() {
             "strip".to_owned()

@@ -1,4 +1,4 @@
-//! What the packages install, and what only the Debian package has.
+//! Writes the files that the packages install, and the Debian control files.
 
 use std::{path::Path, process::Command};
 
@@ -15,39 +15,43 @@ pub(super) const DOCS: &str = "usr/share/doc/neighsteer";
 /// The scripts that dpkg runs.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Writes all files below `root`. `own` is the agent for this machine.
+/// Writes all files below `root`. `host_agent` is a build that runs on this machine.
 pub(super) fn write(
     workspace: &Workspace,
     agent: &Agent,
-    own: &Path,
+    host_agent: &Path,
     root: &Path,
     crates: &[Package],
 ) -> anyhow::Result<()> {
-    let deployed = |name: &str| files::read(&workspace.root.join("deploy").join(name));
+    let read_deploy_file = |name: &str| files::read(&workspace.root.join("deploy").join(name));
     let write = |name: &str, text: &str| files::write(&root.join(name), text);
     let program = root.join("usr/bin/neighsteer");
     files::copy_stripped(&agent.strip(), &agent.binary, &program)?;
-    let unit = deployed("neighsteer.service")?;
-    // What stands in front says how to install it by hand.
+
+    let unit = read_deploy_file("neighsteer.service")?;
+    // Drop the header, which explains a manual installation.
     let (_, unit) = unit
         .split_once("\n[Unit]")
         .context("a unit without [Unit]")?;
     let unit = format!("[Unit]{}", unit.replace("/usr/local/bin/", "/usr/bin/"));
     write("usr/lib/systemd/system/neighsteer.service", &unit)?;
-    write("etc/neighsteer/config.toml", &deployed("config.toml")?)?;
-    let drop_in = deployed("openvswitch-user.conf")?;
+    write(
+        "etc/neighsteer/config.toml",
+        &read_deploy_file("config.toml")?,
+    )?;
+    let drop_in = read_deploy_file("openvswitch-user.conf")?;
     write("usr/share/neighsteer/openvswitch-user.conf", &drop_in)?;
-    manual(own, root)?;
+    write_manual(host_agent, root)?;
     documents(workspace, root, crates)?;
 
-    let control = deployed("debian/control")?
+    let control = read_deploy_file("debian/control")?
         .replace("@VERSION@", env!("CARGO_PKG_VERSION"))
         .replace("@ARCHITECTURE@", agent.architecture)
         .replace("@LIBC@", &libc(&agent.binary)?);
     write("DEBIAN/control", &control)?;
     write("DEBIAN/conffiles", "/etc/neighsteer/config.toml\n")?;
     for script in SCRIPTS {
-        let text = deployed(&format!("debian/{script}"))?;
+        let text = read_deploy_file(&format!("debian/{script}"))?;
         files::write_program(&root.join("DEBIAN").join(script), &text)?;
     }
     Ok(())
@@ -74,11 +78,11 @@ pub(super) fn documents(
 }
 
 /// Writes the man pages, and each shell's completion into that shell's folder.
-fn manual(own: &Path, root: &Path) -> anyhow::Result<()> {
+fn write_manual(host_agent: &Path, root: &Path) -> anyhow::Result<()> {
     let pages = root.join("usr/share/man/man1");
     files::make_folder(&pages)?;
-    exec::stdout(Command::new(own).arg("manual").arg(&pages))?;
-    for (shell, place) in [
+    exec::stdout(Command::new(host_agent).arg("manual").arg(&pages))?;
+    for (shell, destination) in [
         ("bash", "usr/share/bash-completion/completions/neighsteer"),
         (
             "fish",
@@ -86,7 +90,7 @@ fn manual(own: &Path, root: &Path) -> anyhow::Result<()> {
         ),
         ("zsh", "usr/share/zsh/vendor-completions/_neighsteer"),
     ] {
-        files::rename(&pages.join(shell), &root.join(place))?;
+        files::rename(&pages.join(shell), &root.join(destination))?;
     }
     for page in files::list(&pages) {
         if page.extension().is_some_and(|extension| extension == "1") {
@@ -98,7 +102,7 @@ fn manual(own: &Path, root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The oldest glibc that has all that the agent calls, such as `2.34`. The binary names each version that it needs.
+/// Returns the minimum glibc version, such as `2.34`, from the binary's symbol versions.
 pub(super) fn libc(binary: &Path) -> anyhow::Result<String> {
     const VERSION: &[u8] = b"GLIBC_2.";
     let bytes = std::fs::read(binary).with_context(|| binary.display().to_string())?;

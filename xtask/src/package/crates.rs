@@ -11,7 +11,7 @@ use crate::{
     workspace::{self, Package, Workspace},
 };
 
-/// The crates of the agent and of the eBPF object that it embeds.
+/// Returns the crates of the agent and of the eBPF object that it embeds.
 pub(super) fn of_agent(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
     let own = linked(workspace, "", "neighsteer", None)?;
     let ebpf = linked(workspace, "ebpf", "neighsteer-ebpf", None)?;
@@ -23,7 +23,7 @@ pub(super) fn of_agent(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
     Ok(unique.into_values().collect())
 }
 
-/// The crates of the plugin for a Rust target, or for this machine.
+/// Returns the crates of the plugin for a Rust target, or for this machine.
 pub(super) fn of_plugin(
     workspace: &Workspace,
     target: Option<&str>,
@@ -58,7 +58,7 @@ fn linked(
     Ok(packages)
 }
 
-/// The folders of this machine into which cargo has unpacked the crates.
+/// Returns the folders of this machine into which cargo has unpacked the crates.
 fn source_folders(workspace: &Workspace) -> anyhow::Result<BTreeSet<String>> {
     let packages = workspace::metadata(&workspace.manifest(""), &["--locked"])?.packages;
     let fetched = packages.iter().filter(|package| package.source.is_some());

@@ -22,7 +22,7 @@ pub(super) struct HostFile {
     pub(super) to: PathBuf,
 }
 
-/// CycloneDX components: the distribution, by which scanners choose their advisories, and each package with
+/// Returns CycloneDX components: the distribution, by which scanners choose their advisories, and each package with
 /// its files.
 ///
 /// # Errors
@@ -64,7 +64,7 @@ pub(super) fn components(copied: &[HostFile]) -> anyhow::Result<Vec<Value>> {
     Ok(components)
 }
 
-/// The copyright files of the packages that own these files, and the licences that they cite.
+/// Returns the copyright files of the packages that own these files, and the licences that they cite.
 pub(super) fn licences(copied: &[HostFile]) -> anyhow::Result<String> {
     let owners = copied.iter().map(|file| owner(&file.from));
     let mut notices = String::new();
@@ -84,7 +84,7 @@ pub(super) fn licences(copied: &[HostFile]) -> anyhow::Result<String> {
     Ok(notices)
 }
 
-/// The installed package that has a file, as `libc6:amd64`.
+/// Returns the installed package that has a file, as `libc6:amd64`.
 fn owner(file: &Path) -> anyhow::Result<String> {
     let real = fs::canonicalize(file).with_context(|| format!("cannot find {}", file.display()))?;
     // Debian 12 lists under /lib what is in /usr/lib.

@@ -1,5 +1,5 @@
-//! An image in the layout of OCI, which podman, containerd and docker load: the agent and the libraries that it was
-//! linked with. No registry has a part in it.
+//! Builds an OCI image archive with the agent and its shared libraries, without a registry. podman,
+//! containerd and docker can load it.
 
 use std::{fs, path::Path, process::Command};
 
@@ -23,7 +23,7 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const PROGRAM: &str = "usr/bin/neighsteer";
 const ENTRYPOINT: &str = "/usr/bin/neighsteer";
 const NSSWITCH: &str = "etc/nsswitch.conf";
-/// Every node pulls the image.
+/// The size limit of the image, which every node has to pull.
 const MAX_IMAGE_BYTES: u64 = 25_000_000;
 
 /// Writes the image. Its files stay in `folder/root`, from where the Containerfile copies them.
@@ -49,7 +49,7 @@ pub(super) fn write(
     files::write(&root.join(sbom::PATH), sbom::document(&components)?)?;
     check_sbom(&root)?;
     if agent.is_native() {
-        starts(&root)?;
+        check_agent_starts(&root)?;
     }
 
     let name = format!("neighsteer:{}", env!("CARGO_PKG_VERSION"));
@@ -91,19 +91,22 @@ pub(crate) fn archive(
     files::make_folder(&blobs)?;
     let tar = folder.join("layer.tar");
     pack(&root, &tar)?;
-    let unpacked = files::sha256(&tar)?;
+    let diff_id = files::sha256(&tar)?;
     exec::stdout(Command::new("gzip").args(["-6", "-n", "-f"]).arg(&tar))?;
     let layer = blob(&blobs, LAYER, &fs::read(folder.join("layer.tar.gz"))?)?;
+
     let config = json!({
         "architecture": architecture,
         "os": "linux",
         "config": { "Entrypoint": entrypoint, "Env": ["PATH=/usr/bin"] },
-        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{unpacked}")] },
+        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{diff_id}")] },
     });
     let config = blob(&blobs, CONFIG, config.to_string().as_bytes())?;
+
     // Docker reads only this file, unless it keeps its images in containerd.
     let docker = json!([{ "Config": blob_path(&config), "RepoTags": [name], "Layers": [blob_path(&layer)] }]);
     files::write(&layout.join("manifest.json"), docker.to_string())?;
+
     let manifest = json!({
         "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer],
     });
@@ -115,6 +118,7 @@ pub(crate) fn archive(
     if let Some(manifest) = manifest.as_object_mut() {
         manifest.insert("annotations".to_owned(), annotations);
     }
+
     let index = json!({ "schemaVersion": 2, "manifests": [manifest] });
     files::write(&layout.join("index.json"), index.to_string())?;
     let version = r#"{"imageLayoutVersion":"1.0.0"}"#;
@@ -132,9 +136,9 @@ fn add_libraries(agent: &Agent, root: &Path) -> anyhow::Result<Vec<HostFile>> {
     Ok(libraries)
 }
 
-/// The libraries that the image takes from the build host.
+/// Returns the libraries that the image takes from the build host.
 fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
-    let libraries = needed(&agent.binary)?.into_iter().map(|name| {
+    let libraries = needed_libraries(&agent.binary)?.into_iter().map(|name| {
         // The loader's path is in the program itself.
         let folder = match (name.starts_with("ld-linux"), agent.architecture) {
             (true, "amd64") => "lib64",
@@ -149,7 +153,7 @@ fn libraries(agent: &Agent) -> anyhow::Result<Vec<HostFile>> {
     Ok(libraries.collect())
 }
 
-/// Every file of the image is ours, or its SBOM names the file's package.
+/// Checks that each file of the image is ours, or belongs to a package in the SBOM.
 fn check_sbom(root: &Path) -> anyhow::Result<()> {
     let sbom = files::read(&root.join(sbom::PATH))?;
     let mut find = Command::new("find");
@@ -164,8 +168,8 @@ fn check_sbom(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The libraries of a program, and its dynamic loader.
-fn needed(binary: &Path) -> anyhow::Result<Vec<String>> {
+/// Returns the libraries of a program, and its dynamic loader.
+fn needed_libraries(binary: &Path) -> anyhow::Result<Vec<String>> {
     let read = exec::stdout(Command::new("readelf").args(["-d", "-l"]).arg(binary))?;
     let names = read.lines().filter_map(|line| {
         let (_, rest) = line
@@ -182,13 +186,13 @@ fn needed(binary: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 /// Runs the agent in a root that has only the files of the image.
-fn starts(root: &Path) -> anyhow::Result<()> {
+fn check_agent_starts(root: &Path) -> anyhow::Result<()> {
     // Container builds forbid user namespaces, and only root may use chroot.
-    let ways: [(_, &[_]); 2] = [
+    let launchers: [(_, &[_]); 2] = [
         ("chroot", &[]),
         ("unshare", &["--user", "--map-root-user", "--root"]),
     ];
-    for (program, options) in ways {
+    for (program, options) in launchers {
         let run = |root: &Path, command: &[&str]| {
             exec::stdout(Command::new(program).args(options).arg(root).args(command))
         };
@@ -221,7 +225,7 @@ fn blob(blobs: &Path, kind: &str, content: &[u8]) -> anyhow::Result<Value> {
     Ok(json!({ "mediaType": kind, "digest": format!("sha256:{digest}"), "size": content.len() }))
 }
 
-/// The path in the archive of a descriptor's blob.
+/// Returns the path in the archive of a descriptor's blob.
 fn blob_path(descriptor: &Value) -> Option<String> {
     let digest = descriptor.get("digest")?.as_str()?;
     Some(format!("blobs/{}", digest.replace(':', "/")))

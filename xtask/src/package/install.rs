@@ -11,7 +11,8 @@ use crate::{
     workspace::Workspace,
 };
 
-/// `content` is the Debian package, unpacked; `lab` the lab's program.
+/// Runs the installation test. `content` is the unpacked Debian package, and `lab` is the lab
+/// binary.
 pub(super) fn run(
     workspace: &Workspace,
     release: Release,
@@ -43,7 +44,7 @@ pub(super) fn run(
     exec::inherit(installed.arg("installed").arg(&machine))
 }
 
-/// Packs the same files under an older version: it matters too how dpkg and the agents replace each other.
+/// Packs the same files under an older version, to test upgrades and rollbacks with dpkg.
 fn repack(content: &Path, folder: &Path, to: &Path) -> anyhow::Result<()> {
     files::copy_folder(content, folder)?;
     let control = folder.join("DEBIAN/control");

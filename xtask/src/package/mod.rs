@@ -53,7 +53,7 @@ pub(crate) struct Args {
     plugin_target: Vec<String>,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 /// If a file cannot be built or written, or the agent does not start in its own image.
@@ -61,7 +61,8 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let formats = possible_formats(args)?;
     let prebuilt = match &args.agent {
         Some(binary) => Some(Agent::read(binary.clone())?),
-        None => args.arm64.then(|| Agent::arm64(workspace)).transpose()?,
+        None if args.arm64 => Some(Agent::arm64(workspace)?),
+        None => None,
     };
     if !args.image {
         for file in plugin::write(workspace, &args.profile, &args.plugin_target)? {
@@ -71,18 +72,23 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     if formats.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    let own = match &prebuilt {
+
+    let host_agent = match &prebuilt {
         // The image has no man pages, which only a program for this machine could write.
         Some(agent) if args.image => agent.binary.clone(),
         _ => build(workspace, &args.profile, args.install.is_some())?,
     };
-    let agent = prebuilt.map_or_else(|| Agent::read(own.clone()), Ok)?;
-    let made = pack(workspace, &args.profile, &agent, &own, &formats)?;
-    for file in &made {
+    let agent = match prebuilt {
+        Some(agent) => agent,
+        None => Agent::read(host_agent.clone())?,
+    };
+    let packages = pack(workspace, &args.profile, &agent, &host_agent, &formats)?;
+    for file in &packages {
         announce(file)?;
     }
-    if let (Some(release), [deb, rpm, image]) = (args.install, made.as_slice()) {
-        let lab = own.with_file_name("neighsteer-lab");
+
+    if let (Some(release), [deb, rpm, image]) = (args.install, packages.as_slice()) {
+        let lab = host_agent.with_file_name("neighsteer-lab");
         let root = root(workspace, &agent);
         let former = args.former.as_deref();
         install::run(workspace, release, &root, [deb, rpm, image], former, &lab)?;
@@ -90,7 +96,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// The selected formats that this machine can make. Any other is a warning, or an error if an option depends on it.
+/// Returns the selected formats that this machine can make. Any other is a warning, or an error if an option depends on it.
 fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
     let is_selected = |format: &Format| !args.plugin && (!args.image || *format == Format::Image);
     let mut possible = Vec::new();
@@ -104,17 +110,17 @@ fn possible_formats(args: &Args) -> anyhow::Result<Vec<Format>> {
     Ok(possible)
 }
 
-/// The folder with the unpacked Debian package of an agent.
+/// Returns the folder with the unpacked Debian package of an agent.
 fn root(workspace: &Workspace, agent: &Agent) -> PathBuf {
     workspace.target.join("package").join(agent.architecture)
 }
 
-/// Writes a file of each format, and returns the paths. `own` is the agent for this machine.
+/// Writes a file of each format, and returns the paths. `host_agent` is a build that runs on this machine.
 pub(crate) fn pack(
     workspace: &Workspace,
     profile: &str,
     agent: &Agent,
-    own: &Path,
+    host_agent: &Path,
     formats: &[Format],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
@@ -123,20 +129,21 @@ pub(crate) fn pack(
     let crates = crates::of_agent(workspace)?;
     if formats != [Format::Image] {
         files::remove(&root)?;
-        contents::write(workspace, agent, own, &root, &crates)?;
+        contents::write(workspace, agent, host_agent, &root, &crates)?;
     }
+
     let version = env!("CARGO_PKG_VERSION");
     let name = format!("neighsteer_{version}_{}", agent.architecture);
-    // The best compression takes half a minute, which a trial is not worth.
-    let is_small = profile == "release";
+    // The best compression takes half a minute, so only releases use it.
+    let best_compression = profile == "release";
     let write = |format: &Format| match format {
-        Format::Deb => write_deb(&root, folder.join(format!("{name}.deb")), is_small),
+        Format::Deb => write_deb(&root, folder.join(format!("{name}.deb")), best_compression),
         Format::Rpm => rpm::write(
             workspace,
             agent,
             &root,
             &notices::expression(&crates),
-            is_small,
+            best_compression,
         ),
         Format::Image => {
             let image = folder.join(format!("{name}.oci.tar"));
@@ -144,13 +151,13 @@ pub(crate) fn pack(
             Ok(image)
         }
     };
-    let made = formats.iter().map(write).collect::<anyhow::Result<_>>()?;
+    let packages = formats.iter().map(write).collect::<anyhow::Result<_>>()?;
     step.done();
-    Ok(made)
+    Ok(packages)
 }
 
-fn write_deb(root: &Path, package: PathBuf, is_small: bool) -> anyhow::Result<PathBuf> {
-    let compression = if is_small {
+fn write_deb(root: &Path, package: PathBuf, best_compression: bool) -> anyhow::Result<PathBuf> {
+    let compression = if best_compression {
         ["-Zxz", "-z9"]
     } else {
         ["-Zgzip", "-z1"]

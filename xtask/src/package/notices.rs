@@ -19,7 +19,7 @@ This program also contains the following crates.
 /// The beginnings of the names of licence files.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
-/// Each crate with its licence and authors, and then each licence text once, under the crates that have it.
+/// Lists each crate with its licence and authors, and then each licence text once, under the crates that have it.
 pub(super) fn of_crates(crates: &[Package]) -> anyhow::Result<String> {
     let mut notices = INTRODUCTION.to_owned();
     let mut owners = BTreeMap::<String, Vec<String>>::new();
@@ -43,7 +43,7 @@ pub(super) fn of_crates(crates: &[Package]) -> anyhow::Result<String> {
     Ok(notices)
 }
 
-/// One SPDX expression for our own licences and those of the crates.
+/// Returns one SPDX expression for our own licences and those of the crates.
 pub(super) fn expression(crates: &[Package]) -> String {
     let own = ["Apache-2.0", "MIT OR GPL-2.0-only"].map(String::from);
     let all = own
@@ -61,12 +61,12 @@ pub(super) fn expression(crates: &[Package]) -> String {
     terms.into_iter().collect::<Vec<_>>().join(" AND ")
 }
 
-/// A licence text under the name of what it covers.
+/// Returns a licence text under the name of what it covers.
 pub(super) fn section(subject: &str, text: &str) -> String {
     format!("\n{:=<80}\n{subject}\n\n{}\n", "", text.trim_end())
 }
 
-/// The licence files of a crate, also those of the code that it has copied into its subfolders.
+/// Returns the licence files of a crate, also those of the code that it has copied into its subfolders.
 fn licence_files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in files::list(folder) {
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_licence_text_stands_once_and_a_crate_without_one_has_its_authors() {
+    fn each_licence_text_appears_once_and_a_crate_without_one_lists_its_authors() {
         let folder = tempfile::tempdir().unwrap();
         for (file, text) in [
             ("a/LICENSE-MIT", "shared text"),

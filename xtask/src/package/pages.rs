@@ -11,7 +11,7 @@ pub(super) fn copy(clone: &Path, to: &Path) -> anyhow::Result<()> {
     files::write(&to.join("CHANGELOG.md"), changelog.replace("](docs/", "]("))
 }
 
-/// `to_top` is the relative path from `from` to the top of the clone. Links that leave `docs/` become URLs.
+/// Copies pages recursively. `to_top` is the relative path from `from` to the top of the clone. Links that leave `docs/` become URLs.
 fn copy_folder(from: &Path, to: &Path, to_top: &str) -> anyhow::Result<()> {
     for entry in files::list(from) {
         let copy = to.join(files::name(&entry));

@@ -41,7 +41,7 @@ impl Platform {
         })
     }
 
-    /// The file names of the plugin and of its completer.
+    /// Returns the file names of the plugin and of its completer.
     fn programs(self) -> [String; 2] {
         let suffix = if self.os == "windows" { ".exe" } else { "" };
         [PROGRAM, COMPLETER].map(|name| format!("{name}{suffix}"))
@@ -51,7 +51,7 @@ impl Platform {
         format!("{PROGRAM}_{VERSION}_{}_{}.tar.gz", self.os, self.arch)
     }
 
-    /// The platform's entry in the krew manifest.
+    /// Returns the platform's entry in the krew manifest.
     fn entry(self, sha256: &str) -> String {
         let Self { os, arch } = self;
         let archive = self.archive();
@@ -86,15 +86,20 @@ pub(crate) fn write(
         platforms.retain(|(other, ..)| *other != platform);
         platforms.push((platform, Some(target), prebuilt));
     }
+
     let template = files::read(&workspace.root.join("deploy/krew/neighsteer.yaml"))?;
     let (_, template) = template
         .split_once('\n')
         .context("the krew manifest is empty")?;
     let mut manifest = template.replace("@VERSION@", VERSION);
     let folder = workspace.target.join("package");
-    let mut made = Vec::new();
+    let mut written = Vec::new();
     for (platform, target, prebuilt) in platforms {
-        let built = prebuilt.map_or_else(|| build(workspace, profile, target), Ok)?;
+        let built = match prebuilt {
+            Some(folder) => folder,
+            None => build(workspace, profile, target)?,
+        };
+
         // This machine's `strip` knows only its own programs.
         let content = folder.join("plugin");
         files::remove(&content)?;
@@ -112,16 +117,18 @@ pub(crate) fn write(
         files::copy(&workspace.root.join("LICENSE"), &content.join("LICENSE"))?;
         let linked = crates::of_plugin(workspace, target)?;
         files::write(&content.join(notices::NAME), notices::of_crates(&linked)?)?;
+
         let archive = folder.join(platform.archive());
         pack(&content, &platform.programs(), &archive)?;
         manifest += &platform.entry(&files::sha256(&archive)?);
-        made.push(archive);
+        written.push(archive);
     }
+
     // krew wants the file to have the plugin's name.
     let file = folder.join("neighsteer.yaml");
     files::write(&file, manifest)?;
-    made.push(file);
-    Ok(made)
+    written.push(file);
+    Ok(written)
 }
 
 /// Builds the plugin, and returns the folder that has it.
@@ -172,7 +179,8 @@ mod tests {
         let text =
             include_str!("../../../deploy/krew/neighsteer.yaml").to_owned() + &entries.concat();
         let manifest: Value = serde_saphyr::from_str(&text).unwrap();
-        let [mac, windows] = [0, 1].map(|nth| &manifest["spec"]["platforms"][nth]);
+        let mac = &manifest["spec"]["platforms"][0];
+        let windows = &manifest["spec"]["platforms"][1];
         assert_eq!(
             mac["selector"]["matchLabels"],
             json!({"os": "darwin", "arch": "arm64"})

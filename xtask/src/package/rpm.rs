@@ -1,4 +1,4 @@
-//! An RPM of what the Debian package installs.
+//! Builds an RPM with the same files as the Debian package.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,33 +20,39 @@ pub(super) fn write(
     agent: &Agent,
     content: &Path,
     licences: &str,
-    small: bool,
+    best_compression: bool,
 ) -> anyhow::Result<PathBuf> {
     let programs = if setup::can_fetch() {
         trees::OTHERS.ensure(workspace)?;
         workspace.target.join("trees/others/wrappers")
     } else {
-        // Those in PATH.
+        // Use the programs in `PATH`.
         PathBuf::new()
     };
     let packages = workspace.target.join("package");
     let folder = packages.join("rpm");
     files::remove(&folder)?;
+
     let deploy = workspace.root.join("deploy");
-    let removal = files::read(&deploy.join("debian/prerm"))?;
-    let removal = removal.replace("deb-systemd-invoke", "systemctl");
+    let prerm = files::read(&deploy.join("debian/prerm"))?;
+    let prerm = prerm.replace("deb-systemd-invoke", "systemctl");
     let version = env!("CARGO_PKG_VERSION");
     let spec = files::read(&deploy.join("rpm/neighsteer.spec"))?
         .replace("@VERSION@", version)
         .replace("@LICENCES@", licences)
         .replace("@LIBC@", &contents::libc(&agent.binary)?)
         .replace("@ROOT@", &content.display().to_string())
-        .replace("@PRERM@", &removal);
-    let written = folder.join("neighsteer.spec");
-    files::write(&written, spec)?;
+        .replace("@PRERM@", &prerm);
+    let spec_file = folder.join("neighsteer.spec");
+    files::write(&spec_file, spec)?;
+
     let architecture = agent.cpu;
     let name = format!("neighsteer-{version}-1.{architecture}.rpm");
-    let compression = if small { "w9.xzdio" } else { "w1.gzdio" };
+    let compression = if best_compression {
+        "w9.xzdio"
+    } else {
+        "w1.gzdio"
+    };
     let mut build = Command::new(programs.join("rpmbuild"));
     build.args(["-bb", "--quiet", "--target", architecture]);
     for (name, value) in [
@@ -56,29 +62,30 @@ pub(super) fn write(
         ("_binary_payload", compression),
         ("_buildhost", "localhost"),
         ("_build_id_links", "none"),
-        // It is stripped already, and its pages are compressed.
+        // The agent is already stripped, and the man pages are compressed.
         ("__os_install_post", "%{nil}"),
     ] {
         build.arg("--define").arg(format!("{name} {value}"));
     }
-    exec::stdout(build.arg(&written))?;
+    exec::stdout(build.arg(&spec_file))?;
+
     let package = packages.join(name);
     // `rpm --root` uses chroot.
     if setup::packages::is_root() {
-        installs(&programs.join("rpm"), &package, &folder.join("empty"))?;
+        check_installation(&programs.join("rpm"), &package, &folder.join("empty"))?;
     }
     Ok(package)
 }
 
 /// Installs a package into an empty root, and removes it again.
-fn installs(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result<()> {
+fn check_installation(rpm: &Path, package: &Path, root: &Path) -> anyhow::Result<()> {
     files::make_folder(root)?;
     let run = |arguments: &[&str]| {
         let mut command = Command::new(rpm);
         command.arg("--root").arg(root).args(["--dbpath", "/rpm"]);
         exec::stdout(command.arg("--nodeps").args(arguments))
     };
-    // There is no shell either, and the package may be for arm64.
+    // The empty root has no shell for scripts, and the package may be for arm64.
     let package = package.display().to_string();
     run(&["--install", "--noscripts", "--ignorearch", &package])?;
     run(&["--verify", "neighsteer"])?;

@@ -7,7 +7,7 @@ use crate::workspace::Package;
 /// The path of the SBOM in the packages and in the image.
 pub(super) const PATH: &str = "usr/share/doc/neighsteer/sbom.cdx.json";
 
-/// The component of a crate.
+/// Returns the component of a crate.
 pub(super) fn component(package: &Package) -> Value {
     let Package { name, version, .. } = package;
     let licence = package
@@ -22,7 +22,7 @@ pub(super) fn component(package: &Package) -> Value {
     })
 }
 
-/// The document that lists these components.
+/// Returns the document that lists these components.
 pub(super) fn document(components: &[Value]) -> anyhow::Result<String> {
     let version = env!("CARGO_PKG_VERSION");
     let sbom = json!({

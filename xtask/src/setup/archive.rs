@@ -1,8 +1,8 @@
-//! Packages of any Debian release, from the archive that this machine installs from: a mirror that it may
-//! use has all releases.
+//! Downloads packages of any Debian release from this machine's apt mirror, which has all releases.
 //!
-//! Nothing is installed: apt resolves, fetches and checks the packages by lists and a status of its
-//! own below the target folder, and they are unpacked. No script of theirs runs.
+//! Nothing is installed. apt resolves, downloads and verifies the packages with private lists and a
+//! private status file in the target folder. They are then unpacked, without running maintainer
+//! scripts.
 
 use std::{
     path::{Path, PathBuf},
@@ -32,10 +32,12 @@ const SUPERFLUOUS: [&str; 13] = [
     "uuid-runtime",
 ];
 
-/// Whether this machine's apt installs from Debian's archive.
+/// Returns whether this machine's apt installs from Debian's archive.
 pub(crate) fn can_fetch() -> bool {
     let release = files::read(Path::new("/etc/os-release")).unwrap_or_default();
-    release.lines().any(|line| line == "ID=debian") && Path::new(KEYS).is_file() && known().is_ok()
+    release.lines().any(|line| line == "ID=debian")
+        && Path::new(KEYS).is_file()
+        && index_uris().is_ok()
 }
 
 /// One suite of the archive.
@@ -51,7 +53,7 @@ impl Suite {
     /// If no archive that apt's sources name has the suite, signed by Debian.
     pub(super) fn open(workspace: &Workspace, name: &str) -> anyhow::Result<Self> {
         let mut reasons = String::new();
-        for archive in archives(&known()?, false) {
+        for archive in archives(&index_uris()?, false) {
             match Self::read(workspace, &archive, name) {
                 Ok(suite) => return Ok(suite),
                 Err(error) => reasons.push_str(&format!("\n{archive}: {error:#}")),
@@ -66,12 +68,12 @@ impl Suite {
         let architecture = exec::stdout(Command::new("dpkg").arg("--print-architecture"))?;
         let architecture = architecture.trim().to_owned();
         let folder = workspace.target.join("apt").join(name);
-        for below in ["lists/partial", "cache/archives/partial"] {
-            files::make_folder(&folder.join(below))?;
+        for subpath in ["lists/partial", "cache/archives/partial"] {
+            files::make_folder(&folder.join(subpath))?;
         }
         let mut sources = source(archive, name);
         let mut configuration = configuration(&folder.display().to_string(), &architecture);
-        // It has only what is newer than in sid, and apt takes that only on demand.
+        // experimental is only an overlay on sid, and apt does not use it by default.
         if name == "experimental" {
             sources += &source(archive, "sid");
             configuration += "APT::Default-Release \"experimental\";\n";
@@ -88,7 +90,7 @@ impl Suite {
         Ok(suite)
     }
 
-    /// Fetches packages with what they need, and unpacks them.
+    /// Fetches packages with their dependencies, and unpacks them.
     pub(super) fn unpack(&self, packages: &[&str], to: &Path, step: &Step) -> anyhow::Result<()> {
         let archives = self.fetch(packages, &SUPERFLUOUS, step)?;
         files::make_folder(to)?;
@@ -105,15 +107,15 @@ impl Suite {
         files::remove(&archives)
     }
 
-    /// Fetches packages with what they need, but for what is `superfluous`. Returns the folder that they
-    /// are in until the next call.
+    /// Fetches packages with their dependencies, except the `superfluous` ones. Returns the
+    /// download folder, which is valid until the next call.
     pub(super) fn fetch(
         &self,
         packages: &[&str],
         superfluous: &[&str],
         step: &Step,
     ) -> anyhow::Result<PathBuf> {
-        // For apt they are installed.
+        // Mark these packages as installed, so that apt skips them.
         let status: String = superfluous
             .iter()
             .filter(|name| !packages.contains(name))
@@ -132,7 +134,8 @@ impl Suite {
         Ok(archives)
     }
 
-    /// The first package that one depends on and that can be had.
+    /// Returns the first dependency of a package, or its unsigned variant if only that is
+    /// available.
     pub(super) fn dependency(&self, package: &str) -> anyhow::Result<String> {
         let output = exec::stdout(self.command("apt-cache").args(["depends", package]))?;
         let named = first_dependency(&output)
@@ -158,7 +161,7 @@ impl Suite {
     }
 }
 
-/// The settings of apt. This machine's own configuration holds too, since it may name proxies.
+/// Returns the settings of apt. This machine's own configuration holds too, since it may name proxies.
 fn configuration(folder: &str, architecture: &str) -> String {
     format!(
         r#"// What this machine prefers, and does after an update, is about what it has installed.
@@ -185,7 +188,7 @@ Acquire::IndexTargets::deb::DEP-11::DefaultEnabled "false";
     )
 }
 
-/// What dpkg's status says of an installed package.
+/// Returns a dpkg status entry that marks a package as installed.
 fn installed(package: &str, architecture: &str) -> String {
     format!(
         "Package: {package}\nStatus: install ok installed\nArchitecture: {architecture}\nMulti-Arch: allowed\n\
@@ -193,21 +196,21 @@ fn installed(package: &str, architecture: &str) -> String {
     )
 }
 
-/// Of what `apt-cache depends` prints.
+/// Finds the first dependency in the output of `apt-cache depends`.
 fn first_dependency(output: &str) -> Option<&str> {
     output
         .lines()
         .find_map(|line| line.trim().strip_prefix("Depends: "))
 }
 
-/// What apt on a machine of that release would install from: the same archives as this one.
+/// Returns a `sources.list` for a release, with this machine's mirrors.
 ///
 /// # Errors
 /// If this machine has no apt.
 pub(super) fn sources(release: &str) -> anyhow::Result<String> {
-    let known = known()?;
+    let index_uris = index_uris()?;
     let lines = |security, suite: String| {
-        let archives = archives(&known, security).into_iter();
+        let archives = archives(&index_uris, security).into_iter();
         archives
             .map(|archive| source(&archive, &suite))
             .collect::<String>()
@@ -215,29 +218,33 @@ pub(super) fn sources(release: &str) -> anyhow::Result<String> {
     Ok(lines(false, release.to_owned()) + &lines(true, format!("{release}-security")))
 }
 
-/// A line of `sources.list`.
+/// Returns a line of `sources.list`.
 fn source(archive: &str, suite: &str) -> String {
     format!("deb [signed-by={KEYS}] {archive} {suite} main\n")
 }
 
-/// What apt would fetch to update the lists of this machine, which may have none yet.
-fn known() -> anyhow::Result<String> {
+/// Returns the URIs that `apt-get update` would fetch. This works before the first update.
+fn index_uris() -> anyhow::Result<String> {
     exec::stdout(Command::new("apt-get").args(["update", "--print-uris"]))
         .context("this command needs Debian 12 or 13 with apt")
 }
 
-/// The archives of main packages, or of their security updates, of lines that begin with
+/// Extracts the main or the security archives from lines that begin with
 /// `'ARCHIVE/dists/RELEASE/main/binary-…'`.
-fn archives(known: &str, security: bool) -> Vec<String> {
+fn archives(index_uris: &str, security: bool) -> Vec<String> {
     let mut archives = Vec::new();
-    for line in known.lines() {
+    for line in index_uris.lines() {
         let archive = line.strip_prefix('\'').and_then(|uri| {
-            let (archive, below) = uri.split_once("/dists/")?;
-            let (release, file) = below.split_once('/')?;
+            let (archive, subpath) = uri.split_once("/dists/")?;
+            let (release, file) = subpath.split_once('/')?;
             let fits = release.ends_with("-security") == security;
             (fits && file.starts_with("main/binary-")).then(|| archive.to_owned())
         });
-        archives.extend(archive.filter(|archive| !archives.contains(archive)));
+        if let Some(archive) = archive
+            && !archives.contains(&archive)
+        {
+            archives.push(archive);
+        }
     }
     archives
 }
@@ -248,13 +255,13 @@ mod tests {
 
     #[test]
     fn archives_of_main_packages_are_distinguished_from_those_of_security_updates() {
-        let known = "'http://localhost/a/dists/bookworm/InRelease' a 0\n\
+        let index_uris = "'http://localhost/a/dists/bookworm/InRelease' a 0\n\
                      'http://localhost/b/dists/bookworm/contrib/binary-amd64/Packages.xz' b 0\n\
                      'http://localhost/c/dists/bookworm/main/binary-amd64/Packages.xz' c 0\n\
                      'http://localhost/c/dists/bookworm/main/binary-all/Packages.xz' c 0\n\
                      'http://localhost/d/dists/bookworm-security/main/binary-amd64/Packages.xz' d 0\n";
-        assert_eq!(archives(known, false), ["http://localhost/c"]);
-        assert_eq!(archives(known, true), ["http://localhost/d"]);
+        assert_eq!(archives(index_uris, false), ["http://localhost/c"]);
+        assert_eq!(archives(index_uris, true), ["http://localhost/d"]);
     }
 
     #[test]

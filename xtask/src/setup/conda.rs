@@ -40,7 +40,7 @@ impl Program {
         files::rename(&part, &folder.join(self.name))
     }
 
-    /// The program's path. micromamba installs a missing program; without micromamba, the one in `PATH` is taken.
+    /// Returns the program's path. micromamba installs a missing program; without micromamba, the one in `PATH` is taken.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<PathBuf> {
         let Self {
             name,

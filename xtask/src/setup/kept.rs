@@ -1,4 +1,4 @@
-//! Folders below the target folder that are made once: each is there and complete, or not there.
+//! Cached folders, which are created once and atomically.
 
 use std::{
     fs,
@@ -13,25 +13,24 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Says, in a folder, that it is complete, and by which recipe.
+/// The file that marks a folder as complete. It contains the recipe.
 const STAMP: &str = ".neighsteer";
 
-/// A folder and how it is known to be the right one.
+/// A cached folder and its cache key.
 pub(super) struct Kept {
-    /// Where it is.
+    /// The folder's path.
     pub(super) folder: PathBuf,
-    /// What it was made of; a folder of another recipe is rebuilt.
+    /// The cache key. A folder with a different recipe is rebuilt.
     pub(super) recipe: String,
 }
 
 impl Kept {
-    /// Whether it is there.
+    /// Checks whether the folder is complete and has the current recipe.
     pub(super) fn is_there(&self) -> bool {
         fs::read_to_string(self.folder.join(STAMP)).is_ok_and(|text| text == self.recipe)
     }
 
-    /// Fetches it if it is missing; says nothing when it is there. `make` fills a folder that is
-    /// there and empty.
+    /// Creates the folder unless it is up to date. `make` fills an existing, empty folder.
     pub(super) fn ensure(
         &self,
         workspace: &Workspace,
@@ -42,7 +41,7 @@ impl Kept {
             return Ok(());
         }
         let step = progress::step(format!("fetching {what}"));
-        // Another xtask may be at it: it goes first, and what it leaves is taken.
+        // Another xtask may be fetching the same folder. Wait for it, and reuse its result.
         let _lock = files::lock(&workspace.target.join("fetching.lock"))?;
         if self.is_there() {
             return Ok(());

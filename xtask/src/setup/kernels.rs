@@ -15,11 +15,11 @@ use clap::ValueEnum as _;
 use super::{archive::Suite, kept::Kept, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
-/// To be raised when a folder made by an older xtask would not do.
+/// Increment this to invalidate the folders that an older xtask has cached.
 const RECIPE: u32 = 2;
-/// What has the newest kernel of a release as its dependency.
+/// The package that depends on the newest kernel of a release.
 const METAPACKAGE: &str = "linux-image-amd64";
-/// Folders of modules that a node's network, and the machine's file systems, are made of.
+/// The module folders needed for a node's network and the VM's file systems.
 const KEPT: [&str; 10] = [
     "arch",
     "crypto",
@@ -32,7 +32,7 @@ const KEPT: [&str; 10] = [
     "lib",
     "net",
 ];
-/// What is superfluous below those.
+/// Unneeded subfolders of [`KEPT`].
 const DROPPED: [&str; 6] = [
     "drivers/net/can",
     "drivers/net/ethernet",
@@ -57,15 +57,15 @@ pub(crate) enum Kernel {
 }
 
 impl Kernel {
-    /// Whether this machine's own kernel attaches programs as this one does, by TCX: what tests of the programs
-    /// alone say of the one they say of the other.
+    /// Checks whether both this kernel and the host's attach programs with TCX. If so, tests of the
+    /// eBPF programs alone give the same result on both.
     pub(crate) fn is_like_ours(self) -> bool {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mut numbers = release
             .split(['.', '-'])
             .map_while(|number| number.parse().ok());
-        let ours: Option<(u32, u32)> = numbers.next().zip(numbers.next());
-        self == Self::V6_12 && ours.is_some_and(|ours| ours >= TCX)
+        let host_version: Option<(u32, u32)> = numbers.next().zip(numbers.next());
+        self == Self::V6_12 && host_version.is_some_and(|host_version| host_version >= TCX)
     }
 
     fn suite(self) -> &'static str {
@@ -87,15 +87,15 @@ impl fmt::Display for Kernel {
 
 /// An unpacked kernel.
 pub(crate) struct Unpacked {
-    /// `lib/modules`, the `image` to boot and a static `busybox` are in it.
+    /// The folder with `lib/modules`, the boot `image` and a static `busybox`.
     pub(crate) folder: PathBuf,
-    /// As `uname -r` says it.
+    /// The kernel release, as `uname -r` prints it.
     pub(crate) release: String,
 }
 
-/// Fetches and unpacks a kernel if it is missing; says nothing when it is there.
+/// Fetches and unpacks a kernel if it is missing.
 pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Unpacked> {
-    // It has depmod, and what starts the machine.
+    // This tree provides depmod and QEMU.
     trees::MACHINES.ensure(workspace)?;
     let kept = kept(workspace, kernel);
     let what = format!("a {kernel} kernel for virtual machines");
@@ -107,11 +107,11 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
     Ok(Unpacked { folder, release })
 }
 
-/// Its description, if a kernel is missing.
+/// Returns a description for `setup --check` if a kernel is missing.
 pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
     let mut all = Kernel::value_variants().iter();
-    let are_there = all.all(|&kernel| kept(workspace, kernel).is_there());
-    if !are_there {
+    let all_exist = all.all(|&kernel| kept(workspace, kernel).is_there());
+    if !all_exist {
         Some("kernels for virtual machines")
     } else {
         None
@@ -125,8 +125,13 @@ fn kept(workspace: &Workspace, kernel: Kernel) -> Kept {
     }
 }
 
-fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> anyhow::Result<()> {
-    let unpacked = complete.join("packages");
+fn make(
+    workspace: &Workspace,
+    kernel: Kernel,
+    destination: &Path,
+    step: &Step,
+) -> anyhow::Result<()> {
+    let unpacked = destination.join("packages");
     // The backports have no busybox of their own, and a metapackage of each suite has the same name.
     let suite = Suite::open(workspace, kernel.suite())?;
     let image = suite.dependency(METAPACKAGE)?;
@@ -136,7 +141,7 @@ fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> 
         Kernel::V6_12 => Suite::open(workspace, Kernel::V6_1.suite())?,
     };
     base.unpack(&["busybox-static"], &unpacked, step)?;
-    files::rename(&unpacked.join("bin/busybox"), &complete.join("busybox"))?;
+    files::rename(&unpacked.join("bin/busybox"), &destination.join("busybox"))?;
 
     let packaged: Vec<_> = files::list(&unpacked.join("lib/modules")).collect();
     let [modules] = packaged.as_slice() else {
@@ -144,13 +149,14 @@ fn make(workspace: &Workspace, kernel: Kernel, complete: &Path, step: &Step) -> 
     };
     let release = files::name(modules);
     let boot = unpacked.join("boot").join(format!("vmlinuz-{release}"));
-    keep_image(&boot, &complete.join("image"))?;
-    keep_modules(modules, complete, &release)?;
-    files::write(&complete.join("release"), &release)?;
+    keep_image(&boot, &destination.join("image"))?;
+    keep_modules(modules, destination, &release)?;
+    files::write(&destination.join("release"), &release)?;
     files::remove(&unpacked)
 }
 
-/// Moves the image, and unpacks it if xz packed it: that would take an emulated machine half of its start.
+/// Moves the image, and decompresses it if it uses xz. In a VM, decompression would take half of
+/// the boot time.
 fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     let image = files::read_bytes(from)?;
     let Some(payload) = payload(&image).filter(|payload| payload.starts_with(b"\xfd7zXZ")) else {
@@ -159,12 +165,12 @@ fn keep_image(from: &Path, to: &Path) -> anyhow::Result<()> {
     let packed = to.with_extension("xz");
     files::write(&packed, payload)?;
     exec::stdout(Command::new("unxz").arg("--single-stream").arg(&packed))?;
-    // Some versions of xz keep it.
-    let _gone = fs::remove_file(&packed);
+    // Some versions of xz keep the compressed file.
+    let _ = fs::remove_file(&packed);
     Ok(())
 }
 
-/// The bytes of a bzImage from the packed kernel onwards, by `setup_sects` and `payload_offset` of the Linux/x86 boot protocol.
+/// Returns the bytes of a bzImage from the packed kernel onwards, by `setup_sects` and `payload_offset` of the Linux/x86 boot protocol.
 fn payload(image: &[u8]) -> Option<&[u8]> {
     let setup = (usize::from(*image.get(0x1f1)?) + 1) * 512;
     let offset = u32::from_le_bytes(*image.get(0x248..)?.first_chunk()?);
@@ -192,7 +198,7 @@ fn keep_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
     ] {
         files::rename(&from.join(list), &to.join(list))?;
     }
-    // In one call for all: a kernel has thousands.
+    // Decompress all modules in one call, because a kernel has thousands.
     let mut find = Command::new("find");
     find.arg(&to).args(["-name", "*.ko.xz", "-exec"]);
     exec::stdout(find.arg(tree.join("busybox")).args(["unxz", "{}", "+"]))?;

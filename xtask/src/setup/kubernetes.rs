@@ -17,7 +17,7 @@ const PROGRAMS: [&str; 6] = [
     "kubelet",
 ];
 
-/// The paths of all programs, installed by micromamba if they are missing. Without micromamba, those in `PATH`.
+/// Returns the paths of all programs, installed by micromamba if they are missing. Without micromamba, those in `PATH`.
 pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     let (folder, _lock) = tools::folder(workspace, &format!("kubernetes-{VERSION}"))?;
     let mut packages = vec!["etcd".to_owned()];
@@ -27,7 +27,7 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     let kept = Kept { folder, recipe };
     if !kept.is_there() {
         let Some(micromamba) = exec::find_program("micromamba") else {
-            return of_the_machine(exec::find_program);
+            return find_installed(exec::find_program);
         };
         kept.ensure(workspace, "etcd and Kubernetes", |folder, step| {
             let mut create = Command::new(micromamba);
@@ -41,7 +41,7 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     Ok(programs.into())
 }
 
-fn of_the_machine(find: impl Fn(&str) -> Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
+fn find_installed(find: impl Fn(&str) -> Option<PathBuf>) -> anyhow::Result<Vec<PathBuf>> {
     let missing: Vec<_> = PROGRAMS
         .into_iter()
         .filter(|program| find(program).is_none())
@@ -62,7 +62,7 @@ mod tests {
     fn one_line_names_the_programs_that_are_missing() {
         let find = |name: &str| name.starts_with("kube-").then(|| PathBuf::from(name));
         assert_eq!(
-            of_the_machine(find).unwrap_err().to_string(),
+            find_installed(find).unwrap_err().to_string(),
             "missing: etcd, kubectl, kubelet; install micromamba, or etcd and Kubernetes 1.34, in PATH"
         );
     }

@@ -1,4 +1,4 @@
-//! `setup`: fetches what the lab and the tests run. Compilers are installed by the verbs that need them.
+//! `setup`: fetches what the lab and the tests run. Compilers are installed by the subcommands that need them.
 
 mod archive;
 pub(crate) mod conda;
@@ -32,7 +32,7 @@ pub(crate) struct Args {
     check: bool,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
         let trees = trees::ALL.iter().map(|tree| tree.missing(workspace));

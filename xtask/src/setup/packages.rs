@@ -1,4 +1,4 @@
-//! Installing Debian packages, as root: compilers, and what unpacks Helm.
+//! Installs Debian packages, such as compilers. Needs root.
 
 use std::{
     fs,
@@ -18,16 +18,16 @@ pub(crate) const COMPILER: [&str; 3] = ["rustc-web", "cargo-web", "rust-web-src"
 /// machine, another thread must not install while the lists are still being fetched.
 static HAS_UPDATED: Mutex<bool> = Mutex::new(false);
 
-/// Whether this process runs as root.
+/// Returns whether this process runs as root.
 pub(crate) fn is_root() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0)
+    fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
-/// Installs packages with what they need, and removes none. `PACKAGE:ARCHITECTURE` is one of another
-/// architecture.
+/// Installs packages with their dependencies, and removes none. `PACKAGE:ARCHITECTURE` selects a
+/// foreign architecture.
 ///
 /// # Errors
-/// If this process may not install packages, or the machine has no apt: names them. When apt fails.
+/// If this process is not root, or apt is missing or fails. The error names the packages.
 pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let names = packages.join(" ");
     ensure!(
@@ -41,14 +41,17 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
             *has_updated = false;
         }
     }
+
     let step = progress::step(format!("installing {names}"));
     // Without a network the old lists may still do.
     let update = ["-opkgCacheFile::Generate=false", "update"];
-    if !std::mem::replace(&mut *has_updated, true)
-        && let Err(error) = exec::watched(Command::new("apt-get").args(update), &step)
-    {
-        eprintln!("warning: {error:#}");
+    if !*has_updated {
+        *has_updated = true;
+        if let Err(error) = exec::watched(Command::new("apt-get").args(update), &step) {
+            eprintln!("warning: {error:#}");
+        }
     }
+
     let mut command = Command::new("apt-get");
     command
         .args(["install", "--yes", "--no-install-recommends", "--no-remove"])

@@ -14,7 +14,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// What the eBPF crate is built with.
+/// The tools that build the eBPF crate.
 pub(crate) struct Toolchain {
     /// The compiler and its cargo.
     pub(crate) compiler: Compiler,
@@ -24,23 +24,23 @@ pub(crate) struct Toolchain {
     pub(crate) llvm: PathBuf,
 }
 
-/// Finds it, and installs what is missing; says nothing when all is there.
+/// Finds the toolchain, and installs any missing part.
 pub(crate) fn toolchain(workspace: &Workspace) -> anyhow::Result<Toolchain> {
-    let (compiler, llvm) = match look() {
+    let (compiler, llvm) = match find_installed() {
         Some(found) => found,
         None => install()?,
     };
     let feature = format!("llvm-{}", compiler.llvm);
-    let against = Some((&*feature, &*llvm));
+    let linker_llvm = Some((&*feature, &*llvm));
     Ok(Toolchain {
-        linker: tools::install(workspace, "bpf-linker", tools::BPF_LINKER, against)?,
+        linker: tools::install(workspace, "bpf-linker", tools::BPF_LINKER, linker_llvm)?,
         compiler,
         llvm,
     })
 }
 
-/// The first compiler whose LLVM is installed with its headers, and the folder of that LLVM.
-fn look() -> Option<(Compiler, PathBuf)> {
+/// Returns the first compiler whose LLVM is installed with its headers, and the folder of that LLVM.
+fn find_installed() -> Option<(Compiler, PathBuf)> {
     compiler::find().into_iter().find_map(|compiler| {
         let config = format!("llvm-config-{}", compiler.llvm);
         let llvm = exec::stdout(Command::new(config).arg("--prefix")).ok()?;
@@ -50,7 +50,7 @@ fn look() -> Option<(Compiler, PathBuf)> {
     })
 }
 
-/// Installs Debian's compiler, and the LLVM that it is of.
+/// Installs Debian's compiler, and the matching LLVM.
 fn install() -> anyhow::Result<(Compiler, PathBuf)> {
     packages::install(&packages::COMPILER)?;
     let mut compilers = compiler::find().into_iter();
@@ -60,10 +60,10 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
         .llvm;
     let llvm = ["llvm", "libpolly"].map(|package| format!("{package}-{major}-dev"));
     packages::install(&llvm.each_ref().map(String::as_str))?;
-    look().context("Debian's LLVM is installed, but not found")
+    find_installed().context("Debian's LLVM is installed, but not found")
 }
 
-/// The `cargo clippy` that belongs to the eBPF crate's compiler.
+/// Returns the `cargo clippy` that belongs to the eBPF crate's compiler.
 pub(crate) fn clippy(compiler: &Compiler) -> anyhow::Result<Command> {
     if !compiler.has("clippy-driver") {
         let is_packaged = compiler.is_distributions();

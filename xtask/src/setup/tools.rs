@@ -1,5 +1,5 @@
-//! Pinned tools that only read the code or compile it. They are built once for a user, as compilers are installed once:
-//! that takes minutes, and no change of a clone changes them.
+//! Pinned linters and build tools. They are cached per user, because building them takes minutes
+//! and does not depend on the clone.
 
 use std::{
     env,
@@ -18,7 +18,7 @@ const CARGO_DENY_SERIES: &str = "cargo-deny 0.22.";
 /// Each release of cargo-semver-checks has other lints, and reads the JSON of only a few versions of rustdoc.
 const CARGO_SEMVER_CHECKS: &str = "0.51.0";
 
-/// cargo-deny: the machine's, or one that is built.
+/// Returns the installed cargo-deny if its version fits, or else builds it.
 pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let found = exec::stdout(Command::new("cargo-deny").arg("--version"));
     if found.is_ok_and(|version| version.starts_with(CARGO_DENY_SERIES)) {
@@ -27,7 +27,7 @@ pub(crate) fn cargo_deny(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     install(workspace, "cargo-deny", CARGO_DENY, None)
 }
 
-/// cargo-semver-checks: the machine's, or one that is built.
+/// Returns the installed cargo-semver-checks if its version fits, or else builds it.
 pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let name = "cargo-semver-checks";
     let found = exec::stdout(Command::new(name).arg("--version"));
@@ -37,20 +37,20 @@ pub(crate) fn cargo_semver_checks(workspace: &Workspace) -> anyhow::Result<PathB
     install(workspace, name, CARGO_SEMVER_CHECKS, None)
 }
 
-/// The folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder if there is no
+/// Returns the folder of a tool in the user's cache (XDG Base Directory Specification), or in the target folder if there is no
 /// such cache. Other clones wait until the returned lock is dropped.
 pub(crate) fn folder(workspace: &Workspace, name: &str) -> anyhow::Result<(PathBuf, File)> {
     let absolute =
         |variable| Some(PathBuf::from(env::var_os(variable)?)).filter(|path| path.is_absolute());
     let cache = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")));
-    let below = |tools: PathBuf| {
+    let lock_in = |tools: PathBuf| {
         files::make_folder(&tools)?;
         let lock = files::lock(&tools.join(format!("{name}.lock")))?;
         anyhow::Ok((tools.join(name), lock))
     };
-    match cache.map(|cache| below(cache.join("neighsteer"))) {
+    match cache.map(|cache| lock_in(cache.join("neighsteer"))) {
         Some(Ok(found)) => Ok(found),
-        _ => below(workspace.target.join("tools")),
+        _ => lock_in(workspace.target.join("tools")),
     }
 }
 
@@ -70,7 +70,7 @@ pub(super) fn install(
     }
     let step = progress::step(format!("building {name} {version}"));
     let mut cargo = workspace.cargo();
-    // A debug build is there in half the time, and does its work as fast as it matters.
+    // A debug build takes half the time, and is fast enough.
     cargo
         .args(["install", name, "--version", version])
         .args(["--locked", "--force", "--debug", "--root"])
@@ -91,7 +91,7 @@ pub(super) fn install(
             .env("LLVM_PREFIX", prefix);
     }
     exec::watched(&mut cargo, &step)?;
-    // Some hundred megabytes that nothing will read again.
+    // The build folder takes several hundred megabytes, and is not needed again.
     files::remove(&folder.join("build"))?;
     step.done();
     Ok(program)

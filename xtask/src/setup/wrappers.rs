@@ -1,4 +1,4 @@
-//! How programs of a tree are started: by scripts of their names, in one folder that `PATH` can hold.
+//! Writes wrapper scripts for the programs of a tree, into one folder for `PATH`.
 
 use std::{
     collections::BTreeSet,
@@ -13,8 +13,8 @@ use crate::files;
 
 /// The folder of scripts in a tree.
 const WRAPPERS: &str = "wrappers";
-/// Where a tree's programs are. Nothing of a tree is configured, so that what Debian's alternatives
-/// would link is looked for where it lies.
+/// The folders with a tree's programs. Packages are not configured, so the links of Debian's
+/// alternatives are missing, and their target folder is listed too.
 pub(super) const FOLDERS: [&str; 5] = [
     "bin",
     "sbin",
@@ -45,7 +45,7 @@ exec unshare --mount sh -ec '
 pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     let libraries: Vec<String> = ["lib", "usr/lib"]
         .iter()
-        .flat_map(|below| names(&tree.join(below)).map(move |name| format!("{below}/{name}")))
+        .flat_map(|folder| names(&tree.join(folder)).map(move |name| format!("{folder}/{name}")))
         .filter(|path| path.ends_with("-linux-gnu"))
         .collect();
     let loader = libraries.iter().find_map(|libraries| {
@@ -53,20 +53,21 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
             .find(|name| name.starts_with("ld-linux"))
             .map(|name| format!("{libraries}/{name}"))
     });
+
     let mut missing = wanted.to_vec();
-    let mut started = BTreeSet::new();
-    for below in FOLDERS {
-        for name in names(&tree.join(below)) {
-            let Some(by) = wanted.iter().find(|wanted| matches(wanted, &name)) else {
+    let mut wrapped = BTreeSet::new();
+    for folder in FOLDERS {
+        for name in names(&tree.join(folder)) {
+            let Some(pattern) = wanted.iter().find(|wanted| matches(wanted, &name)) else {
                 continue;
             };
-            let program = resolve(tree, &format!("{below}/{name}"));
+            let program = resolve(tree, &format!("{folder}/{name}"));
             let Some(script) = script(tree, &name, &program, loader.as_deref(), &libraries) else {
                 continue;
             };
             files::write_program(&tree.join(WRAPPERS).join(&name), &script)?;
-            missing.retain(|wanted| wanted != by);
-            started.insert(tree.join(program));
+            missing.retain(|wanted| wanted != pattern);
+            wrapped.insert(tree.join(program));
         }
     }
     ensure!(
@@ -75,8 +76,9 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
         missing.join(", ")
     );
     // Most programs of some packages are never started.
-    for below in FOLDERS {
-        for program in files::list(&tree.join(below)).filter(|program| !started.contains(program)) {
+    for folder in FOLDERS {
+        for program in files::list(&tree.join(folder)).filter(|program| !wrapped.contains(program))
+        {
             fs::remove_file(&program)
                 .with_context(|| format!("cannot remove {}", program.display()))?;
         }
@@ -84,12 +86,12 @@ pub(super) fn write(tree: &Path, wanted: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a program is wanted by this name, or by this beginning of names.
+/// Checks a program's name against `wanted`, which is a prefix if it ends with `-`.
 fn matches(wanted: &str, name: &str) -> bool {
     name == wanted || (wanted.ends_with('-') && name.starts_with(wanted))
 }
 
-/// What starts a program; `None` for one that another interpreter than the shell runs.
+/// Returns a program's wrapper script, or `None` if it needs an interpreter other than the shell.
 fn script(
     tree: &Path,
     name: &str,
@@ -100,16 +102,16 @@ fn script(
     if name == CHROMIUM {
         return Some(CHROMIUM_SCRIPT.to_owned());
     }
-    let mut start = [0; 4096];
+    let mut header = [0; 4096];
     let read = fs::File::open(tree.join(program))
-        .and_then(|mut file| file.read(&mut start))
+        .and_then(|mut file| file.read(&mut header))
         .ok()?;
-    let start = start.get(..read)?;
+    let header = header.get(..read)?;
     let (variables, arguments) = settings(name);
-    let command = if start.starts_with(b"\x7fELF") {
+    let command = if header.starts_with(b"\x7fELF") {
         match loader {
-            // A static program names none.
-            Some(loader) if start.windows(8).any(|word| word == b"ld-linux") => {
+            // A static program does not name a loader.
+            Some(loader) if header.windows(8).any(|word| word == b"ld-linux") => {
                 let path: Vec<_> = libraries
                     .iter()
                     .map(|folder| format!("$tree/{folder}"))
@@ -122,16 +124,19 @@ fn script(
             _ => format!("\"$tree/{program}\""),
         }
     } else {
-        let line = start.split(|byte| *byte == b'\n').next()?;
+        let line = header.split(|byte| *byte == b'\n').next()?;
         let is_shell = line.starts_with(b"#!") && line.ends_with(b"/sh");
-        is_shell.then(|| format!("/bin/sh \"$tree/{program}\""))?
+        if !is_shell {
+            return None;
+        }
+        format!("/bin/sh \"$tree/{program}\"")
     };
     Some(format!(
         "#!/bin/sh\ntree=${{0%/*/*}}\n{variables}exec {command}{arguments} \"$@\"\n"
     ))
 }
 
-/// The variables and arguments that point a program to the tree.
+/// Returns the variables and arguments that point a program to the tree.
 fn settings(program: &str) -> (&'static str, &'static str) {
     match program {
         "openssl" => (
@@ -152,7 +157,7 @@ fn settings(program: &str) -> (&'static str, &'static str) {
     }
 }
 
-/// Where a path in the tree leads to: links are meant for a system that has the tree as its root.
+/// Resolves a symbolic link as if the tree were the root folder.
 fn resolve(tree: &Path, path: &str) -> String {
     let Ok(to) = fs::read_link(tree.join(path)) else {
         return path.to_owned();

@@ -1,12 +1,12 @@
-# The machine's first program above the host's files: runs a program, and turns the machine off.
-# What it prints goes to the log; what the tests say goes to the second serial port.
+# Runs in the VM after init.sh: runs the job, and powers off. This script's output goes to the log,
+# and the tests' output to the second serial port.
 . /run/settings
 export PATH="$PROGRAMS:/usr/sbin:/sbin" HOME=/root LC_ALL=C.UTF-8
-# Not /tmp: what the host has there may be the clone itself.
+# Avoid /tmp, which may contain the host's clone.
 mkdir -p /run/tmp /run/netns /run/lock
 export TMPDIR=/run/tmp NEIGHSTEER_VM="$KERNEL" CARGO_TARGET_DIR="$TARGET" PROPTEST_RNG_SEED="$SEED"
 export NEIGHSTEER_LAB_SECONDS="$LAB_SECONDS"
-# The machine has a copy of this tree, and none of the default's.
+# The VM has a copy of the newest OVN, but not of the default version.
 export NEIGHSTEER_LAB_OVN=newest
 
 release=$(uname -r)

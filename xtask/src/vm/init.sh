@@ -1,6 +1,6 @@
 #!/bin/busybox sh
-# The machine's first program, in the initramfs: makes a root file system of the host's files,
-# read-only, and a layer in memory above them, and goes on in there.
+# The VM's init, in the initramfs: mounts the host's files read-only under a tmpfs overlay, and
+# switches to that root.
 export PATH=/bin
 /bin/busybox --install -s /bin
 mount -t proc proc /proc
@@ -13,15 +13,15 @@ mount -t tmpfs -o mode=755 tmpfs /upper
 mkdir /upper/above /upper/work
 mount -t overlay -o lowerdir=/lower,upperdir=/upper/above,workdir=/upper/work overlay /new
 for place in proc sys dev; do mount --move "/$place" "/new/$place"; done
-# Of the host's own run-time files none is seen.
+# Hide the host's /run.
 mount -t tmpfs -o mode=755 tmpfs /new/run
 cp /guest.sh /settings /new/run/
-# What is started often came with this archive: over the host's file system a program that looks for its
-# libraries is twenty times as slow, and to copy it from there takes longer than many a test.
+# Frequently used programs come with the initramfs. Over 9p, library lookups make a program twenty
+# times slower, and copying it takes longer than many tests.
 . /settings
 for tree in $TREES; do mount --bind "/copies/$tree" "/new$TARGET/trees/$tree"; done
 mount --bind /copies/share "/new$SHARE"
-# As switch_root does, which would remove them.
+# Switch roots by hand, because switch_root would delete these copies.
 cd /new
 mount --move . /
 exec chroot . /bin/sh /run/guest.sh

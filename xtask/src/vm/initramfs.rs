@@ -1,5 +1,5 @@
-//! What the machine boots into: a busybox, the modules that reach the host's files, two scripts, and the
-//! programs that it starts often.
+//! Builds the VM's initramfs: busybox, the modules that mount the host's files, two scripts, and
+//! frequently used programs.
 
 use std::{
     fs::File,
@@ -32,8 +32,8 @@ pub(super) fn write(
     copies: &[(&str, PathBuf)],
 ) -> anyhow::Result<()> {
     files::remove(folder)?;
-    for below in FOLDERS {
-        files::make_folder(&folder.join(below))?;
+    for subfolder in FOLDERS {
+        files::make_folder(&folder.join(subfolder))?;
     }
     let busybox = kernel.folder.join("busybox");
     files::copy(&busybox, &folder.join("bin/busybox"))?;
@@ -54,7 +54,7 @@ pub(super) fn write(
     files::remove(folder)
 }
 
-/// The files of the modules and of those that they need, in the order to load them in.
+/// Returns the files of the modules and of those that they need, in the order to load them in.
 fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     let mut files = Vec::new();
     for module in MODULES {
@@ -62,7 +62,7 @@ fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
         modprobe.arg("-d").arg(&kernel.folder);
         let output =
             exec::stdout(modprobe.args(["-S", &kernel.release, "--show-depends", module]))?;
-        for file in needed(&output) {
+        for file in insmod_files(&output) {
             if !files.iter().any(|known| known == file) {
                 files.push(file.to_owned());
             }
@@ -71,8 +71,8 @@ fn modules(kernel: &Unpacked) -> anyhow::Result<Vec<String>> {
     Ok(files)
 }
 
-/// The files in modprobe's lines `insmod FILE OPTIONS`. Other lines name built-in modules.
-fn needed(output: &str) -> impl Iterator<Item = &str> {
+/// Returns the files in modprobe's lines `insmod FILE OPTIONS`. Other lines name built-in modules.
+fn insmod_files(output: &str) -> impl Iterator<Item = &str> {
     output
         .lines()
         .filter_map(|line| line.strip_prefix("insmod ")?.split_whitespace().next())
@@ -110,9 +110,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_kernel_has_built_in_is_no_file() {
+    fn built_in_modules_are_skipped() {
         let output = "builtin virtio\ninsmod /k/virtio_ring.ko \ninsmod /k/virtio_pci.ko opt=1\n";
-        let files: Vec<_> = needed(output).collect();
+        let files: Vec<_> = insmod_files(output).collect();
         assert_eq!(files, ["/k/virtio_ring.ko", "/k/virtio_pci.ko"]);
     }
 }

@@ -1,4 +1,4 @@
-//! One virtual machine: QEMU, what it is started with, and what its tests say.
+//! Runs one virtual machine in QEMU, and collects its test results.
 
 use std::{
     env, fs,
@@ -18,29 +18,29 @@ use crate::{
 
 /// The test binary that runs an agent on a lab.
 const WITH_AGENT: &str = "vm_agent";
-/// Processors, and tests at a time in most machines.
+/// The number of vCPUs, which is also the number of test threads for most jobs.
 const PROCESSORS: &str = "2";
-/// QEMU's emulation of the processors: one thread, in turn. A thread for each would run code that the other
-/// is patching (jump labels, ftrace) half old and half new, which no hardware does: 6.12 died of a
-/// breakpoint that was gone already.
+/// Emulates all vCPUs in one thread. With a thread each, one vCPU can run code that another has
+/// only half patched (jump labels, ftrace). Linux 6.12 then crashes on a stale breakpoint.
 const ACCELERATOR: &str = "tcg,thread=single";
 /// The emulated processor. With `erms` and `fsrm` the kernel copies by `rep movsb`, which is emulated byte by byte. `la57` adds a page table.
-const PROCESSOR: &str = "max,-erms,-fsrm,-la57";
+const CPU_MODEL: &str = "max,-erms,-fsrm,-la57";
 /// A machine's clock advances by 1 ns for each instruction, and at the host's pace while the machine is idle.
 /// With the host's clock, tests would count the cost of emulation and the host's load as delays of the agent.
 const CLOCK: &str = "shift=0";
 /// A machine's memory, in MiB.
 pub(super) const MEMORY: usize = 2048;
 /// How long a machine may run, in seconds. A machine gives way to the labs, so on two cores it may wait for all labs.
-const TOTAL: &str = "3000";
+const TIMEOUT_SECONDS: &str = "3000";
 /// The lines of the kernel's log that are shown after a machine has failed.
 const TAIL_LINES: usize = 40;
-/// The kernel's command line. A kernel that has found a fault of its own ends at once. On a busy machine the first ticks of the
-/// timer come too late for the kernel's check of it, which would end it as well. The other options spare what is
-/// slow to emulate: another clock than the processor's, memory that is zeroed twice, `rep`, programs at new
-/// addresses, which QEMU translates again, self-tests of ciphers, and all messages but warnings on the serial port.
-const KERNEL: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr no_timer_check \
-                      tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps cryptomgr.notests loglevel=5";
+/// The kernel's command line. An oops stops the VM at once. The timer check is off, because on a
+/// busy host the first ticks come too late and cause a panic. The other options avoid work that is
+/// slow to emulate: clocks other than the TSC, zeroing memory twice, `rep`, randomised addresses
+/// (which QEMU translates again), cipher self-tests, and serial output below warning level.
+const KERNEL_COMMAND_LINE: &str = "console=ttyS0 panic=-1 oops=panic mitigations=off nokaslr \
+    no_timer_check tsc=reliable init_on_alloc=0 clearcpuid=rep_good norandmaps \
+    cryptomgr.notests loglevel=5";
 
 /// A machine that is ready to be turned on.
 pub(super) struct Machine {
@@ -49,7 +49,7 @@ pub(super) struct Machine {
     log: PathBuf,
 }
 
-/// What a machine runs.
+/// The program that a VM runs.
 pub(super) struct Job {
     name: String,
     /// Relative to the folder that the programs were laid out in.
@@ -60,7 +60,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// The tests of a binary whose names contain the filter.
+    /// Creates a job for the tests of a binary whose names contain the filter.
     pub(super) fn test(name: &str, filter: Option<&str>) -> Self {
         let has_agent = name == WITH_AGENT;
         let threads = if has_agent { "1" } else { PROCESSORS };
@@ -84,24 +84,24 @@ impl Job {
         }
     }
 
-    /// `cargo xtask twins` with these arguments, one history at a time.
+    /// Creates a job that runs `cargo xtask twins` with these arguments, one history at a time.
     pub(super) fn twins(arguments: &[String]) -> Self {
-        let own = ["twins", "--ovn=newest", "--jobs=1"].map(str::to_owned);
+        let defaults = ["twins", "--ovn=newest", "--jobs=1"].map(str::to_owned);
         let is_given = |flag: &str| {
             arguments
                 .iter()
                 .any(|argument| argument.split('=').next() == flag.split('=').next())
         };
-        let own = own.into_iter().filter(|argument| !is_given(argument));
+        let defaults = defaults.into_iter().filter(|argument| !is_given(argument));
         Self {
             name: "twins".to_owned(),
             program: lab::LAB.to_owned(),
-            arguments: own.chain(arguments.iter().cloned()).collect(),
+            arguments: defaults.chain(arguments.iter().cloned()).collect(),
             has_agent: true,
         }
     }
 
-    /// The job's command line, quoted for a shell.
+    /// Returns the job's command line, quoted for a shell.
     fn command(&self, share: &Path) -> String {
         let program = share.join(&self.program).display().to_string();
         let words = [&program].into_iter().chain(&self.arguments);
@@ -110,7 +110,8 @@ impl Job {
 }
 
 impl Machine {
-    /// Makes what the machine boots from, in a folder with its name below `folder`, where the job's program is.
+    /// Builds the VM's initramfs in a subfolder of `folder`. The job's program must be in
+    /// `folder/share`.
     pub(super) fn prepare(
         workspace: &Workspace,
         kernel: Kernel,
@@ -122,7 +123,7 @@ impl Machine {
         let unpacked = kernels::ensure(workspace, kernel)?;
         let path = |path: &Path| path.display().to_string();
         let share = folder.join("share");
-        // The trees of the tools and of the labs' OVN, and how far the machine lets other labs go first.
+        // The trees with the tools and OVN, and QEMU's nice value.
         let (trees, nice) = if job.has_agent {
             (["bookworm", "sid"].as_slice(), "0")
         } else {
@@ -135,7 +136,7 @@ impl Machine {
             ("SHARE", path(&share)),
             ("TARGET", path(&workspace.target)),
             ("TESTS", path(&workspace.root.join("tests"))),
-            // It begins with what `.cargo/run` has put there.
+            // `PATH` starts with the folders that `.cargo/run` has added.
             ("PROGRAMS", env::var("PATH").unwrap_or_default()),
             ("SEED", seed.to_string()),
             (
@@ -146,6 +147,7 @@ impl Machine {
             ("COMMAND", job.command(&share)),
         ];
         let settings = settings.map(|(name, value)| format!("{name}={}\n", quoted(&value)));
+
         let copies = trees
             .iter()
             .map(|tree| (*tree, workspace.target.join("trees").join(tree)));
@@ -167,7 +169,7 @@ impl Machine {
         })
     }
 
-    /// Runs the machine to its end, and says so; each line says which machine's it is.
+    /// Runs the VM until it exits, and prints its output with the VM's name on each line.
     pub(super) fn run(mut self) -> anyhow::Result<Counts> {
         let name = self.name;
         let started = Instant::now();
@@ -177,8 +179,9 @@ impl Machine {
                 println!("{name:>19} │ {shown}");
             }
         })?;
+
         if !results.done || !status.success() {
-            // What the machine took with it has no line of its own.
+            // Tests that a VM crash has aborted print no result, so count one failure.
             results.reader.counts.failed += 1;
             let log = fs::read(&self.log).unwrap_or_default();
             println!(
@@ -203,17 +206,17 @@ fn qemu(image: &Path, initramfs: &Path, log: &Path, nice: &str) -> Command {
     let mut command = Command::new("setpriv");
     command
         .args(["--pdeathsig", "TERM", "--", "nice", "-n", nice])
-        .args(["timeout", TOTAL, "qemu-system-x86_64"])
+        .args(["timeout", TIMEOUT_SECONDS, "qemu-system-x86_64"])
         .args(["-nodefaults", "-no-user-config", "-no-reboot"])
         .args(["-display", "none", "-m", &MEMORY.to_string()])
         // /dev/kvm may exist and still not work: emulation does everywhere.
-        .args(["-accel", ACCELERATOR, "-cpu", PROCESSOR, "-smp", PROCESSORS])
+        .args(["-accel", ACCELERATOR, "-cpu", CPU_MODEL, "-smp", PROCESSORS])
         .args(["-icount", CLOCK])
         .arg("-kernel")
         .arg(image)
         .arg("-initrd")
         .arg(initramfs)
-        .args(["-append", KERNEL, "-virtfs"])
+        .args(["-append", KERNEL_COMMAND_LINE, "-virtfs"])
         .arg("local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap")
         .arg("-serial")
         .arg(format!("file:{}", log.display()))
@@ -227,7 +230,7 @@ fn quoted(value: &str) -> String {
     format!("'{}'", value.replace('\'', r"'\''"))
 }
 
-/// What comes out of the machine's second serial port: what the tests say, between marks.
+/// Parses the VM's second serial port: the tests' output, then the markers `[end]` and `[done]`.
 #[derive(Default)]
 struct Results {
     reader: Reader,
@@ -241,15 +244,18 @@ impl Results {
             if status == "0" || self.reader.counts.failed > 0 {
                 return None;
             }
-            // A program that died took its own summary with it.
+            // A crashed program prints no summary, so count one failure.
             self.reader.counts.failed += 1;
             return Some(format!(
                 "the program ended with status {status}, and no test has failed"
             ));
         }
         self.done |= line == "[done]";
-        let shown = self.reader.read(line).filter(|_| !self.done);
-        shown.map(str::to_owned)
+        let shown = self.reader.read(line)?;
+        if self.done {
+            return None;
+        }
+        Some(shown.to_owned())
     }
 }
 

@@ -1,7 +1,7 @@
-//! `vm`: the tests that say something about a kernel, on kernels other than this machine's.
+//! `vm`: runs the kernel-dependent tests on other kernels than the host's.
 //!
 //! QEMU emulates the machine. It boots one of `setup::kernels`, sees this machine's files read-only below
-//! a layer in its memory, runs the tests that this machine has built, and writes what they say to a
+//! a layer in its memory, runs the tests that this machine has built, and writes their output to a
 //! serial port.
 
 mod initramfs;
@@ -57,7 +57,7 @@ pub(crate) enum Verb {
 /// Runs `cargo xtask vm`.
 ///
 /// # Errors
-/// If the set-up or a build fails, or QEMU cannot be run; failed tests are in the exit code.
+/// If the set-up or a build fails, or QEMU cannot be run; failed tests only affect the exit code.
 pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
     trees::LAB.ensure(workspace)?;
     build_ebpf::ensure(workspace)?;
@@ -81,7 +81,7 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
             Ok(harness::verdict(machines.run()?))
         }
         Verb::Twins { kernel, options } => {
-            let (folder, _lock) = take_folder(workspace)?;
+            let (folder, _lock) = lock_folder(workspace)?;
             programs::lay_out_lab(workspace, &folder.join("share"))?;
             let counts =
                 Machine::prepare(workspace, *kernel, &folder, seed, &Job::twins(options))?.run()?;
@@ -91,7 +91,7 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
 }
 
 /// Locks the machines' folder, and fetches the OVN that they run.
-fn take_folder(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
+fn lock_folder(workspace: &Workspace) -> anyhow::Result<(PathBuf, File)> {
     trees::NEWEST.ensure(workspace)?;
     let folder = workspace.target.join("vm");
     files::make_folder(&folder)?;
@@ -117,14 +117,14 @@ impl Machines {
         seed: u64,
         runs: impl Fn(Kernel, &str) -> bool,
     ) -> anyhow::Result<Self> {
-        let (folder, lock) = take_folder(workspace)?;
+        let (folder, lock) = lock_folder(workspace)?;
         let mut tests = programs::lay_out(workspace, tests, &folder.join("share"))?;
         if let Some(filter) = filter {
             tests.retain(|test| programs::has_test(&folder.join("share"), test, filter));
         }
         let mut machines = Vec::new();
         for kernel in kernels {
-            // QEMU emulates a machine with one thread: small ones keep all processors busy to the end.
+            // Each VM uses one host thread. One VM per test binary keeps all cores busy to the end.
             for test in tests.iter().filter(|test| runs(*kernel, test)) {
                 let job = Job::test(test, filter);
                 machines.push(Machine::prepare(workspace, *kernel, &folder, seed, &job)?);
@@ -136,7 +136,7 @@ impl Machines {
         })
     }
 
-    /// Runs the machines to their end, as many side by side as there is room for.
+    /// Runs all VMs, with as many in parallel as the host's cores and memory allow.
     pub(crate) fn run(self) -> anyhow::Result<Counts> {
         let waiting = Mutex::new(self.machines.into_iter());
         let next = || {
@@ -152,29 +152,29 @@ impl Machines {
         };
         let mut sum = Counts::default();
         thread::scope(|scope| {
-            let runs: Vec<_> = (0..room()).map(|_| scope.spawn(run)).collect();
+            let runs: Vec<_> = (0..max_parallel()).map(|_| scope.spawn(run)).collect();
             for run in runs {
-                let ended = run.join();
-                sum += ended.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
+                let result = run.join();
+                sum += result.unwrap_or_else(|panic| panic::resume_unwind(panic))?;
             }
             anyhow::Ok(sum)
         })
     }
 }
 
-/// How many machines run side by side. Each keeps a processor of this one busy, and costs more the longer it
-/// takes; QEMU takes some memory beside the machine's.
-fn room() -> usize {
+/// Returns how many VMs can run in parallel. Each occupies one core, and a slowed VM uses more CPU
+/// time in total. 512 MiB per VM are reserved for QEMU itself.
+fn max_parallel() -> usize {
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     let memory = fs::read_to_string("/proc/meminfo")
         .ok()
-        .and_then(|text| available(&text))
+        .and_then(|text| available_mib(&text))
         .unwrap_or(0);
     processors.min(memory / (MEMORY + 512)).max(1)
 }
 
-/// MiB that can be had without swapping, of what `/proc/meminfo` says.
-fn available(meminfo: &str) -> Option<usize> {
+/// Parses the available memory from `/proc/meminfo`, in MiB.
+fn available_mib(meminfo: &str) -> Option<usize> {
     let line = meminfo
         .lines()
         .find_map(|line| line.strip_prefix("MemAvailable:"))?;
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn the_memory_that_is_left_is_read_in_mebibytes() {
         let meminfo = "MemTotal:       24576000 kB\nMemAvailable:    5242880 kB\n";
-        assert_eq!(available(meminfo), Some(5120));
-        assert_eq!(available("MemTotal: 1 kB"), None);
+        assert_eq!(available_mib(meminfo), Some(5120));
+        assert_eq!(available_mib("MemTotal: 1 kB"), None);
     }
 }

@@ -19,9 +19,9 @@ use crate::{
 /// The binary that tests start.
 const AGENT: &str = "neighsteer";
 
-/// What cargo says of something that it has built.
+/// An artifact message in cargo's JSON output.
 #[derive(Deserialize)]
-struct Built {
+struct Artifact {
     target: Target,
     executable: Option<PathBuf>,
 }
@@ -34,19 +34,21 @@ pub(super) fn lay_out(
     share: &Path,
 ) -> anyhow::Result<Vec<String>> {
     let step = progress::step("building the tests of the virtual machines");
-    let tests = workspace.targets.iter().filter(|target| is_ours(target));
-    let tests = tests.filter(|target| only.is_empty() || only.contains(&target.name));
-    let tests: Vec<_> = tests
+    let tests: Vec<_> = workspace
+        .targets
+        .iter()
+        .filter(|target| runs_in_vm(target))
+        .filter(|target| only.is_empty() || only.contains(&target.name))
         .map(|target| format!("--test={}", target.name))
         .collect();
-    // Without any, cargo would take all there are.
+    // Without a `--test` option, cargo would not build the intended targets.
     ensure!(
         !tests.is_empty(),
         "there is no such test of the virtual machines"
     );
     let mut cargo = workspace.cargo();
-    // The agent with the tests: by itself it would get other features of its dependencies, and these would be
-    // compiled once more.
+    // Build the agent together with the tests. Alone, its dependencies would get other features and
+    // be compiled again.
     cargo
         .args(["build", "--workspace", "--locked", "--quiet"])
         .args(["--message-format=json", "--bin", AGENT])
@@ -57,11 +59,13 @@ pub(super) fn lay_out(
     copy_agent(workspace, share)?;
     let mut names = Vec::new();
     for line in output.lines() {
-        let built = serde_json::from_str::<Built>(line).ok();
-        let built = built.filter(|built| is_ours(&built.target));
-        if let Some((program, name)) =
-            built.and_then(|built| Some((built.executable?, built.target.name)))
+        let Ok(built) = serde_json::from_str::<Artifact>(line) else {
+            continue;
+        };
+        if runs_in_vm(&built.target)
+            && let Some(program) = built.executable
         {
+            let name = built.target.name;
             files::copy_stripped("strip", &program, &share.join("deps").join(&name))?;
             names.push(name);
         }
@@ -89,15 +93,15 @@ fn copy_agent(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
     files::copy_stripped("strip", &agent, &share.join(AGENT))
 }
 
-/// Whether a test binary in `share` has a test whose name contains `filter`.
+/// Returns whether a test binary in `share` has a test whose name contains `filter`.
 pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
     let mut list = Command::new(share.join("deps").join(name));
     let listed = exec::stdout(list.args(["--list", "--format=terse", filter]));
-    // One that does not run here may run in the machine.
+    // A binary that fails on the host may still run in the VM.
     listed.map_or(true, |names| !names.trim().is_empty())
 }
 
-/// Whether a test runs in the machines: those of the tiers `kernel` and `vm` do.
-fn is_ours(target: &Target) -> bool {
+/// Returns whether a test runs in the machines: those of the tiers `kernel` and `vm` do.
+fn runs_in_vm(target: &Target) -> bool {
     target.is("test") && matches!(Tier::of(&target.name), Tier::Kernel | Tier::Vm)
 }

@@ -12,7 +12,7 @@ while [ "$1" != -- ]; do
     shift
 done
 shift
-# A root that is only a folder (chroot) has no mounts of its own to change, which `ip -n` does.
+# Use pivot_root: `ip -n` changes mounts, which fails in a plain chroot.
 cd "$root"
 pivot_root . .
 umount --lazy .

@@ -1,11 +1,11 @@
-# Makes a plain Debian of unpacked nothing: sh install.sh ROOT PACKAGES, a folder of .deb files.
+# Bootstraps a minimal Debian: sh install.sh ROOT PACKAGES, a folder of .deb files.
 set -eu
 root=$1 packages=$2
 for folder in bin lib lib64 sbin; do
     mkdir -p "$root/usr/$folder"
     ln -s "usr/$folder" "$root/$folder"
 done
-# First the files, so that dpkg can run in there; then dpkg, which knows the order.
+# Unpack the files first, so that dpkg can run in the root. dpkg then installs them in order.
 for package in "$packages"/*.deb; do
     dpkg-deb --fsys-tarfile "$package" | tar -C "$root" --keep-directory-symlink -xpf -
 done

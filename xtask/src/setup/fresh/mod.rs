@@ -1,8 +1,8 @@
-//! `fresh`: the README's commands on a machine that has nothing, so that a step which only the
-//! developer's own machine has is found.
+//! `fresh`: runs the README's commands on a minimal system, to find hidden dependencies on the
+//! developer's machine.
 //!
-//! The machine is a plain Debian below the target folder, as the root of a mount namespace: a clone of
-//! what is committed, rustup and cargo's downloads are all that is seen of this one.
+//! The system is a plain Debian in the target folder, used as the root of a mount namespace. It
+//! shares only a clone of the committed files, rustup and cargo's downloads with the host.
 
 use std::{
     env,
@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{exec, files, workspace::Workspace};
 
-/// To be raised when a machine made by an older xtask would not do.
+/// Increment this to invalidate the systems that an older xtask has cached.
 const RECIPE: u32 = 1;
-/// What no Debian is without, what installs more, and what cargo needs to download.
+/// The base system, apt, and the certificates for cargo's downloads.
 const PACKAGES: [&str; 5] = [
     "?essential",
     "usr-is-merged",
@@ -30,7 +30,7 @@ const PACKAGES: [&str; 5] = [
     "apt",
     "ca-certificates",
 ];
-/// What runs services, what installs an RPM, and what runs an image.
+/// The base system with systemd, rpm and podman.
 const WITH_SYSTEMD: [&str; 6] = [
     "?essential",
     "usr-is-merged",
@@ -39,11 +39,11 @@ const WITH_SYSTEMD: [&str; 6] = [
     "rpm",
     "podman",
 ];
-/// Makes the machine of packages.
+/// The script that bootstraps the system from packages.
 const INSTALL: &str = include_str!("install.sh");
-/// Runs a command on it; `.cargo/run` does so too.
+/// The script that runs a command in the system. `.cargo/run` uses it too.
 const ENTER: &str = include_str!("enter.sh");
-/// Installs what could be in the way.
+/// The script that installs potentially conflicting versions of QEMU and Open vSwitch.
 const NEWER: &str = include_str!("newer.sh");
 
 /// Arguments of `fresh`.
@@ -81,14 +81,14 @@ impl fmt::Display for Release {
     }
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 /// If the machine cannot be made; a command that fails there is in the exit code.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let plain = plain(workspace, args.release)?;
     let folder = workspace.target.join("fresh");
-    // What one release has linked may not run on the other.
+    // Binaries built on one release may not run on the other.
     let clone = folder.join(format!("clone-{}", args.release));
     let machine = folder.join("machine");
     let _lock = files::lock(&folder.join("lock"))?;
@@ -100,6 +100,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     } else {
         files::remove(&clone)?;
     }
+
     files::copy_folder(&plain, &machine)?;
     // The network needs two files of this machine: its name servers and its trusted certificates.
     for file in ["etc/resolv.conf", "etc/ssl/certs/ca-certificates.crt"] {
@@ -107,6 +108,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     }
     let sources = archive::sources(&args.release.to_string())?;
     files::write(&machine.join("etc/apt/sources.list"), sources)?;
+
     let mut git = Command::new("git");
     if args.again {
         git.arg("-C").arg(&clone).args(["pull", "--quiet"]);
@@ -135,6 +137,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             .env("PATH", &path);
         command
     };
+
     if args.with_newer {
         let text = "installing newer versions than ours";
         exec::step(text, on_machine().args(["sh", "-c", NEWER]))?;
@@ -148,12 +151,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// The root of a plain Debian, made if it is missing.
+/// Returns the root of a plain Debian, made if it is missing.
 pub(crate) fn plain(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("", "a plain"), &PACKAGES)
 }
 
-/// The same with systemd and rpm.
+/// Returns the root of a Debian with systemd, rpm and podman, and creates it if needed.
 pub(crate) fn with_systemd(workspace: &Workspace, release: Release) -> anyhow::Result<PathBuf> {
     debian(workspace, release, ("-systemd", "a"), &WITH_SYSTEMD)
 }
