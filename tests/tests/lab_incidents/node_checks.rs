@@ -219,6 +219,9 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
     let (mut rig, _agent) = released(Mode::Steering);
     let known = new_host(&rig, true);
     rig.ping(Network(1), known);
+    // ovn-controller can send the first packet before it has installed the row's flow.
+    rig.wait_for_bindings(known, &[0, 1]);
+    rig.nbctl(&["--wait=hv", "sync"]);
     rig.lab.stop_daemon(Daemon::Controller).unwrap();
     let words = "ovn-controller is not running";
     is_named_everywhere(&rig, "daemon-down", words);
