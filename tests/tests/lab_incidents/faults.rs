@@ -327,7 +327,7 @@ fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_th
 
 #[test]
 fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dispute() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     // For three seconds one host sends requests, and the other announcements.
     let pair = || {
         [
@@ -346,7 +346,7 @@ fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dis
 
 #[test]
 fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     // Two nodes answer for a load balancer's address, and one has kept an EgressIP that this node has now.
     let balanced = Ipv4Addr::new(172, 18, 4, 1);
     let egress = Ipv4Addr::new(172, 18, 4, 2);

@@ -18,14 +18,14 @@ use crate::{
     faults::{Mode, add_host_address, node, send, send_from_pod, wait_for_reading},
 };
 
-/// Longer than any fault needs to be found.
-const DURATION: Duration = Duration::from_secs(14);
+/// Longer than any fault needs to become an incident. The node's own checks wait 15.5 s.
+const DURATION: Duration = Duration::from_secs(25);
 const STALL: Duration = Duration::from_secs(6);
 
 fn healthy(mode: Mode) {
-    // This OVN probes unused rows every 3 s, from masquerade addresses. After a stall, the meter would rightly drop.
+    // This OVN probes unused rows every 3 s, from masquerade addresses.
     let builder = Lab::builder().version(OvnVersion::newest());
-    let (rig, agent) = node(builder.age_threshold(16).meter(false), mode);
+    let (rig, agent) = node(builder.age_threshold(16), mode);
     let vip = Ipv4Addr::new(172, 18, 0, 60);
     add_host_address(&rig, vip);
     // Hosts that routers learn, and that are gone at once.
@@ -37,7 +37,11 @@ fn healthy(mode: Mode) {
             NODE_IPV4,
         )
     });
-    send(&rig, &gone.into_iter().collect::<Vec<_>>());
+    // Each reply reaches three routers, so this pace stays below OVN's meter of 25 a second.
+    let replies: Vec<_> = gone.collect();
+    rig.lab
+        .send_from_outside(&replies, Duration::from_millis(300))
+        .unwrap();
     let masquerade = Network(1).snat_ipv4();
     let probes_of_other_nodes = [ONE, OTHER].map(|mac| who_has(mac, masquerade, GATEWAY_IPV4));
     let for_nobody = [who_has(BRIDGE_MAC, NODE_IPV4, Ipv4Addr::UNSPECIFIED)];

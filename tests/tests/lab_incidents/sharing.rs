@@ -97,7 +97,7 @@ fn ping_all(rig: &Rig) {
 }
 
 fn load_sharing(mode: Mode) {
-    let (rig, _agent) = node(Lab::builder().meter(false), mode);
+    let (rig, _agent) = node(Lab::builder(), mode);
     let macs = hosts(&rig, "lo").map(|host| host.mac());
     with_replies_in_turn(&rig, (1, macs), || {
         for _ in 0..4 {
@@ -143,7 +143,7 @@ fn load_sharing(mode: Mode) {
 
 #[test]
 fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     let macs = hosts(&rig, "lo").map(|host| host.mac());
     // The first reply has the other MAC.
     let entry = format!(
@@ -159,7 +159,7 @@ fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
 
 #[test]
 fn routers_that_reply_in_turn_are_no_duplicate_if_most_rows_have_the_other_mac() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     let macs = hosts(&rig, "lo").map(|host| host.mac());
     let address = SHARED.to_string();
     // The first reply has the MAC of tenant-1's row.
@@ -187,7 +187,7 @@ fn routers_that_reply_in_turn_are_healthy_for_an_agent_that_steers_and_for_why()
 #[test]
 fn one_request_that_two_hosts_reply_to_names_both() {
     for mode in [Mode::Observing, Mode::Steering] {
-        let (rig, _agent) = node(Lab::builder().meter(false), mode);
+        let (rig, _agent) = node(Lab::builder(), mode);
         let [one, other] = hosts(&rig, "eth0").map(|host| host.mac());
         ping_all(&rig);
         let both = format!("{one}, {other}: each replies to the same request");
@@ -202,7 +202,7 @@ fn one_request_that_two_hosts_reply_to_names_both() {
 
 /// A host replies from two interfaces to the one request that each address gets.
 fn second_interface(macs: [[u8; 6]; 2], advice: &str) {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     with_replies_in_turn(&rig, (2, macs.map(Mac)), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
@@ -224,7 +224,7 @@ fn a_load_balancer_node_that_replies_from_both_ports_of_a_card_is_named_as_such(
 
 #[test]
 fn vrrp_with_load_balancing_is_healthy_also_if_the_program_sees_no_request() {
-    let rig = Rig::build(Lab::builder().meter(false), 1, &[]);
+    let rig = Rig::build(Lab::builder(), 1, &[]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--datapath", "xdp"]);
     wait_for_reading(&rig, 1);

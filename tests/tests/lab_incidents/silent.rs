@@ -88,7 +88,7 @@ fn ignore_pings(namespace: &Namespace) {
 
 fn silent_hosts(mode: Mode) {
     // OVN's probes would end the silence.
-    let (rig, mut agent) = node(Lab::builder().age_threshold(3_600).meter(false), mode);
+    let (rig, mut agent) = node(Lab::builder().age_threshold(3_600), mode);
     let _agent = if mode == Mode::Steering {
         agent.terminate(TIMEOUT).unwrap();
         rig.steering_agent_with(&["--steer", "--heal=false"])
@@ -143,7 +143,7 @@ fn an_agent_that_steers_without_healing_names_them_too() {
 
 #[test]
 fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays_one() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Steering);
+    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
     let [firewall, stopped] = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
@@ -319,7 +319,7 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
 
 #[test]
 fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     let peer = rig.lab.add_peer_node(1).unwrap();
     keep_entries(peer.namespace(), "eth0");
     answered_pings(&rig, &peer.addresses());
@@ -357,7 +357,7 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
 
 #[test]
 fn a_port_that_forwards_late_and_a_link_that_flaps_are_the_uplinks_incident() {
-    let (rig, _agent) = node(Lab::builder().meter(false), Mode::Observing);
+    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
     let known = rig.lab.add_peer_node(1).unwrap().addresses();
     answered_pings(&rig, &known);
     let expected = |words| [(format!("no-carrier {}", rig.lab.uplink()), words)];
@@ -383,10 +383,7 @@ fn a_port_that_forwards_late_and_a_link_that_flaps_are_the_uplinks_incident() {
 /// A VRRP master that does not own the address does so after a failover.
 #[test]
 fn a_gateway_that_begins_to_drop_pings_and_forwards_is_no_incident() {
-    let (rig, _agent) = node(
-        Lab::builder().age_threshold(3_600).meter(false),
-        Mode::Observing,
-    );
+    let (rig, _agent) = node(Lab::builder().age_threshold(3_600), Mode::Observing);
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     let gateways = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
