@@ -1,6 +1,10 @@
 //! Our flows outlast ovnkube-node's `replace-flows`.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use neighsteer_tests::{
     frames::Mac,
@@ -14,6 +18,9 @@ use crate::{
     seen::{ORDINARY, OURS, number, wait_complete, watching_agent, watching_agent_with},
     stopping::restart_in_a_stream,
 };
+
+/// Half of the steering lease. In a trial that is shorter, no flow expires.
+const SLOW_TRIAL: Duration = Duration::from_millis(1_500);
 
 #[test]
 fn with_100_udns_churn_delays_no_connection_and_a_restart_loses_no_packet_on_any_bridge() {
@@ -57,21 +64,30 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
                 .filter(|flow| flow.starts_with(OURS) && !flow.contains(" table=52,"))
                 .collect()
         };
-        // On a busy machine, a lease may expire within a trial.
         let outlast = |parts: &[&str], moved: &[_]| {
-            eventually("a replacement that deletes nothing of ours", || {
+            let lost = eventually("a trial in which no lease expires", || {
+                let started = Instant::now();
                 wire.announce(moved)?;
-                let before = ours();
+                let installed = ours();
                 for part in parts {
-                    anyhow::ensure!(before.iter().any(|flow| flow.contains(part)), "no {part}");
+                    anyhow::ensure!(
+                        installed.iter().any(|flow| flow.contains(part)),
+                        "no {part}"
+                    );
                 }
+
+                // A stopped agent neither repairs flows nor changes them.
                 agent.signal(Signal::SIGSTOP)?;
+                let before = ours();
                 replace();
                 let lost = &before - &ours();
                 agent.signal(Signal::SIGCONT)?;
-                anyhow::ensure!(lost.is_empty(), "{lost:#?}");
-                Ok(())
-            })
+
+                let duration = started.elapsed();
+                anyhow::ensure!(duration < SLOW_TRIAL, "the trial took {duration:?}");
+                Ok(lost)
+            });
+            assert!(lost.is_empty(), "{lost:#?}");
         };
         outlast(&[" table=54,", " table=59,", "priority=111,"], &[]);
         wire.stop_controller().unwrap();
