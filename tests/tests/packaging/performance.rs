@@ -254,6 +254,8 @@ fn the_readme_has_the_figures_of_the_committed_run() {
     for (chart, variant, digits) in [
         ("rest-agent-memory", variant::DEFAULT, 0_usize),
         ("rest-agent-cpu", variant::DEFAULT, 1),
+        ("rest-agent-memory", variant::OBSERVER, 0),
+        ("rest-agent-cpu", variant::OBSERVER, 1),
         ("rest-vswitchd", variant::DEFAULT, 1),
         ("rest-vswitchd", variant::LEGACY, 1),
     ] {
