@@ -5,11 +5,12 @@ use std::path::Path;
 use crate::{exec, files, package::image, progress, workspace::Workspace};
 
 /// Each release's version as it prints it, and its commit.
-const RELEASES: [(&str, &str); 4] = [
+const RELEASES: [(&str, &str); 5] = [
     ("0.1.0", "a98ed01"),
     ("0.1.0", "5ecc4e67"),
     ("0.2.0", "15b93395"),
     ("0.3.0", "cc9940c3"),
+    ("0.4.0", "ca3b8118"),
 ];
 
 /// Unpacks each release into the folder `VERSION-COMMIT`, and adds its agent to the images with that tag.

@@ -29,7 +29,7 @@ enum OnFailure {
 
 type Step = (&'static str, fn(&Scene) -> Result<()>, OnFailure);
 
-const STEPS: [Step; 27] = [
+const STEPS: [Step; 28] = [
     (
         "audit runs once from the image, and gives a verdict",
         one_off::audit,
@@ -134,6 +134,11 @@ const STEPS: [Step; 27] = [
     (
         "0.3.0 is upgraded, and rolled back",
         upgrades::from_0_3_0_and_back,
+        OnFailure::Stop,
+    ),
+    (
+        "0.4.0 is upgraded, and rolled back",
+        upgrades::from_0_4_0_and_back,
         OnFailure::Stop,
     ),
     (

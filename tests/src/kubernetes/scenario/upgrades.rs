@@ -164,13 +164,45 @@ pub(super) fn from_0_3_0_and_back(scene: &Scene) -> Result<()> {
     scene.expect_agents(true, image)?;
     // That release does not know our flows in br-int, so they must expire.
     expect_shared_lookup(scene, false)?;
+    expect_healthy_nodes(scene)?;
+    rollout::upgrade_and_remove(scene)
+}
+
+pub(super) fn from_0_4_0_and_back(scene: &Scene) -> Result<()> {
+    let image = "neighsteer:0.4.0-ca3b8118";
+    rollout::install_release(scene, image, "")?;
+    scene.expect_agents(true, image)?;
+    rollout::upgrade(scene)?;
+    // The reused values do not mention healing, so it comes with steering.
+    until("every agent to heal", || {
+        for node in &scene.cluster.nodes {
+            let pod = scene.pod(node)?;
+            let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+            let log = scene
+                .cluster
+                .user
+                .attempt(&format!("{KUBECTL} logs {name}"))?;
+            log.printing(&["healing is active"])?;
+        }
+        Ok(())
+    })?;
+
+    scene.follow_docs(docs::ROLL_BACK)?;
+    scene.expect_agents(true, image)?;
+    expect_shared_lookup(scene, true)?;
+    expect_healthy_nodes(scene)?;
+    rollout::upgrade_and_remove(scene)
+}
+
+/// Waits until `audit` finds nothing on any node, and checks the pods' first pings.
+fn expect_healthy_nodes(scene: &Scene) -> Result<()> {
     for node in &scene.cluster.nodes {
         until("`audit` to find nothing", || {
             scene.on_node(node, "audit")?.ending_with(0)
         })?;
         first_pings_arrive(node)?;
     }
-    rollout::upgrade_and_remove(scene)
+    Ok(())
 }
 
 /// Waits until the shared lookup's flows are on every node, or on none.
