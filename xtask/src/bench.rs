@@ -42,7 +42,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
         eprintln!("the suite prints its own help, so it is built first");
     }
     if !(is_help && binary.exists()) {
-        lab::build(workspace, PROFILE, BINARY)?;
+        build(workspace)?;
     }
     if !is_help && !args.has("--from") {
         if args.has("--ovn") {
@@ -55,6 +55,16 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
     let mut bench = Command::new(binary);
     bench.current_dir(&workspace.root).args(&args.arguments);
     Err(anyhow!(bench.exec()).context(format!("cannot run {}", exec::shown(&bench))))
+}
+
+/// Builds the agent and the benchmark suite.
+fn build(workspace: &Workspace) -> anyhow::Result<()> {
+    lab::prepare(workspace)?;
+    let mut cargo = workspace.cargo();
+    cargo.args(["build", "--locked", "--profile", PROFILE]);
+    cargo.args(["--package", "neighsteer", "--package", "neighsteer-tests"]);
+    cargo.args(["--bin", "neighsteer", "--bin", BINARY]);
+    exec::step("building neighsteer and its benchmarks", &mut cargo)
 }
 
 #[cfg(test)]

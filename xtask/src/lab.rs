@@ -1,4 +1,4 @@
-//! `lab` and `demo`: make the machine ready, build, and hand over to the lab's own binary.
+//! `lab`, `demo` and `twins`: download the tools, build, and run the lab's binary.
 
 use std::{
     env,
@@ -11,18 +11,14 @@ use anyhow::anyhow;
 
 use crate::{build_ebpf, exec, setup::trees, workspace::Workspace};
 
-/// The agent's binary.
-const AGENT: &str = "neighsteer";
 /// The lab's binary, of the tests crate.
 pub(crate) const LAB: &str = "neighsteer-lab";
-/// The cargo profile that is there within minutes; benches take `release`.
-const PROFILE: &str = "lab";
-/// What it takes for `--ovn` if that is not given.
+/// The environment variable with the default of `--ovn`.
 pub(crate) const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 
 /// Runs the lab's binary with these arguments; returns only with an error.
 pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
-    let binary = workspace.target.join(PROFILE).join(LAB);
+    let binary = workspace.target.join("debug").join(LAB);
     // Help needs no set-up; without the binary nothing could print it yet.
     let wants_help = arguments
         .iter()
@@ -31,7 +27,7 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
         if wants_help {
             eprintln!("the lab's own program prints this help; it is built first, once");
         }
-        build(workspace, PROFILE, LAB)?;
+        build(workspace)?;
     }
     fetch_chosen(workspace, arguments)?;
     let mut lab = Command::new(&binary);
@@ -57,16 +53,21 @@ fn chosen(arguments: &[OsString]) -> Option<String> {
     words.next().map(str::to_owned)
 }
 
-/// Builds the agent and a binary of the tests crate.
-pub(crate) fn build(workspace: &Workspace, profile: &str, binary: &str) -> anyhow::Result<()> {
+/// Downloads the default tools of a lab, and makes sure that the eBPF objects are current.
+pub(crate) fn prepare(workspace: &Workspace) -> anyhow::Result<()> {
     trees::LAB.ensure(workspace)?;
     trees::NEWER.ensure(workspace)?;
-    build_ebpf::ensure(workspace)?;
+    build_ebpf::ensure(workspace)
+}
+
+/// Builds all programs in a way that the tests reuse.
+pub(crate) fn build(workspace: &Workspace) -> anyhow::Result<()> {
+    prepare(workspace)?;
     let mut cargo = workspace.cargo();
-    cargo.args(["build", "--locked", "--profile", profile]);
-    cargo.args(["--package", "neighsteer", "--package", "neighsteer-tests"]);
-    cargo.args(["--bin", AGENT, "--bin", binary]);
-    exec::step("building neighsteer and its lab", &mut cargo)
+    // `--examples` turns on the features of the dev-dependencies. Without these, the tests would
+    // compile tokio and everything that depends on it a second time.
+    cargo.args(["build", "--locked", "--workspace", "--bins", "--examples"]);
+    exec::step("building neighsteer, its plugin and its lab", &mut cargo)
 }
 
 #[cfg(test)]

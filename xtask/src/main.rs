@@ -22,7 +22,6 @@ mod progress;
 mod release;
 mod setup;
 mod test;
-mod twins;
 mod vm;
 mod workspace;
 
@@ -74,7 +73,7 @@ enum Verb {
     /// Run a real Kubernetes cluster of lab nodes on this machine, and test the rollout on it
     #[command(subcommand)]
     Cluster(cluster::Verb),
-    /// Run the unit, kernel and lab tests, tier by tier, and sum up
+    /// Run the unit and kernel tests, and one lab test for each feature
     Test(test::Args),
     /// Run the tests of the kernel in virtual machines with other kernels
     #[command(subcommand)]
@@ -111,7 +110,9 @@ fn run(verb: Verb) -> anyhow::Result<ExitCode> {
         Verb::Demo { arguments } => {
             lab::run(&workspace, &[vec!["demo".into()], arguments].concat())
         }
-        Verb::Twins { arguments } => twins::run(&workspace, &arguments),
+        Verb::Twins { arguments } => {
+            lab::run(&workspace, &[vec!["twins".into()], arguments].concat())
+        }
         Verb::Cluster(verb) => cluster::run(&workspace, &verb),
         Verb::Test(args) => test::run(&workspace, &args),
         Verb::Vm(args) => vm::run(&workspace, &args),

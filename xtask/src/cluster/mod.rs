@@ -14,7 +14,7 @@ use std::{
 use anyhow::{anyhow, ensure};
 
 use self::shape::Shape;
-use crate::{build_ebpf, exec, lab, setup::trees, workspace::Workspace};
+use crate::{exec, lab, setup::trees, workspace::Workspace};
 
 /// The file in which the lab's binary records a cluster that is up.
 const RECORD: &str = "cluster.json";
@@ -28,7 +28,7 @@ pub(crate) enum Verb {
     Test {
         #[command(flatten)]
         shape: Shape,
-        /// A folder with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395 and cc9940c3 [default: they are built from git]
+        /// A folder with the agents to upgrade from, named a98ed01, 5ecc4e67, 15b93395, cc9940c3 and ca3b8118 [default: they are built from git]
         #[arg(long, value_name = "FOLDER")]
         released: Option<PathBuf>,
         /// Run only these steps, by their numbers in the test's output
@@ -61,7 +61,8 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
                 "a cluster is up; `cargo xtask cluster down` ends it"
             );
             contents::write_programs(workspace, shape, &folder)?;
-            build(workspace, shape)?;
+            trees::ensure_ovn(workspace, &shape.ovn)?;
+            lab::build(workspace)?;
             contents::write_images(workspace, shape, &folder)?;
             if let Verb::Test {
                 released,
@@ -98,15 +99,4 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
     }
     // In this process's place: the terminal's signals are for the cluster, which cleans up after itself.
     Err(anyhow!(command.exec()).context(format!("cannot run {}", exec::shown(&command))))
-}
-
-fn build(workspace: &Workspace, shape: &Shape) -> anyhow::Result<()> {
-    trees::LAB.ensure(workspace)?;
-    trees::ensure_ovn(workspace, &shape.ovn)?;
-    build_ebpf::ensure(workspace)?;
-    let mut cargo = workspace.cargo();
-    cargo.args(["build", "--locked", "--workspace", "--bin", lab::LAB]);
-    cargo.args(shape.agent.is_none().then_some("--bin=neighsteer"));
-    cargo.args(shape.plugin.is_none().then_some("--bin=kubectl-neighsteer"));
-    exec::step("building neighsteer, its plugin and its lab", &mut cargo)
 }

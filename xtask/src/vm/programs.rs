@@ -77,10 +77,7 @@ pub(super) fn lay_out(
 
 /// Builds the lab's program and the agent, and copies them to `share` without symbols.
 pub(super) fn lay_out_lab(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
-    let mut cargo = workspace.cargo();
-    cargo.args(["build", "--workspace", "--locked"]);
-    cargo.args(["--bin", AGENT, "--bin", lab::LAB]);
-    exec::step("building neighsteer and its lab", &mut cargo)?;
+    lab::build(workspace)?;
     let built = workspace.target.join("debug").join(lab::LAB);
     files::copy_stripped("strip", &built, &share.join(lab::LAB))?;
     copy_agent(workspace, share)
