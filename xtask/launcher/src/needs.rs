@@ -74,7 +74,7 @@ fn has_root_tier(words: &[&str]) -> bool {
     let pairs = words.iter().zip(words.iter().skip(1));
     let lists = pairs.filter(|(option, _)| **option == "--tier");
     let mut tiers = lists.flat_map(|(_, list)| list.split(','));
-    tiers.any(|tier| ["kernel", "lab", "newest"].contains(&tier))
+    tiers.any(|tier| ["kernel", "smoke", "lab", "newest"].contains(&tier))
 }
 
 #[cfg(test)]

@@ -80,27 +80,26 @@ const EXPERIMENTAL: Tree = Tree {
     ..NEWER
 };
 
-/// What some tests run beside a lab, and what makes and checks an RPM.
+/// Clients that check the plugin, the manifests and the alert rules.
+pub(crate) const CLIENTS: Tree = Tree {
+    name: "clients",
+    what: "kubectl and promtool",
+    suite: "bookworm",
+    packages: &["kubernetes-client", "promtool"],
+    programs: &["kubectl", "promtool"],
+};
+
+/// Programs that some lab tests run, and the RPM tools.
 pub(crate) const OTHERS: Tree = Tree {
     name: "others",
-    what: "Prometheus, tshark, keepalived, busybox, jq, kubectl and rpm",
+    what: "Prometheus, tshark, keepalived, busybox, jq and rpm",
     suite: "bookworm",
-    packages: &[
-        "busybox",
-        "jq",
-        "keepalived",
-        "kubernetes-client",
-        "prometheus",
-        "rpm",
-        "tshark",
-    ],
+    packages: &["busybox", "jq", "keepalived", "prometheus", "rpm", "tshark"],
     programs: &[
         "busybox",
         "jq",
         "keepalived",
-        "kubectl",
         "prometheus",
-        "promtool",
         "rpm",
         "rpmbuild",
         "tshark",
@@ -162,7 +161,9 @@ pub(crate) const CONTAINERS: Tree = Tree {
 };
 
 /// All of them.
-pub(super) const ALL: [Tree; 7] = [LAB, NEWER, NEWEST, OTHERS, BROWSER, MACHINES, ARM64];
+pub(super) const ALL: [Tree; 8] = [
+    LAB, NEWER, NEWEST, CLIENTS, OTHERS, BROWSER, MACHINES, ARM64,
+];
 
 /// Fetches the tree that may have a release of OVN, as `--ovn` names it. The lab refuses a release that none has.
 pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result<()> {

@@ -1,62 +1,104 @@
-//! Which tiers run, and why the others do not.
+//! Selects the tiers to run, and explains what is left out.
 
 use clap::ValueEnum as _;
 
+use super::Args;
 use crate::harness::Tier;
 
-/// The tiers that run.
+/// The tiers to run.
 pub(super) struct Selection {
     pub(super) tiers: Vec<Tier>,
-    /// A line for each reason why tests do not run, unless the user has chosen the tiers.
+    /// One line for each group of tests that the default selection leaves out.
     pub(super) left_out: Vec<String>,
 }
 
 impl Selection {
-    /// `missing` names the privileges that this process lacks. It narrows only the default: the launcher refuses
-    /// chosen tiers that cannot run.
-    pub(super) fn new(chosen: &[Tier], is_all: bool, missing: Option<&str>) -> Self {
+    /// Selects the tiers. Missing privileges narrow only the default, because the launcher refuses
+    /// named tiers that cannot run.
+    pub(super) fn new(args: &Args, missing_privileges: Option<&str>) -> Self {
+        if !args.all_tiers && args.tier.is_empty() {
+            return Self::by_default(args.filter.is_some(), missing_privileges);
+        }
         let mut tiers = Tier::value_variants().to_vec();
+        tiers.retain(|tier| args.all_tiers || args.tier.contains(tier));
+        // The lab tier includes the smoke tests.
+        if tiers.contains(&Tier::Lab) {
+            tiers.retain(|tier| *tier != Tier::Smoke);
+        }
+        Self {
+            tiers,
+            left_out: Vec::new(),
+        }
+    }
+
+    fn by_default(has_filter: bool, missing_privileges: Option<&str>) -> Self {
+        let mut tiers = vec![Tier::Unit, Tier::Doc, Tier::Pure];
         let mut left_out = Vec::new();
-        if !chosen.is_empty() {
-            tiers.retain(|tier| chosen.contains(tier));
-        } else if !is_all {
-            if let Some(missing) = missing {
-                tiers.retain(|tier| ![Tier::Kernel, Tier::Lab].contains(tier));
-                left_out.push(format!(
-                    "not run: the tiers kernel and lab, which need {missing}"
-                ));
-            }
-            tiers.retain(|tier| ![Tier::Newest, Tier::Vm].contains(tier));
+        if let Some(missing) = missing_privileges {
+            left_out.push(format!(
+                "not run: the tiers kernel, smoke and lab, which need {missing}"
+            ));
+        } else if has_filter {
+            tiers.extend([Tier::Kernel, Tier::Lab]);
+        } else {
+            tiers.extend([Tier::Kernel, Tier::Smoke]);
             left_out.push(
-                "not run: the tiers newest and vm, and the classifier on arm64, which take long and need a second \
-                 compiler; --all-tiers runs them"
+                "not run: the lab tests beyond one for each feature; --tier lab runs them"
                     .to_owned(),
             );
         }
+        left_out.push(
+            "not run: the newest OVN, other kernels in virtual machines, and arm64; \
+             --all-tiers runs everything"
+                .to_owned(),
+        );
         Self { tiers, left_out }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::{Tier::*, *};
 
-    #[test]
-    fn the_default_runs_what_the_privileges_allow_and_names_the_rest() {
-        let root = Selection::new(&[], false, None);
-        assert_eq!(root.tiers, [Unit, Doc, Pure, Kernel, Lab]);
-        let user = Selection::new(&[], false, Some("root"));
-        assert_eq!(user.tiers, [Unit, Doc, Pure]);
-        assert!(user.left_out[0].ends_with("kernel and lab, which need root"));
-        assert_eq!(user.left_out[1..], root.left_out);
+    #[derive(Parser)]
+    struct Cli {
+        #[command(flatten)]
+        args: Args,
+    }
+
+    fn select(line: &str, missing_privileges: Option<&str>) -> Selection {
+        Selection::new(&Cli::parse_from(line.split(' ')).args, missing_privileges)
     }
 
     #[test]
-    fn ci_leaves_out_no_tier() {
+    fn the_default_runs_what_the_privileges_allow_and_names_the_rest() {
+        let root = select("test", None);
+        assert_eq!(root.tiers, [Unit, Doc, Pure, Kernel, Smoke]);
+        assert!(root.left_out[0].contains("--tier lab"));
+
+        let user = select("test", Some("root"));
+        assert_eq!(user.tiers, [Unit, Doc, Pure]);
+        assert!(user.left_out[0].ends_with("which need root"));
+        assert!(user.left_out[1].contains("--all-tiers"));
+    }
+
+    #[test]
+    fn a_filter_searches_all_lab_tests() {
+        assert!(select("test --filter why::", None).tiers.contains(&Lab));
+    }
+
+    #[test]
+    fn named_tiers_run_in_the_usual_order() {
+        assert_eq!(select("test --tier vm,unit", None).tiers, [Unit, Vm]);
+    }
+
+    #[test]
+    fn ci_leaves_out_no_test() {
         assert!(include_str!("../../../.ci/run").contains("\ncargo xtask test --all-tiers "));
-        let all = Selection::new(&[], true, Some("root"));
+        let all = select("test --all-tiers", None);
         assert_eq!(all.tiers, [Unit, Doc, Pure, Kernel, Lab, Newest, Vm]);
         assert!(all.left_out.is_empty());
-        assert_eq!(Selection::new(&[Vm, Unit], false, None).tiers, [Unit, Vm]);
     }
 }

@@ -1,0 +1,39 @@
+//! Downloads the programs that the selected tiers run, and no others.
+
+use crate::{
+    harness::Tier,
+    setup::{
+        conda::HELM,
+        trees::{BROWSER, CLIENTS, LAB, NEWER, NEWEST, OTHERS, Tree},
+    },
+    workspace::Workspace,
+};
+
+/// Downloads what these tiers lack.
+pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()> {
+    for tree in tiers.iter().flat_map(|tier| trees(*tier)) {
+        tree.ensure(workspace)?;
+    }
+    if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Newest) {
+        println!("the newest OVN is {}", NEWEST.ovn_version(workspace)?);
+    }
+    if tiers.contains(&Tier::Lab)
+        && let Err(error) = HELM.provide_to_tests(workspace)
+    {
+        eprintln!("warning: the tests of the chart's values will be skipped: {error:#}");
+    }
+    Ok(())
+}
+
+/// Returns the trees that a tier needs. The default tiers use only stable releases of Debian.
+fn trees(tier: Tier) -> &'static [Tree] {
+    match tier {
+        Tier::Unit | Tier::Doc => &[],
+        Tier::Pure => &[LAB, CLIENTS],
+        Tier::Kernel => &[LAB],
+        // The module `vm` downloads QEMU and the kernels itself.
+        Tier::Smoke | Tier::Vm => &[LAB, NEWER],
+        Tier::Lab => &[LAB, NEWER, NEWEST, CLIENTS, OTHERS, BROWSER],
+        Tier::Newest => &[LAB, NEWER, NEWEST, CLIENTS, OTHERS],
+    }
+}

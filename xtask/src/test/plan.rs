@@ -1,0 +1,182 @@
+//! Splits the selected tiers into calls of `cargo test`.
+
+use super::smoke;
+use crate::{harness::Tier, workspace::Target};
+
+/// Binaries that also run on the newest OVN. `lab_healing`, `lab_resolving` and the demo select
+/// that OVN themselves.
+const ON_NEWEST: [&str; 3] = ["lab_agent", "lab_incidents", "lab_steering"];
+
+/// The modules of [`ON_NEWEST`] that run only on the default OVN.
+pub(super) const NOT_ON_NEWEST: [&str; 2] = ["dpu::", "topology::"];
+
+/// Binaries whose tests mostly wait for timers, and need little CPU.
+const WAITING: [&str; 2] = ["lab_incidents", "lab_mirroring"];
+
+/// Binaries whose tests need replies within milliseconds, or a flood at full rate. They run last,
+/// when the machine is least busy.
+const TIMED: [&str; 2] = ["lab_healing", "lab_resolving"];
+
+/// One call of `cargo test`.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) tier: Tier,
+    /// The arguments that make cargo select the test binaries.
+    pub(super) selection: Vec<String>,
+    /// Whether the tests need so little CPU that they run beside the others.
+    pub(super) mostly_waits: bool,
+}
+
+impl Run {
+    /// Moves these binaries to a call of their own.
+    fn split_off(&mut self, binaries: [&str; 2]) -> Self {
+        let flags = binaries.map(test_flag);
+        let selection = self
+            .selection
+            .extract_if(.., |flag| flags.contains(flag))
+            .collect();
+        Self { selection, ..*self }
+    }
+}
+
+/// Returns the calls for these tiers, in the order in which they start.
+pub(super) fn plan(targets: &[Target], tiers: &[Tier]) -> Vec<Run> {
+    let mut runs = Vec::new();
+    let mut timed = Vec::new();
+    for &tier in tiers {
+        let mut run = Run {
+            tier,
+            selection: selection(targets, tier),
+            mostly_waits: tier == Tier::Smoke,
+        };
+        if matches!(tier, Tier::Lab | Tier::Newest) {
+            timed.push(run.split_off(TIMED));
+            runs.push(Run {
+                mostly_waits: true,
+                ..run.split_off(WAITING)
+            });
+        }
+        runs.push(run);
+    }
+    runs.extend(timed);
+    // Without a selection, cargo would run all tests.
+    runs.retain(|run| !run.selection.is_empty());
+    runs
+}
+
+fn selection(targets: &[Target], tier: Tier) -> Vec<String> {
+    match tier {
+        Tier::Unit => unit_tests(targets),
+        Tier::Doc => vec!["--doc".to_owned()],
+        Tier::Pure | Tier::Kernel | Tier::Lab => {
+            integration_tests(targets, |name| Tier::of(name) == tier)
+        }
+        Tier::Smoke => integration_tests(targets, |name| smoke::binaries().contains(name)),
+        Tier::Newest => integration_tests(targets, |name| ON_NEWEST.contains(&name)),
+        // The virtual machines run their test binaries without cargo.
+        Tier::Vm => Vec::new(),
+    }
+}
+
+/// Selects the unit tests. `--bins` would also rebuild the programs that have no tests.
+fn unit_tests(targets: &[Target]) -> Vec<String> {
+    let programs = targets
+        .iter()
+        .filter(|target| target.is("bin") && target.is_tested)
+        .map(|target| format!("--bin={}", target.name));
+    ["--lib".to_owned()].into_iter().chain(programs).collect()
+}
+
+fn integration_tests(targets: &[Target], is_selected: impl Fn(&str) -> bool) -> Vec<String> {
+    targets
+        .iter()
+        .filter(|target| target.is("test") && is_selected(&target.name))
+        .map(|target| test_flag(&target.name))
+        .collect()
+}
+
+fn test_flag(binary: &str) -> String {
+    format!("--test={binary}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, path::Path};
+
+    use super::*;
+
+    fn test_file(name: &str) -> Target {
+        Target {
+            name: name.to_owned(),
+            kind: vec!["test".to_owned()],
+            is_tested: true,
+        }
+    }
+
+    #[test]
+    fn the_unit_tier_skips_programs_without_tests() {
+        let mut programs = ["xtask", "bench"].map(test_file);
+        for program in &mut programs {
+            program.kind = vec!["bin".to_owned()];
+            program.is_tested = program.name == "xtask";
+        }
+        let [unit] = plan(&programs, &[Tier::Unit]).try_into().unwrap();
+        assert_eq!(unit.selection, ["--lib", "--bin=xtask"]);
+    }
+
+    #[test]
+    fn the_prefix_of_a_binary_selects_its_tier() {
+        let targets = ["cli", "kernel_verdicts", "lab_fan_out", "released"].map(test_file);
+        let selections: Vec<_> = plan(&targets, &[Tier::Pure, Tier::Lab])
+            .into_iter()
+            .map(|run| (run.tier, run.selection.join(" ")))
+            .collect();
+        assert_eq!(
+            selections,
+            [
+                (Tier::Pure, "--test=cli".to_owned()),
+                (Tier::Lab, "--test=lab_fan_out --test=released".to_owned()),
+            ]
+        );
+    }
+
+    #[test]
+    fn each_lab_binary_runs_once_and_timed_tests_start_last() {
+        let targets = ["lab_agent", "lab_healing", "lab_incidents"].map(test_file);
+        let [waiting, other, timed] = plan(&targets, &[Tier::Lab]).try_into().unwrap();
+        assert_eq!(waiting.selection, ["--test=lab_incidents"]);
+        assert_eq!(other.selection, ["--test=lab_agent"]);
+        assert_eq!(timed.selection, ["--test=lab_healing"]);
+        assert!(waiting.mostly_waits && !timed.mostly_waits);
+    }
+
+    #[test]
+    fn steering_runs_on_the_newest_ovn_too_and_the_ovsdb_client_does_not() {
+        let targets = ["lab_steering", "lab_ovsdb"].map(test_file);
+        let [newest] = plan(&targets, &[Tier::Newest]).try_into().unwrap();
+        assert_eq!(newest.selection, ["--test=lab_steering"]);
+    }
+
+    #[test]
+    fn the_binaries_and_modules_that_are_named_here_exist() {
+        let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests");
+        let main = |binary: &str| fs::read_to_string(tests.join(binary).join("main.rs")).unwrap();
+        let on_newest = ON_NEWEST.map(main).concat();
+        for module in NOT_ON_NEWEST {
+            let line = format!("\nmod {};", module.trim_end_matches(':'));
+            assert_eq!(on_newest.matches(&line).count(), 1, "{module}");
+        }
+        for binary in WAITING.iter().chain(&TIMED) {
+            assert!(tests.join(binary).is_dir());
+        }
+    }
+
+    #[test]
+    fn a_tier_without_a_test_file_is_left_out() {
+        let tiers: Vec<_> = plan(&[], <Tier as clap::ValueEnum>::value_variants())
+            .into_iter()
+            .map(|run| run.tier)
+            .collect();
+        assert_eq!(tiers, [Tier::Unit, Tier::Doc]);
+    }
+}

@@ -1,0 +1,114 @@
+//! Runs `cargo test` for a tier, and counts the results.
+
+use std::{num::NonZero, path::PathBuf, process::Command, thread, time::Instant};
+
+use super::{
+    ARM64_TEST, Args,
+    plan::{NOT_ON_NEWEST, Run},
+    smoke,
+    summary::Row,
+};
+use crate::{
+    exec,
+    harness::{Reader, Tier, seed},
+    lab,
+    workspace::Workspace,
+};
+
+/// Max cores that count for lab tests. All labs share the kernel's neighbour tables, which have
+/// room for 1,024 entries by default.
+const MAX_LAB_CORES: usize = 8;
+
+/// The settings that all `cargo test` calls share.
+#[derive(Clone)]
+pub(super) struct Runner<'a> {
+    pub(super) workspace: &'a Workspace,
+    pub(super) args: &'a Args,
+    pub(super) seed: u64,
+    /// The root file system of `--plain`.
+    pub(super) plain_root: Option<PathBuf>,
+}
+
+impl Runner<'_> {
+    /// Makes these calls one after the other, and prints their output.
+    pub(super) fn run_all(&self, runs: &[Run]) -> anyhow::Result<Vec<Row>> {
+        runs.iter().map(|run| self.run(run)).collect()
+    }
+
+    fn run(&self, run: &Run) -> anyhow::Result<Row> {
+        println!("\n== {} ==", run.tier);
+        let started = Instant::now();
+        let mut cargo = self.command(run);
+        let mut reader = Reader::default();
+        let mut panics = Vec::new();
+        let status = exec::each_line(&mut cargo, |line| {
+            if let Some(line) = reader.read(line) {
+                println!("{line}");
+                if line.contains(" panicked at ") {
+                    panics.push(line.trim_end_matches(':').to_owned());
+                }
+            }
+        })?;
+
+        let mut counts = reader.counts;
+        if !status.success() && counts.failed == 0 {
+            // A test binary that crashes prints no summary.
+            counts.failed += 1;
+            let cargo = exec::shown(&cargo);
+            println!("{cargo} ended with {status} and no test failure of its own");
+        }
+        Ok(Row {
+            tier: run.tier,
+            counts,
+            duration: started.elapsed(),
+            panics,
+        })
+    }
+
+    fn command(&self, run: &Run) -> Command {
+        let mut cargo = self.workspace.cargo();
+        cargo
+            .args(["test", "--workspace", "--locked", "--no-fail-fast"])
+            .args(["--quiet", "--color", "never"])
+            .args(&run.selection)
+            .arg("--")
+            .args(["--show-output", "--format", "pretty"])
+            .arg(format!("--test-threads={}", threads(run)))
+            .env("XTASK_COUNTS_SKIPS", "true")
+            .env(seed::VARIABLE, self.seed.to_string());
+
+        if run.tier == Tier::Smoke {
+            // Without any name, all tests would run. The empty name matches none.
+            cargo.args(["--exact", ""]);
+            cargo.args(smoke::names(self.args.filter.as_deref()));
+        } else {
+            cargo.args(&self.args.filter);
+        }
+        if run.tier == Tier::Pure && !self.args.all_tiers {
+            cargo.arg(format!("--skip={ARM64_TEST}"));
+        }
+        if run.tier == Tier::Newest {
+            cargo.env(lab::VERSION_VARIABLE, "newest");
+            cargo.args(NOT_ON_NEWEST.map(|module| format!("--skip={module}")));
+        }
+        if let Some(root) = &self.plain_root
+            && !matches!(run.tier, Tier::Unit | Tier::Doc)
+        {
+            // `.cargo/run` enters this root. It has no cargo, which insta uses to find snapshots.
+            cargo.env("NEIGHSTEER_ROOT", root);
+            cargo.env("INSTA_WORKSPACE_ROOT", &self.workspace.root);
+        }
+        cargo
+    }
+}
+
+/// Returns how many tests of a binary run at once.
+fn threads(run: &Run) -> usize {
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let lab_cores = cores.clamp(2, MAX_LAB_CORES);
+    match run.tier {
+        Tier::Unit | Tier::Doc | Tier::Pure => cores,
+        _ if run.mostly_waits => lab_cores + lab_cores / 2,
+        _ => lab_cores,
+    }
+}
