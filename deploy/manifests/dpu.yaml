@@ -51,7 +51,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.4.0
+          image: neighsteer:0.5.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -187,7 +187,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.4.0
+          image: neighsteer:0.5.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
@@ -326,7 +326,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: neighsteer:0.4.0
+          image: neighsteer:0.5.0
           imagePullPolicy: IfNotPresent
           args: ["agent", "--config", "/etc/neighsteer/config.toml"]
           env:
