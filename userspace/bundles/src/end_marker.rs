@@ -1,4 +1,4 @@
-//! Tells a message after the end of a tar file, such as `Removing debug pod ...`, from damage.
+//! Distinguishes a message after the end of a tar file, such as `Removing debug pod ...`, from damage.
 
 use std::io::{self, Read};
 

@@ -10,8 +10,8 @@ use crate::{
     },
 };
 
-/// Where to go with other files than bundles.
-const CHECK: &str =
+/// Points the user to the subcommand for files that are not bundles.
+const CHECK_HINT: &str =
     "`kubectl neighsteer check --from` judges a must-gather, a sosreport or OVN's database files";
 
 /// Why a support bundle cannot be found or read. Each message is worded to be printed after the file's name.
@@ -21,7 +21,8 @@ pub enum Error {
     #[error(transparent)]
     Io(io::Error),
     #[error(
-        "it is no folder and no tar or zip archive; give the file that `neighsteer bundle` wrote. {CHECK}"
+        "it is no folder and no tar or zip archive; give the file that `neighsteer bundle` \
+         wrote. {CHECK_HINT}"
     )]
     NoArchive,
     #[error("it is packed with {0}; unpack it, and give the folder")]
@@ -39,11 +40,13 @@ pub enum Error {
     Incomplete,
     #[error("it is a link or no regular file; give the file or folder that it stands for")]
     Link,
-    #[error("it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it. {CHECK}")]
+    #[error(
+        "it has no {MANIFEST} of a bundle, so `neighsteer bundle` did not write it. {CHECK_HINT}"
+    )]
     NoBundle,
     #[error("the archive has no entry {0}")]
     NoEntry(String),
-    #[error("it has no bundle: {} is damaged, or another program's. {CHECK}", .0.display())]
+    #[error("it has no bundle: {} is damaged, or another program's. {CHECK_HINT}", .0.display())]
     OtherManifest(PathBuf),
     #[error("it has more than {} MiB; give it as a file", MAX_PACKED_BYTES >> 20)]
     LongInput,

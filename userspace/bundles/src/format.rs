@@ -19,7 +19,8 @@ pub(crate) fn presumed_bundle(place: &str) -> Option<&str> {
     match parts.find_map(|part| place.strip_suffix(part)) {
         Some("") => Some(""),
         Some(folder) => folder.strip_suffix('/'),
-        None => is_named_like_folder(place).then_some(place),
+        None if is_named_like_folder(place) => Some(place),
+        None => None,
     }
 }
 

@@ -15,12 +15,12 @@ pub struct Input {
     pub(crate) root: PathBuf,
     /// The content of a pipe, which can be read only once.
     pub(crate) bytes: Option<Vec<u8>>,
-    /// The rest of the user's path, if that goes on inside an archive.
+    /// The rest of the user's path, if that continues inside an archive.
     pub(crate) within: String,
 }
 
 impl Input {
-    /// Opens a folder, an archive, a pipe, `-` for standard input, or a path that goes on inside one of these.
+    /// Opens a folder, an archive, a pipe, `-` for standard input, or a path that continues inside one of these.
     ///
     /// # Errors
     /// If there is no such file, or a pipe has too many bytes.
@@ -31,16 +31,19 @@ impl Input {
         } else if let Err(error) = path.metadata() {
             let archive = path
                 .ancestors()
-                .find(|above| above.exists() && !above.is_dir());
+                .find(|ancestor| ancestor.exists() && !ancestor.is_dir());
             archive.ok_or(Error::Io(error))?
         } else {
             path
         };
-        let within = path.strip_prefix(root).unwrap_or(path).iter();
-        let within = within
+
+        let inner_path = path.strip_prefix(root).unwrap_or(path);
+        let names: Vec<_> = inner_path
+            .iter()
             .map(|name| name.to_string_lossy())
-            .collect::<Vec<_>>()
-            .join("/");
+            .collect();
+        let within = names.join("/");
+
         let bytes = if root == stdin {
             Some(read_pipe(io::stdin())?)
         } else if root.is_dir() || root.is_file() {

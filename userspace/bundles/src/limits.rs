@@ -1,14 +1,14 @@
 //! The limits on the memory and the time that an input takes.
 
-/// The most bytes of one bundle's files together.
+/// The maximum number of bytes of one bundle's files together.
 pub const MAX_UNPACKED_BYTES: u64 = 128 << 20;
-/// The most files and folders of one bundle.
+/// The maximum number of files and folders of one bundle.
 pub const MAX_ENTRIES: usize = 4_096;
-/// The most bytes that are kept in memory while they are packed: a pipe's, and those of the zip files inside another archive.
+/// The maximum number of bytes that are kept in memory while they are packed: a pipe's, and those of the zip files inside another archive.
 pub(crate) const MAX_PACKED_BYTES: u64 = 64 << 20;
-/// The most bundles of one input: twice the nodes that Kubernetes supports.
+/// The maximum number of bundles of one input: twice the nodes that Kubernetes supports.
 pub(crate) const MAX_BUNDLES: usize = 10_000;
-/// The most layers of tar, gzip and zip around a file. A `.tar.gz` is two layers.
+/// The maximum number of layers of tar, gzip and zip around a file. A `.tar.gz` is two layers.
 pub(crate) const MAX_LAYERS: usize = 8;
 /// The longest path of an entry in an archive or below a folder.
 pub(crate) const MAX_PATH_BYTES: usize = 1_024;
@@ -19,7 +19,7 @@ pub(crate) const MAX_RATIO: u64 = 200;
 pub(crate) const BYTES_PER_STREAM: u64 = 128;
 /// How many gzip members and zip entries an input's archives may together have beyond what their sizes allow.
 pub(crate) const SHARED_STREAMS: u64 = 2 * MAX_ENTRIES as u64;
-/// The most compressed bytes in a row that may unpack to nothing.
+/// The maximum number of compressed bytes in a row that may unpack to nothing.
 pub(crate) const MAX_BYTES_WITHOUT_OUTPUT: usize = 32 << 10;
-/// The most memory of an xz decoder, in KiB. `xz -9` needs 65 MiB.
+/// The maximum memory of an xz decoder, in KiB. `xz -9` needs 65 MiB.
 pub(crate) const MAX_XZ_KIB: u32 = 80 << 10;

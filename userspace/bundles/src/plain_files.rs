@@ -12,7 +12,7 @@ use crate::{
 
 /// Takes the files of an input. In a path, an archive counts as a folder.
 pub trait PlainFiles {
-    /// Takes a file that is no archive, and reads as much of it as it needs.
+    /// Takes a file that is not an archive, and reads as much of it as it needs.
     fn read(&mut self, path: &Path, content: &mut dyn Read);
 
     /// Notes that a file, folder or archive could not be read to its end, or is a link that is broken or leaves the input.
@@ -20,18 +20,18 @@ pub trait PlainFiles {
 }
 
 impl Input {
-    /// Hands each file of this input to `files`. The input may be a single file that is no archive.
+    /// Hands each file of this input to `files`. The input may be a single file that is not an archive.
     pub fn each_file(&self, files: &mut dyn PlainFiles) {
-        walk(self, &mut Every { input: self, files });
+        walk(self, &mut PlainFileVisitor { input: self, files });
     }
 }
 
-struct Every<'a> {
+struct PlainFileVisitor<'a> {
     input: &'a Input,
     files: &'a mut dyn PlainFiles,
 }
 
-impl Visitor for Every<'_> {
+impl Visitor for PlainFileVisitor<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
         let within = &self.input.within;
         if is_macos_metadata(place) || !(is_below(place, within) || is_below(within, place)) {

@@ -24,43 +24,48 @@ impl Input {
     /// # Errors
     /// If the bundle is damaged, exceeds a limit, or has anything but files and folders.
     pub fn read(&self, bundle: &Found) -> Result<Files, Error> {
-        let mut whole = Whole {
+        let mut reader = BundleReader {
             tally: Tally::new(bundle),
             files: Files::new(),
         };
-        walk(self, &mut whole);
-        whole.tally.refusal.map_or(Ok(whole.files), Err)
+        walk(self, &mut reader);
+        match reader.tally.refusal {
+            Some(error) => Err(error),
+            None => Ok(reader.files),
+        }
     }
 
-    /// Calls `take` with each bundle's file `name`, one at a time, or an error if the bundle exceeds the limits of
+    /// Calls `on_part` with each bundle's file `name`, one at a time, or an error if the bundle exceeds the limits of
     /// [`read`](Self::read) or lacks a file in its manifest. Skips other bundles without `name`.
     pub fn read_part<'a>(
         &self,
         bundles: impl IntoIterator<Item = &'a Found>,
         name: &str,
-        mut take: impl FnMut(&Found, Result<Vec<u8>, Error>),
+        mut on_part: impl FnMut(&Found, Result<Vec<u8>, Error>),
     ) {
         // The entry that breaks a limit may follow the wanted file, so the check has a pass of its own.
         let tallies = bundles
             .into_iter()
             .map(|found| (found.place.clone(), Tally::new(found)));
-        let mut check = Check(tallies.collect());
+        let mut check = LimitCheck(tallies.collect());
         walk(self, &mut check);
+
         let mut wanted = BTreeMap::new();
         for tally in check.0.into_values() {
             let found = tally.bundle;
             if let Some(error) = tally.refusal {
-                take(found, Err(error));
+                on_part(found, Err(error));
             } else if !found.parts.iter().all(|part| tally.names.contains(part)) {
-                take(found, Err(Error::Incomplete));
+                on_part(found, Err(Error::Incomplete));
             } else if tally.names.contains(&fingerprint(name)) {
                 wanted.insert(join(&found.place, name), found);
             }
         }
-        let mut part = Part { wanted, take };
+
+        let mut part = PartReader { wanted, on_part };
         walk(self, &mut part);
         for found in part.wanted.into_values() {
-            (part.take)(found, Err(Error::Damaged));
+            (part.on_part)(found, Err(Error::Damaged));
         }
     }
 }
@@ -125,14 +130,12 @@ impl<'a> Tally<'a> {
             Kind::LinkOut | Kind::BrokenLink | Kind::Other => Some(Error::NoFile(name.to_owned())),
             Kind::File(size) => {
                 self.bytes = self.bytes.saturating_add(size);
-                if self.names.insert(fingerprint(name)) {
-                    if self.bytes > MAX_UNPACKED_BYTES {
-                        Some(Error::LargeBundle)
-                    } else {
-                        None
-                    }
-                } else {
+                if !self.names.insert(fingerprint(name)) {
                     Some(Error::Twice(name.to_owned()))
+                } else if self.bytes > MAX_UNPACKED_BYTES {
+                    Some(Error::LargeBundle)
+                } else {
+                    None
                 }
             }
         };
@@ -140,12 +143,12 @@ impl<'a> Tally<'a> {
 }
 
 /// Reads all files of one bundle.
-struct Whole<'a> {
+struct BundleReader<'a> {
     tally: Tally<'a>,
     files: Files,
 }
 
-impl Visitor for Whole<'_> {
+impl Visitor for BundleReader<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
         let folder = &self.tally.bundle.place;
         if is_below(folder, place) {
@@ -187,22 +190,22 @@ impl Visitor for Whole<'_> {
 }
 
 /// Counts the entries of many bundles, by the bundle's place, and reads no file.
-struct Check<'a>(BTreeMap<String, Tally<'a>>);
+struct LimitCheck<'a>(BTreeMap<String, Tally<'a>>);
 
-impl<'a> Check<'a> {
+impl<'a> LimitCheck<'a> {
     fn innermost(&mut self, place: &str) -> Option<&mut Tally<'a>> {
         let folder = folders(place).find(|folder| self.0.contains_key(*folder))?;
         self.0.get_mut(folder)
     }
 }
 
-impl Visitor for Check<'_> {
+impl Visitor for LimitCheck<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        let is_open = self.innermost(place).is_some_and(|tally| {
+        let is_in_valid_bundle = self.innermost(place).is_some_and(|tally| {
             tally.count(place, kind);
             tally.refusal.is_none()
         });
-        if (is_open && kind == Kind::Folder) || leads_to(place, &self.0) {
+        if (is_in_valid_bundle && kind == Kind::Folder) || leads_to(place, &self.0) {
             Step::Enter
         } else {
             Step::Skip
@@ -222,13 +225,13 @@ impl Visitor for Check<'_> {
 }
 
 /// Reads one file of each of many bundles.
-struct Part<'a, F> {
+struct PartReader<'a, F> {
     /// The bundles whose file is not read yet, by the place of that file.
     wanted: BTreeMap<String, &'a Found>,
-    take: F,
+    on_part: F,
 }
 
-impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for Part<'_, F> {
+impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for PartReader<'_, F> {
     fn visit(&mut self, place: &str, _: Kind) -> Step {
         if self.wanted.contains_key(place) {
             Step::Read
@@ -242,14 +245,14 @@ impl<F: FnMut(&Found, Result<Vec<u8>, Error>)> Visitor for Part<'_, F> {
     fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error> {
         let bytes = read_exactly(size, content)?;
         if let Some(found) = self.wanted.remove(place) {
-            (self.take)(found, Ok(bytes));
+            (self.on_part)(found, Ok(bytes));
         }
         Ok(())
     }
 
     fn failed(&mut self, place: &str, error: Error) {
         if let Some(found) = self.wanted.remove(place) {
-            (self.take)(found, Err(error));
+            (self.on_part)(found, Err(error));
         }
     }
 

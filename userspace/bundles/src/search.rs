@@ -21,10 +21,10 @@ use crate::{
 };
 
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
-/// The most failures that a search reports.
+/// The maximum number of failures that a search reports.
 const MAX_FAILURES: usize = 100;
-/// The most characters of a node's name in Kubernetes.
-const MAX_NAME: usize = 253;
+/// The maximum number of characters of a node's name in Kubernetes.
+const MAX_NODE_NAME_CHARS: usize = 253;
 
 /// A bundle that a search has found, as its manifest describes it.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ struct Searcher<'a> {
     /// The folders that look like a bundle by their name or by a typical file, with or without a manifest.
     presumed: BTreeSet<String>,
     /// The place of the entry that was visited last.
-    last: String,
+    last_visited: String,
     /// Whether the input has the entry that the user's path names.
     has_entry: bool,
     /// A `manifest.json` that is not ours.
@@ -105,7 +105,7 @@ impl Input {
             bundles: Vec::new(),
             failures: Vec::new(),
             presumed: BTreeSet::new(),
-            last: String::new(),
+            last_visited: String::new(),
             has_entry: self.within.is_empty(),
             other_manifest: None,
             refusal: None,
@@ -136,27 +136,32 @@ impl Searcher<'_> {
             self.failures.push((String::new(), error));
         }
         self.report_missing_manifests();
-        let order = |found: &Found| {
+
+        let sort_key = |found: &Found| {
             let Found { node, place, .. } = found;
             (node.clone(), found.at_ms, found.is_damaged, place.clone())
         };
-        self.bundles.sort_by_cached_key(order);
+        self.bundles.sort_by_cached_key(sort_key);
         self.remove_shared_places();
         let mut recordings = BTreeSet::new();
         self.bundles
             .retain(|found| recordings.insert(found.recording));
+
         let lost = self.lost();
         let locate =
             |(place, error): (String, Error)| Error::Inside(self.input.path(&place), error.into());
         let mut failures = self.failures.into_iter().map(locate);
         if self.bundles.is_empty() {
-            let other = self.other_manifest.map(Error::OtherManifest);
-            let missing = (!self.has_entry).then(|| Error::NoEntry(self.input.within.clone()));
-            return Err(failures
-                .next()
-                .or(other)
-                .or(missing)
-                .unwrap_or(Error::NoBundle));
+            if let Some(failure) = failures.next() {
+                return Err(failure);
+            }
+            if let Some(path) = self.other_manifest {
+                return Err(Error::OtherManifest(path));
+            }
+            if !self.has_entry {
+                return Err(Error::NoEntry(self.input.within.clone()));
+            }
+            return Err(Error::NoBundle);
         }
         Ok(Search {
             failures: failures.collect(),
@@ -165,7 +170,7 @@ impl Searcher<'_> {
         })
     }
 
-    /// The damaged archives and bundle folders, except those for which a damaged [`Found`] stands.
+    /// Lists the damaged archives and bundle folders that are not already reported as a damaged [`Found`].
     fn lost(&self) -> Vec<(PathBuf, String)> {
         let is_lost = |(place, error): &&(String, Error)| {
             let is_bundle = place.is_empty()
@@ -174,8 +179,10 @@ impl Searcher<'_> {
             let mut damaged = self.bundles.iter().filter(|found| found.is_damaged);
             is_bundle && error.is_damage() && !damaged.any(|found| is_below(&found.place, place))
         };
-        let lost = self.failures.iter().filter(is_lost);
-        lost.map(|(place, error)| (self.input.path(place), error.to_string()))
+        self.failures
+            .iter()
+            .filter(is_lost)
+            .map(|(place, error)| (self.input.path(place), error.to_string()))
             .collect()
     }
 
@@ -217,15 +224,19 @@ impl Searcher<'_> {
 
 impl Visitor for Searcher<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        place.clone_into(&mut self.last);
+        place.clone_into(&mut self.last_visited);
         self.has_entry |= is_below(place, &self.input.within);
         if !self.is_wanted(place) || is_macos_metadata(place) {
             return Step::Skip;
         }
-        let presumed = presumed_bundle(place).filter(|folder| is_below(folder, &self.input.within));
-        if self.presumed.len() < MAX_BUNDLES {
-            self.presumed.extend(presumed.map(str::to_owned));
+
+        if let Some(folder) = presumed_bundle(place)
+            && is_below(folder, &self.input.within)
+            && self.presumed.len() < MAX_BUNDLES
+        {
+            self.presumed.insert(folder.to_owned());
         }
+
         match kind {
             Kind::File(_) if split(place).1 == MANIFEST => return Step::Read,
             Kind::File(_) | Kind::Folder => return Step::Enter,
@@ -252,6 +263,7 @@ impl Visitor for Searcher<'_> {
             self.refusal = Some(Error::ManyBundles);
             return Ok(());
         }
+
         let recording: Recording = serde_json::from_slice(&bytes).unwrap_or_default();
         let (folder, _) = split(place);
         let listing: Listing = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -259,7 +271,7 @@ impl Visitor for Searcher<'_> {
         self.bundles.push(Found {
             path: self.input.path(folder),
             format: signature.format,
-            node: recording.node.chars().take(MAX_NAME).collect(),
+            node: recording.node.chars().take(MAX_NODE_NAME_CHARS).collect(),
             at_ms: recording.at_ms,
             is_damaged: false,
             place: folder.to_owned(),
@@ -274,11 +286,11 @@ impl Visitor for Searcher<'_> {
         for found in bundles.take_while(|found| is_below(&found.place, place)) {
             found.is_damaged |= match error {
                 Error::NoArchive | Error::NoEndMarker => false,
-                Error::CutOff => is_below(&self.last, &found.place),
+                Error::CutOff => is_below(&self.last_visited, &found.place),
                 _ => true,
             };
         }
-        // Most files around a bundle are no archives, and were never meant to be.
+        // Most files around a bundle are not archives. That is an error only if the name suggests an archive.
         let is_expected = matches!(error, Error::NoArchive) && !is_named_like_bundle(place);
         if place.is_empty() {
             self.refusal.get_or_insert(error);

@@ -35,11 +35,14 @@ impl Allowance {
     pub(crate) fn spend(&self, amount: u64) -> io::Result<()> {
         let left = self.0.get().and_then(|left| left.checked_sub(amount));
         self.0.set(left);
-        left.map(drop).ok_or(ErrorKind::InvalidData.into())
+        if left.is_none() {
+            return Err(ErrorKind::InvalidData.into());
+        }
+        Ok(())
     }
 
     /// Adds `amount` while `work` runs. What `work` uses beyond `amount` stays spent, and the rest of `amount` is lost.
-    fn with_more<T>(&self, amount: u64, work: impl FnOnce() -> T) -> T {
+    fn with_extra<T>(&self, amount: u64, work: impl FnOnce() -> T) -> T {
         let before = self.0.get().unwrap_or(0);
         self.set(before.saturating_add(amount));
         let result = work();
@@ -82,8 +85,8 @@ impl Budget {
         unpack: impl FnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
         let streams = size / BYTES_PER_STREAM + MAX_LAYERS as u64;
-        self.bytes.with_more(size.saturating_mul(MAX_RATIO), || {
-            self.streams.with_more(streams, || {
+        self.bytes.with_extra(size.saturating_mul(MAX_RATIO), || {
+            self.streams.with_extra(streams, || {
                 let result = unpack();
                 self.check().and(result)
             })
@@ -170,6 +173,7 @@ struct Packed<'a, R> {
 impl<R: Read> Read for Packed<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.since_output > MAX_BYTES_WITHOUT_OUTPUT {
+            // Exhausts the allowance, so that `Budget::check` reports `EmptyStreams`.
             self.streams.spend(u64::MAX)?;
         }
         let length = self.reader.read(buffer)?;
@@ -203,8 +207,11 @@ impl<R: Read> Read for Gunzip<'_, R> {
             }
             let has_more = packed.fill_buf()?.first() == GZIP_MAGIC.first();
             packed.get_ref().streams.spend(has_more.into())?;
-            let ended = self.0.take().filter(|_| has_more);
-            self.0 = ended.map(|ended| GzDecoder::new(ended.into_inner()));
+            if let Some(finished) = self.0.take()
+                && has_more
+            {
+                self.0 = Some(GzDecoder::new(finished.into_inner()));
+            }
         }
         Ok(0)
     }

@@ -98,7 +98,7 @@ fn read_one(input: &Input) -> Result<Files, Error> {
 }
 
 #[track_caller]
-fn is_refused(packed: Vec<u8>, expected: &str) {
+fn assert_refused(packed: Vec<u8>, expected: &str) {
     let refusal = read_one(&Input::from_bytes(packed)).unwrap_err();
     assert!(refusal.to_string().contains(expected), "{refusal}");
 }
@@ -117,7 +117,7 @@ fn a_bundle_is_read_in_every_wrapping() {
 }
 
 #[test]
-fn what_else_a_must_gather_has_counts_for_no_limit_of_the_bundle() {
+fn other_files_of_a_must_gather_do_not_count_against_the_bundles_limits() {
     let others = [
         header("gather/link", EntryType::Symlink, 0),
         header("gather/pods/", EntryType::Directory, 0).repeat(MAX_ENTRIES + 1),
@@ -206,7 +206,7 @@ fn a_link_and_too_many_entries_are_refused_in_every_wrapping() {
     ] {
         let packed = [entries, tar(&[("a/manifest.json", &manifest("a"))])].concat();
         for packed in wrapped(&gzip(&packed)) {
-            is_refused(packed, expected);
+            assert_refused(packed, expected);
         }
     }
 }
@@ -256,14 +256,14 @@ fn an_archive_that_unpacks_to_far_more_than_its_size_is_refused() {
     let zeros = gzip(&vec![0; 1 << 20]).repeat(140);
     let packed = [gzip(&header("zeros", EntryType::Regular, 1 << 32)), zeros].concat();
     let mailed = zip(&[("a.tar.gz", &bundle("a")), ("zeros.tar.gz", &packed)]);
-    is_refused(mailed, "more than 128 MiB and more than 200 times its size");
+    assert_refused(mailed, "more than 128 MiB and more than 200 times its size");
 }
 
 #[test]
 fn a_long_name_is_not_read_to_its_end() {
     let name = header("././@LongLink", EntryType::GNULongName, 6 << 20);
     let packed = [name, vec![b'a'; 6 << 20], tar(&[("a", b"")])].concat();
-    is_refused(packed, "damaged");
+    assert_refused(packed, "damaged");
 }
 
 #[test]
@@ -273,13 +273,14 @@ fn a_large_zip_file_inside_an_archive_is_not_kept_in_memory() {
     let mut packed = header("a.zip", EntryType::Regular, large.len() as u64);
     packed.append(&mut large);
     packed.resize(packed.len().next_multiple_of(512) + 1_024, 0);
-    is_refused(packed, "a zip file of more than 64 MiB");
+    assert_refused(packed, "a zip file of more than 64 MiB");
 }
 
 #[test]
 fn two_bundles_under_one_path_are_refused() {
-    let [one, other] = ["a", "b"].map(manifest);
-    is_refused(
+    let one = manifest("a");
+    let other = manifest("b");
+    assert_refused(
         tar(&[(MANIFEST, &one), (MANIFEST, &other)]),
         "the same path",
     );
@@ -295,14 +296,14 @@ fn layers_of_any_kind_end_at_the_limit() {
     ];
     for layer in layers {
         let deepest = (2..MAX_LAYERS).fold(bundle("a"), |packed, _| layer(&packed));
-        is_refused(layer(&deepest), "more than 8 layers");
+        assert_refused(layer(&deepest), "more than 8 layers");
         read_one(&Input::from_bytes(deepest)).unwrap();
     }
 }
 
-/// The failures of a search that finds a sound bundle of node `a` and no other.
+/// Asserts that the only bundle is node `a`'s and is intact. Returns the search's failures, one per line.
 #[track_caller]
-fn failures_beside_a(input: &Input) -> String {
+fn search_failures(input: &Input) -> String {
     assert_eq!(read_one(input).unwrap()[PART], b"a");
     let failures = input.search().unwrap().failures;
     failures
@@ -321,7 +322,7 @@ fn the_attributes_that_macos_packs_are_no_bundle() {
         ("__MACOSX/neighsteer-a-20260101T000000Z", b""),
         ("__MACOSX/._a.tgz", b"attributes"),
     ];
-    assert_eq!(failures_beside_a(&Input::from_bytes(tar(entries))), "");
+    assert_eq!(search_failures(&Input::from_bytes(tar(entries))), "");
 }
 
 #[test]
@@ -334,7 +335,7 @@ fn a_zip_file_that_was_made_from_a_pipe_is_read() {
     let (_, descriptor) = writer.finish().unwrap();
     entry.finish(descriptor).unwrap();
     let input = Input::from_bytes(archive.finish().unwrap());
-    assert_eq!(failures_beside_a(&input), "");
+    assert_eq!(search_failures(&input), "");
 }
 
 #[test]
@@ -374,9 +375,10 @@ fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archiv
         fs::write(path, content).unwrap();
         fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
         let entries: Entries<'_> = &[(name, content), ("a.tgz", &bundle("a"))];
-        let [tar, zip] = [tar(entries), zip(entries)].map(Input::from_bytes);
+        let tar = Input::from_bytes(tar(entries));
+        let zip = Input::from_bytes(zip(entries));
         for input in [Input::open(folder.path()).unwrap(), tar, zip] {
-            let failures = failures_beside_a(&input);
+            let failures = search_failures(&input);
             assert!(
                 failures.contains(expected) && !failures.contains('\n'),
                 "{name}: {failures}"
@@ -387,13 +389,14 @@ fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archiv
 
 #[test]
 #[cfg(unix)]
-fn a_link_that_may_stand_for_another_nodes_bundle_is_reported() {
+fn a_link_that_may_point_to_another_nodes_bundle_is_reported() {
     use std::os::unix::fs::symlink;
     let link = header("b.tar.gz", EntryType::Symlink, 0);
     let packed = [link, tar(&[("a.tgz", &bundle("a"))])].concat();
-    assert!(failures_beside_a(&Input::from_bytes(packed)).contains("b.tar.gz: it is a link"));
+    assert!(search_failures(&Input::from_bytes(packed)).contains("b.tar.gz: it is a link"));
 
-    let [folder, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
     fs::write(elsewhere.path().join("b"), bundle("b")).unwrap();
     let link = folder.path().join("other");
@@ -405,7 +408,7 @@ fn a_link_that_may_stand_for_another_nodes_bundle_is_reported() {
         (folder.path().to_owned(), false),
     ] {
         symlink(&target, &link).unwrap();
-        let failures = failures_beside_a(&input);
+        let failures = search_failures(&input);
         assert_eq!(
             failures.contains("other: it is a link"),
             is_reported,
@@ -446,25 +449,27 @@ fn an_archive_that_is_cut_in_its_second_bundle_gives_the_first_and_is_reported()
 fn an_entry_that_cannot_be_read_does_not_block_the_bundle_beside_it() {
     let long = "d/".repeat(600);
     let packed = zip(&[(&format!("{long}x"), b""), ("a.tgz", &bundle("a"))]);
-    assert!(failures_beside_a(&Input::from_bytes(packed)).contains("a path of more than"));
+    assert!(search_failures(&Input::from_bytes(packed)).contains("a path of more than"));
     // The offsets of the flags and of the method in a record of the central directory.
     for (offset, value, expected) in [(8, 1, "a password"), (10, 12, "another method")] {
         let mut packed = zip(&[("notes.txt", b"notes"), ("a.tgz", &bundle("a"))]);
         let record = packed.windows(4).position(|bytes| bytes == b"PK\x01\x02");
         packed[record.unwrap() + offset] = value;
-        let failures = failures_beside_a(&Input::from_bytes(packed));
+        let failures = search_failures(&Input::from_bytes(packed));
         assert!(
             failures.contains(&format!("notes.txt: it is packed with {expected}")),
             "{failures}"
         );
     }
-    let [one, other] = ["b", "c"].map(manifest);
+
+    let one = manifest("b");
+    let other = manifest("c");
     let shared = tar(&[
         ("b/manifest.json", &one),
         ("b/manifest.json", &other),
         ("a", &bundle("a")),
     ]);
-    assert!(failures_beside_a(&Input::from_bytes(shared)).contains("the same path"));
+    assert!(search_failures(&Input::from_bytes(shared)).contains("the same path"));
 }
 
 #[test]
@@ -475,7 +480,7 @@ fn streams_and_blocks_that_hold_nothing_are_refused_early() {
     let tiny = [start, gzip(b"a").repeat(100_000)].concat();
     let stored_blocks = [&gzip(b"")[..10], &b"\0\0\0\xff\xff".repeat(100_000)].concat();
     for packed in [gzip(&empty), empty, gzip(&tiny), stored_blocks] {
-        is_refused(packed, EXPECTED);
+        assert_refused(packed, EXPECTED);
     }
 }
 
@@ -516,7 +521,7 @@ fn an_archivers_form_of_paths_and_a_message_after_the_end_change_nothing() {
         for packed in [tar(files), gzip(&tar(files)), zip(files)] {
             for lines in [0, 1, 40] {
                 let packed = [packed.clone(), b"Removing debug pod ...\n".repeat(lines)].concat();
-                assert_eq!(failures_beside_a(&Input::from_bytes(packed)), "");
+                assert_eq!(search_failures(&Input::from_bytes(packed)), "");
             }
         }
     }

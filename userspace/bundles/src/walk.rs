@@ -18,7 +18,7 @@ use crate::{
     streams::{Allowance, Budget, GZIP_MAGIC, XZ_MAGIC},
 };
 
-/// The most bytes of headers and padding between two entries of a tar file: `tar` reads a long name into memory.
+/// The maximum number of bytes of headers and padding between two entries of a tar file: `tar` reads a long name into memory.
 const MAX_HEADER_BYTES: u64 = 4 << 20;
 /// The bytes of a block in a tar file.
 const BLOCK: usize = 512;
@@ -87,9 +87,9 @@ pub(crate) fn walk(input: &Input, visitor: &mut dyn Visitor) {
             .unwrap_or_else(|_| input.root.clone()),
     };
     let result = match &input.bytes {
-        Some(bytes) => walk.seekable("", bytes.len() as u64, Cursor::new(bytes)),
-        None if input.root.is_dir() => walk.folder("", &input.root),
-        None => walk.archive_on_disk("", &input.root),
+        Some(bytes) => walk.visit_seekable("", bytes.len() as u64, Cursor::new(bytes)),
+        None if input.root.is_dir() => walk.visit_folder("", &input.root),
+        None => walk.visit_disk_archive("", &input.root),
     };
     walk.report("", result);
 }
@@ -103,14 +103,14 @@ struct Walk<'a> {
 
 /// How many more layers of nesting, and how much memory, the archives inside the current archive may use.
 #[derive(Clone, Copy)]
-struct Room {
+struct NestingLimits {
     layers: usize,
     /// Bytes of memory for zip files, which cannot be read as a stream.
     memory: u64,
 }
 
-impl Room {
-    fn inside(self) -> Result<Self, Error> {
+impl NestingLimits {
+    fn descend(self) -> Result<Self, Error> {
         let layers = self.layers.checked_sub(1).ok_or(Error::Nested)?;
         Ok(Self { layers, ..self })
     }
@@ -124,11 +124,11 @@ impl Walk<'_> {
     }
 
     /// Visits a folder of the disk, and follows no link.
-    fn folder(&mut self, folder: &str, path: &Path) -> Result<(), Error> {
+    fn visit_folder(&mut self, folder: &str, path: &Path) -> Result<(), Error> {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             let place = join(folder, &entry.file_name().to_string_lossy());
-            let result = self.on_disk(&place, &entry);
+            let result = self.visit_disk_entry(&place, &entry);
             self.report(&place, result);
             if self.visitor.is_done() {
                 break;
@@ -137,7 +137,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn on_disk(&mut self, place: &str, entry: &fs::DirEntry) -> Result<(), Error> {
+    fn visit_disk_entry(&mut self, place: &str, entry: &fs::DirEntry) -> Result<(), Error> {
         let path = entry.path();
         let metadata = entry.metadata()?;
         let is_outside = |target: PathBuf| {
@@ -157,8 +157,8 @@ impl Walk<'_> {
             Kind::Other
         };
         match (self.visitor.visit(place, kind), kind) {
-            (Step::Enter, Kind::Folder) => self.folder(place, &path),
-            (Step::Enter, Kind::File(_)) => self.archive_on_disk(place, &path),
+            (Step::Enter, Kind::Folder) => self.visit_folder(place, &path),
+            (Step::Enter, Kind::File(_)) => self.visit_disk_archive(place, &path),
             (Step::Read, Kind::File(size)) => {
                 self.visitor.read(place, size, &mut File::open(path)?)
             }
@@ -166,54 +166,59 @@ impl Walk<'_> {
         }
     }
 
-    fn archive_on_disk(&mut self, place: &str, path: &Path) -> Result<(), Error> {
+    fn visit_disk_archive(&mut self, place: &str, path: &Path) -> Result<(), Error> {
         let file = File::open(path)?;
-        self.seekable(place, file.metadata()?.len(), file)
+        self.visit_seekable(place, file.metadata()?.len(), file)
     }
 
     /// Visits an archive of `size` bytes that is inside no other archive.
-    fn seekable(
+    fn visit_seekable(
         &mut self,
         place: &str,
         size: u64,
         mut file: impl Read + Seek,
     ) -> Result<(), Error> {
-        let room = Room {
+        let limits = NestingLimits {
             layers: MAX_LAYERS,
             memory: MAX_PACKED_BYTES,
         };
-        let is_zip = head(&mut file)?.starts_with(ZIP_MAGIC);
+        let is_zip = read_head(&mut file)?.starts_with(ZIP_MAGIC);
         file.rewind()?;
         self.budget.for_file(size, || {
             if is_zip {
-                self.zip(place, file, room.inside()?)
+                self.visit_zip(place, file, limits.descend()?)
             } else {
-                self.stream(place, &mut BufReader::new(file), room)
+                self.visit_stream(place, &mut BufReader::new(file), limits)
             }
         })
     }
 
     /// Visits an archive of any format. The content decides the format, since mail programs and browsers change names.
-    fn stream(&mut self, place: &str, stream: &mut dyn Read, room: Room) -> Result<(), Error> {
-        let head = head(stream)?;
+    fn visit_stream(
+        &mut self,
+        place: &str,
+        stream: &mut dyn Read,
+        limits: NestingLimits,
+    ) -> Result<(), Error> {
+        let head = read_head(stream)?;
         let mut stream = head.as_slice().chain(stream);
         if is_tar(&head) {
-            self.tar(place, &mut stream, room.inside()?)
+            self.visit_tar(place, &mut stream, limits.descend()?)
         } else if head.starts_with(GZIP_MAGIC) {
-            let room = room.inside()?;
-            self.stream(place, &mut self.budget.gunzip(stream)?, room)
+            let limits = limits.descend()?;
+            self.visit_stream(place, &mut self.budget.gunzip(stream)?, limits)
         } else if head.starts_with(XZ_MAGIC) {
-            let room = room.inside()?;
-            self.stream(place, &mut self.budget.unxz(&mut stream)?, room)
+            let limits = limits.descend()?;
+            self.visit_stream(place, &mut self.budget.unxz(&mut stream)?, limits)
         } else if head.starts_with(ZIP_MAGIC) {
-            let mut room = room.inside()?;
+            let mut limits = limits.descend()?;
             let mut bytes = Vec::new();
-            let length = stream.take(room.memory + 1).read_to_end(&mut bytes)?;
-            room.memory = room
+            let length = stream.take(limits.memory + 1).read_to_end(&mut bytes)?;
+            limits.memory = limits
                 .memory
                 .checked_sub(length as u64)
                 .ok_or(Error::LargeZip)?;
-            self.zip(place, Cursor::new(bytes), room)
+            self.visit_zip(place, Cursor::new(bytes), limits)
         } else {
             let mut formats = UNSUPPORTED.iter();
             match formats.find(|(magic, _)| head.starts_with(magic)) {
@@ -223,12 +228,18 @@ impl Walk<'_> {
         }
     }
 
-    fn tar(&mut self, folder: &str, stream: &mut dyn Read, room: Room) -> Result<(), Error> {
-        let until_next = Allowance::new(MAX_HEADER_BYTES);
-        let mut stream = until_next.limit(stream);
+    fn visit_tar(
+        &mut self,
+        folder: &str,
+        stream: &mut dyn Read,
+        limits: NestingLimits,
+    ) -> Result<(), Error> {
+        let entry_allowance = Allowance::new(MAX_HEADER_BYTES);
+        let mut stream = entry_allowance.limit(stream);
         let mut end = 0;
         let mut marked = EndMarker::new(&mut stream);
-        let result = self.tar_entries(folder, &mut marked, &until_next, &mut end, room);
+        let result =
+            self.visit_tar_entries(folder, &mut marked, &entry_allowance, &mut end, limits);
         match result {
             Err(Error::Damaged) if marked.has_only_text_after(end) => Ok(()),
             Err(Error::Damaged) if stream.is_at_end() => Err(Error::CutOff),
@@ -238,13 +249,13 @@ impl Walk<'_> {
     }
 
     /// Visits the entries of a tar file, and sets `end` to the position at which the last one ends.
-    fn tar_entries(
+    fn visit_tar_entries(
         &mut self,
         folder: &str,
         stream: &mut dyn Read,
-        until_next: &Allowance,
+        entry_allowance: &Allowance,
         end: &mut u64,
-        room: Room,
+        limits: NestingLimits,
     ) -> Result<(), Error> {
         let mut archive = Archive::new(stream);
         // This reads archives that `cat` has joined, and reaches the checksum at the end of a gzip file.
@@ -257,27 +268,28 @@ impl Walk<'_> {
                 }
                 EntryType::Directory => (Some(Kind::Folder), entry.size()),
                 EntryType::GNUSparse => {
-                    // Holes take time to read, and count for no budget.
+                    // Holes take time to read, but do not count against the budget.
                     let stored = entry.header().entry_size()?;
                     let is_dense = entry.size() / 4 <= stored;
-                    (
-                        Some(if is_dense {
-                            Kind::File(entry.size())
-                        } else {
-                            Kind::Other
-                        }),
-                        stored,
-                    )
+                    let kind = if is_dense {
+                        Kind::File(entry.size())
+                    } else {
+                        Kind::Other
+                    };
+                    (Some(kind), stored)
                 }
                 EntryType::XGlobalHeader => (None, entry.size()),
                 _ => (Some(Kind::Other), entry.size()),
             };
-            until_next.set(stored.saturating_add(MAX_HEADER_BYTES));
+
+            entry_allowance.set(stored.saturating_add(MAX_HEADER_BYTES));
             let last = entry.raw_file_position().saturating_add(stored);
             *end = last.checked_next_multiple_of(BLOCK as u64).unwrap_or(last);
+
             let Some(kind) = kind else { continue };
-            let (place, kind) = inside(folder, &String::from_utf8_lossy(&entry.path_bytes()), kind);
-            self.packed(&place, kind, room, || Ok(&mut entry))?;
+            let (place, kind) =
+                locate_entry(folder, &String::from_utf8_lossy(&entry.path_bytes()), kind);
+            self.visit_archive_entry(&place, kind, limits, || Ok(&mut entry))?;
             if self.visitor.is_done() {
                 break;
             }
@@ -285,11 +297,17 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn zip(&mut self, folder: &str, file: impl Read + Seek, room: Room) -> Result<(), Error> {
-        const KIND: u32 = 0o170_000;
+    fn visit_zip(
+        &mut self,
+        folder: &str,
+        file: impl Read + Seek,
+        limits: NestingLimits,
+    ) -> Result<(), Error> {
+        const FILE_TYPE_MASK: u32 = 0o170_000;
         const REGULAR: u32 = 0o100_000;
         // `zip` gives this type to what it has read from a pipe.
         const FIFO: u32 = 0o010_000;
+
         let budget = self.budget;
         budget.streams.spend(1)?;
         let mut buffer = vec![0; rawzip::MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
@@ -299,13 +317,13 @@ impl Walk<'_> {
             let name = String::from_utf8_lossy(record.file_path().as_bytes()).into_owned();
             let kind = if name.ends_with(SEPARATORS) {
                 Kind::Folder
-            } else if [0, REGULAR, FIFO].contains(&(record.mode().value() & KIND)) {
+            } else if [0, REGULAR, FIFO].contains(&(record.mode().value() & FILE_TYPE_MASK)) {
                 Kind::File(record.uncompressed_size_hint())
             } else {
                 Kind::Other
             };
-            let (place, kind) = inside(folder, &name, kind);
-            self.packed(&place, kind, room, || {
+            let (place, kind) = locate_entry(folder, &name, kind);
+            self.visit_archive_entry(&place, kind, limits, || {
                 if record.flags().is_encrypted() {
                     return Err(Error::Unsupported("a password"));
                 }
@@ -327,16 +345,16 @@ impl Walk<'_> {
     }
 
     /// Visits an entry of an archive. An entry that cannot be read fails the archive only if it has used up the budget.
-    fn packed<R: Read>(
+    fn visit_archive_entry<R: Read>(
         &mut self,
         place: &str,
         kind: Kind,
-        room: Room,
+        limits: NestingLimits,
         open: impl FnOnce() -> Result<R, Error>,
     ) -> Result<(), Error> {
         let result = match (self.visitor.visit(place, kind), kind) {
             (Step::Enter, Kind::File(_)) => {
-                open().and_then(|mut content| self.stream(place, &mut content, room))
+                open().and_then(|mut content| self.visit_stream(place, &mut content, limits))
             }
             (Step::Read, Kind::File(size)) => {
                 open().and_then(|mut content| self.visitor.read(place, size, &mut content))
@@ -349,7 +367,7 @@ impl Walk<'_> {
     }
 }
 
-fn head(stream: &mut dyn Read) -> Result<Vec<u8>, Error> {
+fn read_head(stream: &mut dyn Read) -> Result<Vec<u8>, Error> {
     let mut head = Vec::with_capacity(BLOCK);
     stream.take(BLOCK as u64).read_to_end(&mut head)?;
     Ok(head)
@@ -361,14 +379,14 @@ fn is_tar(head: &[u8]) -> bool {
         return false;
     }
     let mut header = Header::from_byte_slice(head).clone();
-    let given = header.cksum().ok();
+    let stored_checksum = header.cksum().ok();
     header.set_cksum();
-    given.is_some() && given == header.cksum().ok()
+    stored_checksum.is_some() && stored_checksum == header.cksum().ok()
 }
 
 /// The place and the kind of the entry at `path` in an archive. Nothing is written there, so a leading `/` and
 /// each `..` are just dropped.
-fn inside(archive: &str, path: &str, kind: Kind) -> (String, Kind) {
+fn locate_entry(archive: &str, path: &str, kind: Kind) -> (String, Kind) {
     let (start, rest) = path.split_at(path.floor_char_boundary(MAX_PATH_BYTES));
     let names: Vec<_> = start
         .split(SEPARATORS)

@@ -26,9 +26,10 @@ pub fn commit(_: TokenStream) -> TokenStream {
     let head = git(&root, &["rev-parse", "HEAD"]).unwrap_or_default();
     let hash = short(ARCHIVED).or(short(&head));
     // Cargo watches included files. The program does not contain them.
-    let watched =
-        files_of_head(&root).map(|file| format!("const _: &[u8] = include_bytes!({file:?});"));
-    let code = format!("{{ {} {hash:?} }}", watched.into_iter().collect::<String>());
+    let includes: String = files_of_head(&root)
+        .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
+        .collect();
+    let code = format!("{{ {includes} {hash:?} }}");
     code.parse().unwrap_or_default()
 }
 
@@ -49,11 +50,11 @@ fn files_of_head(root: &Path) -> impl Iterator<Item = String> {
         .map(str::to_owned)
         .into_iter()
         .chain(branch);
-    let files = names.filter_map(|name| git(root, &["rev-parse", "--git-path", &name]));
-    let files = files
+    names
+        .filter_map(|name| git(root, &["rev-parse", "--git-path", &name]))
         .map(|file| root.join(file))
-        .filter(|file| file.is_file());
-    files.filter_map(|file| file.into_os_string().into_string().ok())
+        .filter(|file| file.is_file())
+        .filter_map(|file| file.into_os_string().into_string().ok())
 }
 
 /// The output of a git command, if `root` is the top of a clone. Unpacked sources may be inside another project's clone.

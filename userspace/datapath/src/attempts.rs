@@ -1,4 +1,4 @@
-//! Reads what has become of this node's TCP SYNs and echo requests.
+//! Reads which of this node's TCP SYNs and echo requests got a reply.
 
 use std::path::Path;
 
@@ -28,11 +28,13 @@ pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, D
     let attempts: Array<_, Attempts> = open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
     let expected: Array<_, Expected> = open(interface, bpffs, abi::EXPECTED, TryFrom::try_from)?;
     let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
+
     // An earlier release's program has left IPv6 addresses in other slots.
     let used = (0..).zip(attempts.iter()).filter_map(|(index, slot)| {
         slot.ok()
             .filter(|slot| slot.last_ns > 0 && abi::attempts_slot(slot.address) == index)
     });
+
     let destinations = used.map(|attempts| {
         let mut destination = Destination {
             attempts,

@@ -25,7 +25,7 @@ pub fn ensure(path: &Path) -> Result<(), DatapathError> {
             Ok(mount_at(path)?)
         }
     });
-    // A process that may attach programs may still not mount: CAP_BPF would be the wrong thing to name.
+    // Not `DatapathError::Permission`: its message names CAP_BPF, which does not allow mounting.
     mounted.map_err(|source| DatapathError::Refused {
         action: format!(
             "mount bpffs on {} (mount it on the node, or name another place)",
@@ -46,11 +46,11 @@ fn mount_at(path: &Path) -> nix::Result<()> {
     // Keeps the new mount from spreading to other mount namespaces; a path that is no mount point
     // is made one first.
     let flags = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
-    let private = || mount(Some("none"), path, none, flags, none);
-    match private() {
+    let make_private = || mount(Some("none"), path, none, flags, none);
+    match make_private() {
         Err(Errno::EINVAL) => {
             mount(Some(path), path, Some("none"), MsFlags::MS_BIND, none)?;
-            private()?;
+            make_private()?;
         }
         result => result?,
     }

@@ -26,26 +26,30 @@ use super::{
 pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     crate::requirements::check_capabilities()?;
     let interface_index = if_nametoindex(interface).ok();
-    let filters = interface_index
-        .into_iter()
-        .flat_map(|index| TC_HOOKS.map(|way| detach_filter(interface, index, way)));
-    let mut parts: Vec<_> = filters.collect();
+    let mut results = Vec::new();
+    if let Some(index) = interface_index {
+        for attach_type in TC_HOOKS {
+            results.push(detach_filter(interface, index, attach_type));
+        }
+    }
+
     let mut links = Vec::new();
     let lock = renamed::lock(bpffs);
     match owners::of_interface(bpffs, interface, |_| true) {
-        Ok(all) => {
-            for pins in all {
-                let open = |way| links::open(&pins.link(way)).ok().flatten();
+        Ok(directories) => {
+            for pins in directories {
+                let open = |attach_type| links::open(&pins.link(attach_type)).ok().flatten();
                 links.extend(TC_HOOKS.into_iter().filter_map(open));
-                parts.push(pins.remove_all());
+                results.push(pins.remove_all());
             }
         }
-        Err(error) => parts.push(Err(cannot_list(bpffs)(error))),
+        Err(error) => results.push(Err(cannot_list(bpffs)(error))),
     }
     drop(lock);
+
     if let Some(interface_index) = interface_index {
         for link in links {
-            parts.push(if link.wait_until_gone(interface_index) {
+            results.push(if link.wait_until_gone(interface_index) {
                 Ok(true)
             } else {
                 Err(DatapathError::Held {
@@ -55,29 +59,34 @@ pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
         }
     }
     Pins::new(bpffs, interface).remove_empty_directories();
+
     let mut found = false;
-    let mut failed = None;
-    for part in parts {
-        match part {
+    let mut first_error = None;
+    for result in results {
+        match result {
             Ok(was_there) => found |= was_there,
-            Err(error) if failed.is_none() => failed = Some(error),
+            Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => {
                 tracing::warn!(%error, "another part of the attachment could not be removed")
             }
         }
     }
-    failed.map_or(Ok(found), Err)
+    match first_error {
+        Some(error) => Err(error),
+        None => Ok(found),
+    }
 }
 
 fn detach_filter(
     interface: &str,
     interface_index: u32,
-    way: TcAttachType,
+    attach_type: TcAttachType,
 ) -> Result<bool, DatapathError> {
-    let ours = filter::program_id(interface_index, way).map_err(cannot("list the tc filters"))?;
-    if ours.is_some() {
-        filter::remove(interface, way)
+    let program_id =
+        filter::program_id(interface_index, attach_type).map_err(cannot("list the tc filters"))?;
+    if program_id.is_some() {
+        filter::remove(interface, attach_type)
             .map_err(cannot(format!("remove the tc filter of {interface}")))?;
     }
-    Ok(ours.is_some())
+    Ok(program_id.is_some())
 }

@@ -34,23 +34,29 @@ impl Event {
     pub(crate) fn read(mut event: &[u8]) -> Option<Self> {
         let rest = &mut event;
         let at_ns = u64::from_ne_bytes(take(rest)?);
-        let mut word = || take(rest).map(u32::from_ne_bytes);
-        let verdict = word()?;
-        let length = word()?;
-        let _interface = word()?;
-        let lost = word()?;
-        let mut half = || take(rest).map(u16::from_ne_bytes);
-        let tpid = half()?;
-        let tci = half()?;
-        let captured = half()?;
-        let direction = half()?;
+        let mut read_u32 = || take(rest).map(u32::from_ne_bytes);
+        let verdict = read_u32()?;
+        let length = read_u32()?;
+        let _interface = read_u32()?;
+        let lost = read_u32()?;
+        let mut read_u16 = || take(rest).map(u16::from_ne_bytes);
+        let tpid = read_u16()?;
+        let tci = read_u16()?;
+        let captured = read_u16()?;
+        let direction = read_u16()?;
+
+        let outer_tag = if tpid == 0 {
+            None
+        } else {
+            Some(OuterTag { tpid, tci })
+        };
         Some(Self {
             at_ns,
             direction: Direction::from_number(u8::try_from(direction).ok()?)?,
             verdict: Verdict::unpack(verdict)?,
             length,
             lost,
-            outer_tag: (tpid != 0).then_some(OuterTag { tpid, tci }),
+            outer_tag,
             bytes: rest.get(..usize::from(captured))?.to_vec(),
         })
     }

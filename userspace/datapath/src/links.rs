@@ -20,7 +20,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 const DETACH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// An open pinned BPF link, with its type, program and interface.
-pub(crate) struct Pinned {
+pub(crate) struct OpenLink {
     pub(crate) link: FdLink,
     pub(crate) link_type: Option<LinkType>,
     pub(crate) program_id: u32,
@@ -28,33 +28,34 @@ pub(crate) struct Pinned {
     /// is gone.
     pub(crate) interface_index: Option<u32>,
     /// Whether the link is at tc ingress or egress.
-    way: TcAttachType,
+    attach_type: TcAttachType,
 }
 
 /// Opens a pinned link, if there is one.
-pub(crate) fn open(pin: &Path) -> Result<Option<Pinned>, LinkError> {
+pub(crate) fn open(pin: &Path) -> Result<Option<OpenLink>, LinkError> {
     let link = match PinnedLink::from_pin(pin) {
         Ok(link) => FdLink::from(link),
         Err(error) if errno_of(&error) == Some(Errno::ENOENT) => return Ok(None),
         Err(error) => return Err(error),
     };
     let info = link.info()?;
-    let (interface_index, way) = place_of(info.id()).unwrap_or((None, TcAttachType::Ingress));
-    Ok(Some(Pinned {
+    let (interface_index, attach_type) =
+        attach_point(info.id()).unwrap_or((None, TcAttachType::Ingress));
+    Ok(Some(OpenLink {
         link_type: info.link_type().ok(),
         program_id: info.program_id(),
         interface_index,
-        way,
+        attach_type,
         link,
     }))
 }
 
 /// The ingress link, if it is pinned and can be opened.
-pub(crate) fn ingress(pins: &Pins) -> Option<Pinned> {
+pub(crate) fn ingress(pins: &Pins) -> Option<OpenLink> {
     open(&pins.link(TcAttachType::Ingress)).ok()?
 }
 
-impl Pinned {
+impl OpenLink {
     /// Whether the link is attached to the interface with `interface_index` in our network namespace. Without the
     /// permission to list TCX programs, only the index is compared.
     pub(crate) fn is_on(&self, interface_index: u32) -> bool {
@@ -65,7 +66,12 @@ impl Pinned {
     /// Whether an interface of our network namespace runs the link's program; `None` without the permission to query
     /// that.
     pub(crate) fn runs_on(&self, interface_index: u32) -> Option<bool> {
-        runs(interface_index, self.link_type, self.way, self.program_id)
+        runs_program(
+            interface_index,
+            self.link_type,
+            self.attach_type,
+            self.program_id,
+        )
     }
 
     /// Closes a link without a pin. Waits until the kernel has detached its program, which happens some time
@@ -78,10 +84,18 @@ impl Pinned {
         let deadline = Instant::now() + DETACH_TIMEOUT;
         loop {
             // Checked before the query, whose result may be outdated on a slow machine.
-            let is_late = Instant::now() > deadline;
-            let runs = runs(interface_index, self.link_type, self.way, self.program_id);
-            if runs != Some(true) || is_late {
-                return runs != Some(true);
+            let timed_out = Instant::now() > deadline;
+            let is_running = runs_program(
+                interface_index,
+                self.link_type,
+                self.attach_type,
+                self.program_id,
+            );
+            if is_running != Some(true) {
+                return true;
+            }
+            if timed_out {
+                return false;
             }
             thread::sleep(DETACH_POLL_INTERVAL);
         }
@@ -90,10 +104,10 @@ impl Pinned {
 
 /// Whether an interface runs the program with `program_id`. `None` if the query is denied: listing TCX programs takes
 /// `CAP_SYS_ADMIN`, which an agent needs for nothing else.
-fn runs(
+fn runs_program(
     interface_index: u32,
     link_type: Option<LinkType>,
-    way: TcAttachType,
+    attach_type: TcAttachType,
     program_id: u32,
 ) -> Option<bool> {
     match link_type {
@@ -101,7 +115,7 @@ fn runs(
             let Some(interface) = name_of(interface_index) else {
                 return Some(false);
             };
-            match SchedClassifier::query_tcx(&interface, way) {
+            match SchedClassifier::query_tcx(&interface, attach_type) {
                 Ok((_, programs)) => {
                     Some(programs.iter().any(|program| program.id() == program_id))
                 }
@@ -125,20 +139,20 @@ pub(crate) fn name_of(interface_index: u32) -> Option<String> {
 }
 
 /// The interface index and tc direction of a link that this process has open, from `/proc/self/fdinfo`.
-fn place_of(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
+fn attach_point(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
     for entry in fs::read_dir("/proc/self/fdinfo").ok()? {
         // A descriptor may be closed meanwhile by another thread.
         let Ok(text) = fs::read_to_string(entry.ok()?.path()) else {
             continue;
         };
         if field(&text, "link_id:") == Some(link_id) {
-            let way = if text.contains("egress") {
+            let attach_type = if text.contains("egress") {
                 TcAttachType::Egress
             } else {
                 TcAttachType::Ingress
             };
             let index = field(&text, "ifindex:").filter(|index| *index != 0);
-            return Some((index, way));
+            return Some((index, attach_type));
         }
     }
     None

@@ -48,25 +48,25 @@ pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
     match hook {
         Hook::Tc => {
             let program: &mut SchedClassifier = program(&mut ebpf, abi::TC_INGRESS)?;
-            verified(hook, || program.load())
+            load_with_retries(hook, || program.load())
         }
         Hook::Xdp => {
             let program: &mut Xdp = program(&mut ebpf, abi::XDP_INGRESS)?;
-            verified(hook, || program.load())
+            load_with_retries(hook, || program.load())
         }
     }
 }
 
 /// Creates the maps of an object and makes its programs ready to be loaded.
 ///
-/// `kept` has names of maps with their pins from an earlier load. The programs go on counting in these maps.
+/// `reused_maps` has names of maps with their pins from an earlier load. The programs continue counting in these maps.
 ///
 /// # Errors
 /// If the object has another ABI version, a pinned map has another shape, or a map cannot be created.
 pub(crate) fn load(
     object: &[u8],
     settings: &Settings,
-    kept: &[(&'static str, PathBuf)],
+    reused_maps: &[(&'static str, PathBuf)],
 ) -> Result<Ebpf, DatapathError> {
     check_abi(object)?;
     let mut loader = EbpfLoader::new();
@@ -84,7 +84,7 @@ pub(crate) fn load(
             loader.map_max_entries(name, 1);
         }
     }
-    for (name, pin) in kept {
+    for (name, pin) in reused_maps {
         check_shape(object, name, pin)?;
         loader.map_pin_path(name, pin);
     }
@@ -120,8 +120,7 @@ pub(crate) fn check_own_shape(name: &'static str, pin: &Path) -> Result<(), Data
 }
 
 fn shapes(object: &aya_obj::Object) -> BTreeMap<String, MapShape> {
-    let maps = object.maps.iter();
-    let shapes = maps.map(|(name, map)| {
+    let shapes = object.maps.iter().map(|(name, map)| {
         let shape = MapShape {
             map_type: map.map_type(),
             key_size: map.key_size(),
@@ -172,20 +171,21 @@ pub(crate) fn program<'a, P>(
 where
     &'a mut P: TryFrom<&'a mut Program, Error = ProgramError>,
 {
-    let program = ebpf.program_mut(name);
-    let program = program.ok_or(DatapathError::Missing { name })?;
+    let program = ebpf
+        .program_mut(name)
+        .ok_or(DatapathError::Missing { name })?;
     program.try_into().map_err(refused)
 }
 
 /// Loads a program. The verifier gives up if the thread has a pending signal. The load is then tried again,
 /// as often as libbpf does.
-pub(crate) fn verified(
+pub(crate) fn load_with_retries(
     hook: Hook,
     mut load: impl FnMut() -> Result<(), ProgramError>,
 ) -> Result<(), DatapathError> {
     const ATTEMPTS: usize = 5;
-    let explained = |error| match error {
-        // `EACCES` is the verifier's: no capability is missing.
+    let explain_error = |error| match error {
+        // `EACCES` comes from the verifier: no capability is missing.
         ProgramError::LoadError {
             io_error,
             verifier_log,
@@ -202,10 +202,10 @@ pub(crate) fn verified(
     for _ in 1..ATTEMPTS {
         match load() {
             Err(error) if errno_of(&error) == Some(Errno::EAGAIN) => {}
-            result => return result.map_err(explained),
+            result => return result.map_err(explain_error),
         }
     }
-    load().map_err(explained)
+    load().map_err(explain_error)
 }
 
 /// Converts an error into "cannot load the program", or into `Permission`. Not for rejections by the verifier.
@@ -223,15 +223,15 @@ mod tests {
             io_error: Errno::EAGAIN.into(),
             verifier_log: aya_obj::VerifierLog::new(String::new()),
         };
-        let mut answers = vec![Ok(()), Err(interrupted()), Err(interrupted())];
-        verified(Hook::Tc, || answers.pop().unwrap()).unwrap();
-        assert!(answers.is_empty());
+        let mut results = vec![Ok(()), Err(interrupted()), Err(interrupted())];
+        load_with_retries(Hook::Tc, || results.pop().unwrap()).unwrap();
+        assert!(results.is_empty());
         let mut calls = 0;
         let refuse = || {
             calls += 1;
             Err(interrupted())
         };
-        verified(Hook::Tc, refuse).unwrap_err();
+        load_with_retries(Hook::Tc, refuse).unwrap_err();
         assert_eq!(calls, 5);
     }
 
@@ -244,7 +244,7 @@ mod tests {
                 verifier_log: aya_obj::VerifierLog::new(log.clone()),
             })
         };
-        let error = verified(Hook::Tc, refuse).unwrap_err().to_string();
+        let error = load_with_retries(Hook::Tc, refuse).unwrap_err().to_string();
         assert!(
             error.len() < 200 && error.contains("unknown#160"),
             "{error}"
@@ -255,7 +255,7 @@ mod tests {
     fn the_embedded_object_names_its_sources_and_no_machine() {
         let text = String::from_utf8_lossy(OBJECT);
         assert!(text.contains("\0common/src/arp.rs\0"));
-        // What the verifier shows of a program that it refuses.
+        // The verifier's log quotes these source lines.
         assert!(text.contains("frame.load(offset) else {"));
         assert!(!text.contains(".cargo") && !text.contains("registry/"));
         assert!(!text.contains(".debug_info"));

@@ -84,10 +84,13 @@ impl MacChanges {
             }
         };
         let mut frame = event.bytes;
-        if let Some(tag) = event.outer_tag.filter(|_| frame.len() >= TAG_OFFSET) {
+        if let Some(tag) = event.outer_tag
+            && frame.len() >= TAG_OFFSET
+        {
             let tag = [tag.tpid, tag.tci].into_iter().flat_map(u16::to_be_bytes);
             frame.splice(TAG_OFFSET..TAG_OFFSET, tag);
         }
+
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
         Some(MacChange {
             frame,
@@ -105,6 +108,7 @@ impl MacChanges {
         let vlan = recognised.vlan(&frame);
         let key = [&address[..], &vlan.to_ne_bytes()].concat();
         let key: [u8; size_of::<abi::AddressKey>()] = key.try_into().ok()?;
+
         let map = MapData::from_pin(&self.last_macs).and_then(Map::from_map_data);
         let mut last_macs = map.and_then(HashMap::<_, _, u64>::try_from).ok()?;
         last_macs.remove(&key).ok()
@@ -156,7 +160,7 @@ impl MacChangeMaps {
     }
 }
 
-/// The pinned maps that an uplink's new program goes on using. `bond` is as for [`crate::attach::attach_member`].
+/// The pinned maps that an uplink's new program reuses. `bond` is as for [`crate::attach::attach_member`].
 ///
 /// Unread reports are kept, unless a former bond member still shares the ring buffer. The last MACs are only shared
 /// with a bond's first member: those of an earlier program may have become wrong, which would hide a change.
@@ -170,13 +174,16 @@ pub(crate) fn reusable_maps(
     let Some(maps) = MacChangeMaps::of(first, bpffs) else {
         return Vec::new();
     };
+
     // A former member keeps its program, whose frames are not this uplink's any more.
     let is_former_member = |other: &String| {
-        (other != interface && !bond.contains(other))
+        other != interface
+            && !bond.contains(other)
             && MacChangeMaps::of(other, bpffs)
                 .is_some_and(|other_maps| other_maps.ring == maps.ring)
     };
     let all = pins::interfaces_of_every_version(bpffs).unwrap_or_default();
+
     let names: &[_] = if first != interface {
         &MAPS
     } else if all.iter().any(is_former_member) {

@@ -51,6 +51,7 @@ impl NeighborSocket {
     /// # Errors
     /// Without CAP_NET_RAW.
     pub fn open() -> io::Result<Self> {
+        // `ETH_P_ALL`, in network byte order.
         let all = Protocol::from(i32::from(0x0003_u16.to_be()));
         let socket = Socket::new(Domain::PACKET, Type::RAW, Some(all))?;
         socket.attach_filter(&FILTER)?;
@@ -103,10 +104,14 @@ impl NeighborSocket {
             ControlMessageOwned::Unknown(data) => tag(&data.data_bytes),
             _ => None,
         });
+
         let length = message.bytes;
         let address = message.address;
         frame.truncate(length);
-        if let Some([high, low]) = tag.filter(|_| length >= 12) {
+        if let Some([high, low]) = tag
+            && length >= 12
+        {
+            // Put the 802.1Q tag back after the two MACs.
             frame.splice(12..12, [0x81, 0, high, low]);
         }
         let is_leaving = |address: LinkAddr| address.pkttype() == libc::PACKET_OUTGOING;

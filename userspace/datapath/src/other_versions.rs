@@ -21,7 +21,7 @@ use crate::{
 pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>> {
     let mut interfaces = BTreeSet::new();
     for version in pins::version_names(bpffs)? {
-        let found = owners::survey(bpffs, &version)?;
+        let found = owners::list_directories(bpffs, &version)?;
         interfaces.extend(found.iter().map(|entry| entry.owner().to_owned()));
     }
     Ok(interfaces)
@@ -42,7 +42,7 @@ pub(crate) fn find(bpffs: &Path, interface: &str) -> io::Result<Vec<Pins>> {
     owners::of_interface(bpffs, interface, |version| version != pins::own_version())
 }
 
-/// The maps that the new program goes on using: ours, and those of another ABI version with the same shape.
+/// The maps that the new program reuses: ours, and those of another ABI version with the same shape.
 pub(crate) fn reusable_maps(
     object: &[u8],
     pins: &Pins,

@@ -11,61 +11,66 @@ use super::{
 };
 
 /// One directory of pins, and the interface that it belongs to.
-pub(super) struct Found {
+pub(super) struct PinDirectory {
     pub(super) pins: Pins,
-    /// The interface that the directory is called after.
+    /// The interface that the directory is named after.
     pub(super) name: String,
     /// Whether the directory is set aside until another interface's pins have moved.
     pub(super) is_aside: bool,
     /// The current name of the interface that the pinned link is attached to, if it is in our network namespace.
-    pub(super) on: Option<String>,
+    pub(super) attached_to: Option<String>,
 }
 
-impl Found {
+impl PinDirectory {
     /// The interface that owns the pins: the link's interface, or else the one that the directory is named after.
     pub(super) fn owner(&self) -> &str {
-        self.on.as_deref().unwrap_or(&self.name)
+        self.attached_to.as_deref().unwrap_or(&self.name)
     }
 }
 
 /// All directories of pins of one ABI version, sorted by name. Directories that are set aside come last.
-pub(super) fn survey(bpffs: &Path, version: &str) -> io::Result<Vec<Found>> {
+pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<PinDirectory>> {
     let names = pins::entries(&pins::versions(bpffs).join(version))?;
-    let places = names.iter().filter_map(|directory| {
+    let directories = names.iter().filter_map(|directory| {
         let aside = directory.strip_prefix(pins::ASIDE);
         Some((aside.is_some(), pins::unescape(aside.unwrap_or(directory))?))
     });
-    let mut places: Vec<_> = places.collect();
-    places.sort();
+    let mut directories: Vec<_> = directories.collect();
+    directories.sort();
+
     let mut found = Vec::new();
-    // Links where it is unknown whether the interface runs their program.
-    let mut is_likely = Vec::new();
-    let mut indexes = BTreeSet::new();
-    for (is_aside, name) in places {
+    // For each directory, whether it is unknown if the interface runs the link's program.
+    let mut unconfirmed = Vec::new();
+    let mut linked_indexes = BTreeSet::new();
+    for (is_aside, name) in directories {
         let pins = if is_aside {
             Pins::aside(bpffs, version, &name)
         } else {
             Pins::of_version(bpffs, version, &name)
         };
-        let seen = interface_of(&pins);
-        indexes.extend(seen.as_ref().map(|(index, ..)| *index));
-        is_likely.push(!is_aside && seen.as_ref().is_some_and(|(_, _, is_sure)| !is_sure));
-        found.push(Found {
+        let mut attached_to = None;
+        let mut is_unconfirmed = false;
+        if let Some((index, interface, is_confirmed)) = interface_of(&pins) {
+            linked_indexes.insert(index);
+            attached_to = Some(interface);
+            is_unconfirmed = !is_aside && !is_confirmed;
+        }
+        unconfirmed.push(is_unconfirmed);
+        found.push(PinDirectory {
             pins,
             name,
             is_aside,
-            on: seen.map(|(_, on, _)| on),
+            attached_to,
         });
     }
-    for (found, _) in found
-        .iter_mut()
-        .zip(is_likely)
-        .filter(|(_, is_likely)| *is_likely)
-    {
-        // An interface keeps the pins of its name while it is here, unless there is another link that is on
-        // it: then names have moved on.
-        if if_nametoindex(&*found.name).is_ok_and(|namesake| !indexes.contains(&namesake)) {
-            found.on = None;
+
+    for (directory, is_unconfirmed) in found.iter_mut().zip(unconfirmed) {
+        // Without confirmation, the pins stay with an existing interface of the directory's name,
+        // unless a pinned link is attached to that interface: then the name was reassigned.
+        if is_unconfirmed
+            && if_nametoindex(&*directory.name).is_ok_and(|index| !linked_indexes.contains(&index))
+        {
+            directory.attached_to = None;
         }
     }
     Ok(found)
@@ -92,13 +97,14 @@ pub(super) fn of_interface(
     interface: &str,
     is_wanted: impl Fn(&str) -> bool,
 ) -> io::Result<Vec<Pins>> {
-    let is_here = if_nametoindex(interface).is_ok();
+    let interface_exists = if_nametoindex(interface).is_ok();
     let mut pins = Vec::new();
     let versions = pins::version_names(bpffs)?;
     for version in versions.iter().filter(|version| is_wanted(version)) {
-        let found = survey(bpffs, version)?.into_iter();
-        let owned =
-            found.filter(|entry| entry.owner() == interface || !is_here && entry.name == interface);
+        let found = list_directories(bpffs, version)?.into_iter();
+        let owned = found.filter(|entry| {
+            entry.owner() == interface || !interface_exists && entry.name == interface
+        });
         pins.extend(owned.map(|entry| entry.pins));
     }
     Ok(pins)

@@ -55,10 +55,12 @@ impl Paths {
             written: BTreeMap::new(),
             seed: RandomState::new().hash_one(interface) | 1,
         };
-        let former: Vec<_> = paths.probed.keys().flatten().collect();
-        for key in former {
-            let removed = paths.probed.remove(&key);
-            removed.map_err(cannot("clear the probed addresses"))?;
+        let stale_keys: Vec<_> = paths.probed.keys().flatten().collect();
+        for key in stale_keys {
+            paths
+                .probed
+                .remove(&key)
+                .map_err(cannot("clear the probed addresses"))?;
         }
         Ok(paths)
     }
@@ -89,8 +91,9 @@ impl Paths {
             ipv4: subnet(true),
             ipv6: subnet(false),
         };
-        let written = self.scope.set(0, scope, 0);
-        written.map_err(cannot("write the node's subnets to the eBPF program"))
+        self.scope
+            .set(0, scope, 0)
+            .map_err(cannot("write the node's subnets to the eBPF program"))
     }
 
     /// Makes the program report the replies for these addresses, and no others. Each has the MAC that gets the probe.
@@ -108,7 +111,7 @@ impl Paths {
         for (&ip, &mac) in probed {
             if self.written.get(&ip) != Some(&mac) {
                 self.probed
-                    .insert(octets(ip), number(mac), 0)
+                    .insert(octets(ip), mac_to_u64(mac), 0)
                     .map_err(failed())?;
                 self.written.insert(ip, mac);
             }
@@ -119,7 +122,7 @@ impl Paths {
     /// The traffic to an address at a MAC, as for [`PathKey::new`]; `None` if the path has no slot.
     #[must_use]
     pub fn slot(&self, ip: IpAddr, mac: Mac) -> Option<PathSlot> {
-        let key = PathKey::new(self.seed, abi::address(octets(ip)), number(mac));
+        let key = PathKey::new(self.seed, abi::address(octets(ip)), mac_to_u64(mac));
         self.sets.get(&key.set, 0).ok()?.find(key.id).copied()
     }
 
@@ -154,7 +157,7 @@ const fn octets(ip: IpAddr) -> [u8; 16] {
     }
 }
 
-const fn number(Mac([a, b, c, d, e, f]): Mac) -> u64 {
+const fn mac_to_u64(Mac([a, b, c, d, e, f]): Mac) -> u64 {
     u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
 }
 

@@ -98,8 +98,8 @@ impl Pins {
     }
 
     /// The path of a link's pin: the TCX or XDP link at ingress, or the TCX link at egress.
-    pub(crate) fn link(&self, way: TcAttachType) -> PathBuf {
-        self.directory.join(match way {
+    pub(crate) fn link(&self, attach_type: TcAttachType) -> PathBuf {
+        self.directory.join(match attach_type {
             TcAttachType::Egress => "link-egress",
             _ => "link",
         })
@@ -110,8 +110,8 @@ impl Pins {
         self.directory.join("link-next")
     }
 
-    /// Removes all pins, and returns whether there were any. Links go first, so that the program stops before its maps
-    /// go. After a failure the other pins are still removed, and the first error is returned.
+    /// Removes all pins, and returns whether there were any. Links are removed first, so that the program stops
+    /// before its maps are removed. After a failure the other pins are still removed, and the first error is returned.
     pub(crate) fn remove_all(&self) -> Result<bool, DatapathError> {
         let directory = &self.directory;
         let names = entries(directory).map_err(cannot(format!("list {}", directory.display())));
@@ -120,7 +120,9 @@ impl Pins {
             Err(error) => (Vec::new(), Err(error)),
         };
         let others = names.iter().map(|name| directory.join(name));
-        let links = TC_HOOKS.into_iter().map(|way| self.link(way));
+        let links = TC_HOOKS
+            .into_iter()
+            .map(|attach_type| self.link(attach_type));
         for pin in links.chain([self.next_link()]).chain(others) {
             let removed = remove(&pin);
             let removed = removed.map_err(cannot(format!("remove the pin {}", pin.display())));
@@ -214,7 +216,7 @@ mod tests {
 
     /// The interfaces with pins of our own version that are not set aside.
     fn interfaces(bpffs: &Path) -> io::Result<Vec<String>> {
-        let found = owners::survey(bpffs, &own_version())?.into_iter();
+        let found = owners::list_directories(bpffs, &own_version())?.into_iter();
         let in_place = found.filter(|entry| !entry.is_aside);
         Ok(in_place.map(|entry| entry.name).collect())
     }
@@ -240,7 +242,7 @@ mod tests {
     fn pins_of_another_version_are_found_and_ours_are_not_taken_for_them() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
-        let at = |version: &str| {
+        let directory_of = |version: &str| {
             bpffs
                 .path()
                 .join("neighsteer")
@@ -248,18 +250,18 @@ mod tests {
                 .join("eth0%2e5")
         };
         for version in [&ours, "v7"] {
-            fs::create_dir_all(at(version)).unwrap();
+            fs::create_dir_all(directory_of(version)).unwrap();
         }
-        fs::write(at(&ours).join("program"), "").unwrap();
+        fs::write(directory_of(&ours).join("program"), "").unwrap();
         let found = || other_version(bpffs.path(), "eth0.5").unwrap();
         assert_eq!(found(), None);
-        fs::write(at("v7").join("program"), "").unwrap();
-        assert_eq!(found(), Some(at("v7")));
+        fs::write(directory_of("v7").join("program"), "").unwrap();
+        assert_eq!(found(), Some(directory_of("v7")));
         assert_eq!(interfaces(bpffs.path()).unwrap(), ["eth0.5"]);
     }
 
     #[test]
-    fn whatever_is_pinned_of_an_interface_goes_whichever_version_pinned_it() {
+    fn the_pins_of_an_interface_are_removed_in_every_version() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
         for version in [&ours, "v2"] {
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_go_along_with_a_name() {
+    fn a_rename_moves_the_pins() {
         let bpffs = tempfile::tempdir().unwrap();
         let old = Pins::new(bpffs.path(), "pf0hpf");
         fs::create_dir_all(old.directory()).unwrap();
@@ -292,7 +294,7 @@ mod tests {
         assert!(!rename(bpffs.path(), "pf0hpf", "host0").unwrap());
         fs::create_dir_all(old.directory()).unwrap();
         fs::write(old.program(), "").unwrap();
-        // What is there is of no interface that lives.
+        // The pins under the new name have no attached link, so they are replaced.
         assert!(rename(bpffs.path(), "pf0hpf", "host0").unwrap());
         fs::create_dir_all(old.directory()).unwrap();
         let new = Pins::new(bpffs.path(), "host0");
@@ -302,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_removed_keeps_nothing_else() {
+    fn other_pins_are_removed_after_a_failure() {
         let bpffs = tempfile::tempdir().unwrap();
         let pins = Pins::new(bpffs.path(), "eth0");
         let inner = pins.directory().join("a");
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_that_wait_are_no_interfaces_and_are_found_by_its_name() {
+    fn pins_that_are_set_aside_are_still_found_by_interface_name() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
         let aside = Pins::aside(bpffs.path(), &ours, "eth0.5");
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_go_as_far_as_they_are_empty() {
+    fn only_empty_directories_are_removed() {
         let bpffs = tempfile::tempdir().unwrap();
         let one = Pins::new(bpffs.path(), "one");
         let two = Pins::new(bpffs.path(), "two");

@@ -30,7 +30,7 @@ use super::{
     hook::Mode,
     links, load,
     netlink::{self, filter},
-    owners::{self, Found},
+    owners::{self, PinDirectory},
     pins::{self, Pins},
 };
 
@@ -131,12 +131,14 @@ pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
     let mut failed = Vec::new();
     let mut dropped = 0;
     for (key, values) in entries::<CheckKey, CheckCounts>(interface, bpffs, abi::CHECKS)? {
-        // A later version may have counted here what this one does not know.
+        // Skip a direction that only a later version knows.
         let Some(direction) = Direction::from_number(key.direction) else {
             continue;
         };
         let mut sum = CheckCounts::default();
-        values.iter().for_each(|value| sum.add(value));
+        for value in values.iter() {
+            sum.add(value);
+        }
         dropped += sum.dropped;
         let counters = Check::ALL.map(|check| CheckCounter {
             interface_index: key.interface_index,
@@ -190,9 +192,12 @@ pub fn senders(interface: &str, bpffs: &Path) -> Result<Vec<Sender>, DatapathErr
         open(interface, bpffs, abi::NEIGHBOURS, TryFrom::try_from)?;
     // The map outlives an interface that is recreated under the same name.
     let index = if_nametoindex(interface).unwrap_or_default();
-    // If an entry goes while it is read, the kernel starts at the first one again.
-    let entries = map.iter().take(2 * abi::NEIGHBOURS_MAX_ENTRIES).flatten();
-    let entries = entries.filter(|(key, _)| key.interface_index == index);
+    // If an entry is evicted during the read, the kernel restarts the iteration. `take` bounds that.
+    let entries = map
+        .iter()
+        .take(2 * abi::NEIGHBOURS_MAX_ENTRIES)
+        .flatten()
+        .filter(|(key, _)| key.interface_index == index);
     let senders = entries.filter_map(|(key, counts)| {
         Some(Sender {
             direction: Direction::from_number(key.direction)?,
@@ -234,8 +239,11 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
         open(interface, bpffs, abi::REQUESTS, TryFrom::try_from)?;
     let index = if_nametoindex(interface).unwrap_or_default();
     // The same two precautions as in `senders`.
-    let entries = map.iter().take(2 * abi::REQUESTS_MAX_ENTRIES).flatten();
-    let entries = entries.filter(|(key, _)| key.interface_index == index);
+    let entries = map
+        .iter()
+        .take(2 * abi::REQUESTS_MAX_ENTRIES)
+        .flatten()
+        .filter(|(key, _)| key.interface_index == index);
     let requested = entries.map(|(key, counts)| Requested {
         vlan: key.vlan,
         address: Ipv6Addr::from(key.target).to_canonical(),
@@ -319,12 +327,12 @@ fn entries<K: Pod, V: Pod>(
     })
 }
 
-/// Opens a pinned map of an interface, and converts it with `take`.
+/// Opens a pinned map of an interface, and converts it with `convert`.
 pub(crate) fn open<T>(
     interface: &str,
     bpffs: &Path,
     name: &'static str,
-    take: impl FnOnce(Map) -> Result<T, MapError>,
+    convert: impl FnOnce(Map) -> Result<T, MapError>,
 ) -> Result<T, DatapathError> {
     crate::requirements::check_capabilities()?;
     let path = Pins::new(bpffs, interface).map(name);
@@ -335,7 +343,7 @@ pub(crate) fn open<T>(
     }
     load::check_own_shape(name, &path)?;
     let map = MapData::from_pin(path).and_then(Map::from_map_data);
-    map.and_then(take).map_err(cannot(&action))
+    map.and_then(convert).map_err(cannot(&action))
 }
 
 /// The current time on the eBPF programs' clock: ns since boot, without suspended time.
@@ -377,7 +385,8 @@ pub struct Attachment {
 /// # Errors
 /// If the pins cannot be listed.
 pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
-    let mut found = owners::survey(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
+    let mut found =
+        owners::list_directories(bpffs, &pins::own_version()).map_err(cannot_list(bpffs))?;
     found.retain(|entry| !entry.is_aside);
     if !found.is_empty() {
         crate::requirements::check_capabilities()?;
@@ -394,7 +403,9 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
             },
             mode: running.map(|(mode, _)| mode),
             program_id: running.map(|(_, program_id)| program_id),
-            renamed: entry.on.filter(|on| *on != entry.name),
+            renamed: entry
+                .attached_to
+                .filter(|attached_to| *attached_to != entry.name),
             interface: entry.name,
         }
     });
@@ -402,7 +413,7 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
 }
 
 /// The mode and ID of our program on the interface that a directory is named after; `None` if it does not run there.
-fn running(found: &Found) -> Option<(Mode, u32)> {
+fn running(found: &PinDirectory) -> Option<(Mode, u32)> {
     let interface_index = if_nametoindex(&*found.name).ok()?;
     if let Some(link) = links::ingress(&found.pins)
         && link.is_on(interface_index)

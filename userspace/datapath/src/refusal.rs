@@ -5,12 +5,12 @@ use std::io;
 use super::hook::Hook;
 
 /// The maximum number of characters quoted from the verifier's log.
-const MAX_REASON: usize = 120;
+const MAX_REASON_CHARS: usize = 120;
 
 /// The oldest Linux version with all that a hook's program needs: `bpf_ktime_get_coarse_ns`, and for XDP
 /// `bpf_xdp_load_bytes` and frames in several buffers. A vendor's older kernel may have backports, so this only
 /// explains a refusal.
-const fn first_kernel(hook: Hook) -> (u32, u32) {
+const fn min_kernel(hook: Hook) -> (u32, u32) {
     match hook {
         Hook::Tc => (5, 11),
         Hook::Xdp => (5, 18),
@@ -34,8 +34,8 @@ pub fn kernel_version(release: &str) -> Option<(u32, u32)> {
 
 pub(crate) fn explain(hook: Hook, release: &str, error: &io::Error, log: &str) -> String {
     let is_statistics = |line: &str| {
-        let beginnings = ["processed ", "verification time", "stack depth"];
-        line.is_empty() || beginnings.iter().any(|words| line.starts_with(words))
+        let prefixes = ["processed ", "verification time", "stack depth"];
+        line.is_empty() || prefixes.iter().any(|prefix| line.starts_with(prefix))
     };
     let last = log
         .lines()
@@ -43,10 +43,11 @@ pub(crate) fn explain(hook: Hook, release: &str, error: &io::Error, log: &str) -
         .rfind(|line| !is_statistics(line));
     let reason = last.map_or_else(
         || error.to_string(),
-        |line| line.chars().take(MAX_REASON).collect(),
+        |line| line.chars().take(MAX_REASON_CHARS).collect(),
     );
-    let first @ (major, minor) = first_kernel(hook);
-    if kernel_version(release).is_some_and(|version| version < first) {
+
+    let (major, minor) = min_kernel(hook);
+    if kernel_version(release).is_some_and(|version| version < (major, minor)) {
         format!("{hook} needs Linux {major}.{minor} or newer, and this is {release} ({reason})")
     } else {
         format!("Linux {release} refuses it for {hook}: {reason}")

@@ -20,18 +20,18 @@ use super::{
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Moves the pins of an interface to its new name. The link and the counters go on. Returns whether there were any
+/// Moves the pins of an interface to its new name. The link and the counters are kept. Returns whether there were any
 /// pins. Pins under the new name are removed, unless they have a link that is attached.
 ///
 /// # Errors
 /// If the pins cannot be moved, for example because the pins of an existing interface have the new name.
 pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError> {
     let _lock = lock(bpffs);
-    put(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
+    move_pins(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
 }
 
 /// Keeps other threads and processes from moving pins until the result is dropped. Waits for threads without a
-/// deadline, but for processes only `LOCK_TIMEOUT`, and then goes on without the file lock.
+/// deadline, but for processes only `LOCK_TIMEOUT`, and then continues without the file lock.
 pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     static THREADS: Mutex<()> = Mutex::new(());
     let threads = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -55,7 +55,7 @@ fn lock_file(bpffs: &Path) -> Option<File> {
 }
 
 /// Moves pins to the present names of their interfaces, and removes an interface's second set of pins. Otherwise the
-/// old program would go on beside the next one, with other settings.
+/// old program would keep running beside the next one, with other settings.
 ///
 /// # Errors
 /// If pins cannot be listed, or those of `attaching` cannot be moved. For other interfaces there is only a
@@ -63,55 +63,64 @@ fn lock_file(bpffs: &Path) -> Option<File> {
 pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError> {
     let _lock = lock(bpffs);
     let version = pins::own_version();
-    let found = owners::survey(bpffs, &version).map_err(cannot_list(bpffs))?;
-    let in_place =
-        |entry: &owners::Found| !entry.is_aside && entry.on.as_ref() == Some(&entry.name);
+    let found = owners::list_directories(bpffs, &version).map_err(cannot_list(bpffs))?;
+    let in_place = |entry: &owners::PinDirectory| {
+        !entry.is_aside && entry.attached_to.as_ref() == Some(&entry.name)
+    };
     let (settled, others): (Vec<_>, Vec<_>) = found.into_iter().partition(in_place);
+
     let mut has_pins: BTreeSet<_> = settled.into_iter().map(|entry| entry.name).collect();
     let mut moves = Vec::new();
     for entry in others {
-        let Some(interface) = entry.on else { continue };
+        let Some(interface) = entry.attached_to else {
+            continue;
+        };
         tracing::info!(%interface, former = entry.name, "a program is attached under a former name");
         if has_pins.insert(interface.clone()) {
             let aside = Pins::aside(bpffs, &version, &entry.name);
             moves.push((entry.pins, aside, Pins::new(bpffs, &interface), interface));
         } else if let Err(error) = entry.pins.remove_all() {
-            // Its program runs beside the one of the pins that were first.
+            // The duplicate's program keeps running beside the first program.
             tracing::warn!(%error, %interface, "a second program stays");
         }
     }
-    let places = moves.iter().map(|(.., to, _)| to.directory().to_owned());
-    let places: BTreeSet<_> = places.collect();
+
+    let destinations: BTreeSet<_> = moves
+        .iter()
+        .map(|(.., to, _)| to.directory().to_owned())
+        .collect();
     let mut result = Ok(());
-    let mut note = |error, interface: &str| {
+    let mut record_error = |error, interface: &str| {
         if interface == attaching {
             result = Err(error)
         } else {
             tracing::warn!(%error, %interface, "pins keep a former name")
         }
     };
+
     // Renames may form a cycle: pins that block another's directory move aside first.
     for (from, aside, _, interface) in &mut moves {
-        if places.contains(from.directory()) {
-            match put(from, aside) {
+        if destinations.contains(from.directory()) {
+            match move_pins(from, aside) {
                 Ok(_) => from.clone_from(aside),
-                Err(error) => note(error, interface),
+                Err(error) => record_error(error, interface),
             }
         }
     }
     for (from, _, to, interface) in &moves {
-        if let Err(error) = put(from, to) {
-            note(error, interface);
+        if let Err(error) = move_pins(from, to) {
+            record_error(error, interface);
         }
     }
     result
 }
 
-fn put(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
+fn move_pins(from: &Pins, to: &Pins) -> Result<bool, DatapathError> {
     let from = from.directory();
     let directory = to.directory();
-    let lives = || links::ingress(to).is_some_and(|link| link.interface_index.is_some());
-    if from.exists() && directory.exists() && !lives() {
+    let destination_is_attached =
+        || links::ingress(to).is_some_and(|link| link.interface_index.is_some());
+    if from.exists() && directory.exists() && !destination_is_attached() {
         to.remove_all()?;
     }
     match fs::rename(from, directory) {
@@ -134,12 +143,12 @@ mod tests {
     #[test]
     fn a_thread_waits_for_a_slow_one_past_the_deadline_for_processes() {
         let bpffs = tempfile::tempdir().unwrap();
-        let (got, gets) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         thread::scope(|scope| {
             let _slow = lock(bpffs.path());
-            scope.spawn(|| got.send(lock(bpffs.path()).0.is_some()));
-            assert!(gets.recv_timeout(LOCK_TIMEOUT * 3 / 2).is_err());
+            scope.spawn(|| sender.send(lock(bpffs.path()).0.is_some()));
+            assert!(receiver.recv_timeout(LOCK_TIMEOUT * 3 / 2).is_err());
         });
-        assert_eq!(gets.try_recv(), Ok(true));
+        assert_eq!(receiver.try_recv(), Ok(true));
     }
 }

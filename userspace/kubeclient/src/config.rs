@@ -1,4 +1,4 @@
-//! From kubeconfigs to the settings of one client. kube's own conversion fails at some values of `NO_PROXY`, and takes an
+//! Converts kubeconfigs to the settings of one client. kube's own conversion fails at some values of `NO_PROXY`, and takes an
 //! empty string for a value.
 
 use std::fs;
@@ -21,7 +21,8 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
     for mut file in files {
         // kubectl itself writes `current-context: ""`.
         unset_if_empty([&mut file.current_context]);
-        (file.kind, file.api_version) = (None, None);
+        file.kind = None;
+        file.api_version = None;
         merged = merged.merge(file)?;
     }
     Ok(merged)
@@ -33,19 +34,29 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
 /// # Errors
 /// If the context leads to no server, or its settings are invalid.
 pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
-    let name = kubeconfig.current_context.filter(|name| !name.is_empty());
-    let name = name.ok_or(KubeconfigError::CurrentContextNotSet)?;
-    let mut contexts = kubeconfig.contexts.into_iter();
-    let context = contexts.find(|named| named.name == name);
-    let context = context.and_then(|named| named.context);
-    let context = context.ok_or(KubeconfigError::LoadContext(name))?;
-    let mut clusters = kubeconfig.clusters.into_iter();
-    let cluster = clusters.find(|named| named.name == context.cluster);
-    let cluster = cluster.and_then(|named| named.cluster);
-    let mut cluster = cluster.ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
-    let mut users = kubeconfig.auth_infos.into_iter();
-    let user = users.find(|named| Some(&named.name) == context.user.as_ref());
-    let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
+    let name = kubeconfig
+        .current_context
+        .filter(|name| !name.is_empty())
+        .ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context = kubeconfig
+        .contexts
+        .into_iter()
+        .find(|named| named.name == name)
+        .and_then(|named| named.context)
+        .ok_or(KubeconfigError::LoadContext(name))?;
+    let mut cluster = kubeconfig
+        .clusters
+        .into_iter()
+        .find(|named| named.name == context.cluster)
+        .and_then(|named| named.cluster)
+        .ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
+    let mut user = kubeconfig
+        .auth_infos
+        .into_iter()
+        .find(|named| Some(&named.name) == context.user.as_ref())
+        .and_then(|named| named.auth_info)
+        .unwrap_or_default();
+
     normalize(&mut cluster, &mut user);
     warn_of_contradictions(&cluster, &user, warn);
     // kubectl sends `token` only if `tokenFile` gives none.
@@ -61,18 +72,19 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         );
     }
 
-    let loaded = ExecAuthCluster::try_from(&cluster)?;
+    let exec_cluster = ExecAuthCluster::try_from(&cluster)?;
     let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
     let mut server = cluster.server.ok_or(KubeconfigError::MissingClusterUrl)?;
     if !server.contains("://") {
         server.insert_str(0, "http://");
     }
     let has_tls = server.to_ascii_lowercase().starts_with("https://");
-    let authority = loaded.certificate_authority_data.as_deref();
+    let authority = exec_cluster.certificate_authority_data.as_deref();
     let authorities = authority.map(|pem| authorities(pem, warn));
     if has_tls && !is_insecure && authorities.as_ref().is_some_and(Vec::is_empty) {
         return Err(Error::Setting("the certificate authority is not valid PEM"));
     }
+
     // Like kubectl, send no credentials to a server without TLS.
     if !has_tls {
         if has_credentials(&user) || user.exec.is_some() {
@@ -81,8 +93,9 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         user = AuthInfo::default();
     }
     if let Some(exec) = user.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
-        exec.cluster = Some(loaded);
+        exec.cluster = Some(exec_cluster);
     }
+
     let proxy = cluster.proxy_url.map(|url| url.parse()).transpose();
     let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
     config.proxy_url = proxy.map_err(KubeconfigError::ParseProxyUrl)?;
@@ -98,42 +111,45 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
 
 /// Warns of the pairs of settings that kubectl refuses, and of which kube ignores one.
 fn warn_of_contradictions(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
-    let authority = [
-        &cluster.certificate_authority,
-        &cluster.certificate_authority_data,
-    ]
-    .map(Option::is_some);
-    let login = [user.username.is_some(), user.password.is_some()];
+    let has_ca_file = cluster.certificate_authority.is_some();
+    let has_ca_data = cluster.certificate_authority_data.is_some();
+    let has_username = user.username.is_some();
+    let has_password = user.password.is_some();
     for (applies, warning) in [
         (
-            cluster.insecure_skip_tls_verify == Some(true) && authority.contains(&true),
-            "the kubeconfig has insecure-skip-tls-verify and certificate-authority, and the server is not verified: remove insecure-skip-tls-verify",
+            cluster.insecure_skip_tls_verify == Some(true) && (has_ca_file || has_ca_data),
+            "the kubeconfig has insecure-skip-tls-verify and certificate-authority, and the \
+             server is not verified: remove insecure-skip-tls-verify",
         ),
         (
-            authority == [true; 2],
-            "the kubeconfig has certificate-authority and certificate-authority-data, and the data is used: remove one",
+            has_ca_file && has_ca_data,
+            "the kubeconfig has certificate-authority and certificate-authority-data, and the \
+             data is used: remove one",
         ),
         (
             user.client_certificate.is_some() && user.client_certificate_data.is_some(),
-            "the kubeconfig has client-certificate and client-certificate-data, and the data is used: remove one",
+            "the kubeconfig has client-certificate and client-certificate-data, and the data is \
+             used: remove one",
         ),
         (
             user.client_key.is_some() && user.client_key_data.is_some(),
             "the kubeconfig has client-key and client-key-data, and the data is used: remove one",
         ),
         (
-            user.token.is_some() && login == [true; 2],
-            "the kubeconfig has token, username and password, and token is ignored: remove token, or the other two",
+            user.token.is_some() && has_username && has_password,
+            "the kubeconfig has token, username and password, and token is ignored: remove \
+             token, or the other two",
         ),
         (
-            user.token.is_some() && login[0] != login[1],
+            user.token.is_some() && has_username != has_password,
             "the kubeconfig has token with username or password, and token is used: remove the other",
         ),
         (
             user.password
                 .as_ref()
                 .is_some_and(|secret| secret.expose_secret().is_empty()),
-            "the kubeconfig has username and an empty password, and both are sent: to send neither, remove username",
+            "the kubeconfig has username and an empty password, and both are sent: to send \
+             neither, remove username",
         ),
     ] {
         if applies {
@@ -147,20 +163,34 @@ fn authorities(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
     let pem = String::from_utf8_lossy(pem);
     // Each block is parsed alone, so that a block without an end does not hide the next one.
     let parts = pem.split("-----BEGIN CERTIFICATE-----");
-    let certificates = parts.clone().zip(parts.skip(1)).filter_map(|(before, block)| {
-        let prefix = before.rsplit('\n').next().filter(|text| !text.contains('#'))?;
-        let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
-        let lines = base64.lines().filter(|line| !line.contains(':'));
-        let der = STANDARD.decode(lines.flat_map(str::split_whitespace).collect::<String>()).ok()?;
-        if base64.contains(':') {
-            warn("certificate-authority has a header line after a BEGIN CERTIFICATE: remove that line");
-        }
-        if !prefix.is_empty() {
-            warn("certificate-authority has a byte order mark or other text before a BEGIN CERTIFICATE: remove that text");
-        }
-        Some(der)
-    });
-    certificates.collect()
+    parts
+        .clone()
+        .zip(parts.skip(1))
+        .filter_map(|(before, block)| decode_block(before, block, warn))
+        .collect()
+}
+
+/// Decodes one certificate. `before` and `block` are the text before and after its BEGIN marker.
+fn decode_block(before: &str, block: &str, warn: Warn) -> Option<Vec<u8>> {
+    let prefix = before
+        .rsplit('\n')
+        .next()
+        .filter(|text| !text.contains('#'))?;
+    let (base64, _) = block.split_once("-----END CERTIFICATE-----")?;
+    let lines = base64.lines().filter(|line| !line.contains(':'));
+    let der = STANDARD
+        .decode(lines.flat_map(str::split_whitespace).collect::<String>())
+        .ok()?;
+    if base64.contains(':') {
+        warn("certificate-authority has a header line after a BEGIN CERTIFICATE: remove that line");
+    }
+    if !prefix.is_empty() {
+        warn(
+            "certificate-authority has a byte order mark or other text before a BEGIN \
+             CERTIFICATE: remove that text",
+        );
+    }
+    Some(der)
 }
 
 fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
@@ -192,19 +222,21 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
     }
     // kubectl ignores a key without a certificate.
     if user.client_certificate.is_none() && user.client_certificate_data.is_none() {
-        (user.client_key, user.client_key_data) = (None, None);
+        user.client_key = None;
+        user.client_key_data = None;
     }
+
     // Go's base64 skips the line breaks that the program `base64` writes.
-    let unwrapped = |data: &str| data.replace(['\r', '\n'], "");
+    let join_lines = |data: &str| data.replace(['\r', '\n'], "");
     let data = [
         &mut cluster.certificate_authority_data,
         &mut user.client_certificate_data,
     ];
     for data in data.into_iter().flatten() {
-        *data = unwrapped(data);
+        *data = join_lines(data);
     }
     if let Some(key) = &mut user.client_key_data {
-        *key = SecretString::from(unwrapped(key.expose_secret()));
+        *key = SecretString::from(join_lines(key.expose_secret()));
     }
 }
 

@@ -81,15 +81,15 @@ impl Connector {
 
     async fn route(&self, server: Uri) -> io::Result<Stream> {
         let mut proxied = match &self.proxy {
-            None => return self.directly(&server).await,
-            Some(proxy) => Box::pin(self.by_proxy(proxy, &server)),
+            None => return self.connect_directly(&server).await,
+            Some(proxy) => Box::pin(self.connect_via_proxy(proxy, &server)),
         };
         if !self.is_in_pod {
             return proxied.await;
         }
         // In a pod, 0.1.0 ignored HTTPS_PROXY and 0.2.0 used it. Clusters depend on either route.
         let mut direct = pin!(async {
-            self.directly(&server)
+            self.connect_directly(&server)
                 .await
                 .inspect(|_| (self.warn)(DIRECT_IN_POD))
         });
@@ -106,24 +106,25 @@ impl Connector {
         }
     }
 
-    async fn directly(&self, server: &Uri) -> io::Result<Stream> {
-        let io = tcp(server.clone())
+    async fn connect_directly(&self, server: &Uri) -> io::Result<Stream> {
+        let io = connect_tcp(server.clone())
             .await
             .map_err(|error| match self.advice {
                 "" => error,
-                _ => self.failed("the connection", &error),
+                _ => self.connection_error("the connection", &error),
             });
-        self.secured(io?, server).await
+        self.start_tls_if_https(io?, server).await
     }
 
-    async fn by_proxy(&self, proxy: &Proxy, server: &Uri) -> io::Result<Stream> {
-        let io = self.through(proxy, server.clone()).await;
-        let io = io.map_err(|error| self.failed(&format!("the proxy {}", proxy.url), &error))?;
-        self.secured(io, server).await
+    async fn connect_via_proxy(&self, proxy: &Proxy, server: &Uri) -> io::Result<Stream> {
+        let io = self.open_proxy_stream(proxy, server.clone()).await;
+        let io =
+            io.map_err(|error| self.connection_error(&format!("the proxy {}", proxy.url), &error))?;
+        self.start_tls_if_https(io, server).await
     }
 
-    /// An error with the innermost cause and the advice: hyper's outer errors say nothing of use.
-    fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
+    /// An error with the innermost cause and the advice: hyper's outer errors have no useful detail.
+    fn connection_error(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
         let causes = std::iter::successors(Some(error), |&error| error.source());
         let cause = match TlsRefusal::of(error) {
             Some(refusal) => refusal.to_string(),
@@ -132,10 +133,10 @@ impl Connector {
         io::Error::other(format!("{what} fails: {cause}{}", self.advice))
     }
 
-    async fn through(&self, proxy: &Proxy, server: Uri) -> io::Result<Stream> {
-        let io = tcp(proxy.url.clone()).await?;
+    async fn open_proxy_stream(&self, proxy: &Proxy, server: Uri) -> io::Result<Stream> {
+        let io = connect_tcp(proxy.url.clone()).await?;
         // kubectl verifies a proxy with the settings of the cluster too.
-        let io = self.secured(io, &proxy.url).await?;
+        let io = self.start_tls_if_https(io, &proxy.url).await?;
         if proxy.gets_requests(&server) {
             return Ok(Stream {
                 is_to_proxy: true,
@@ -160,7 +161,7 @@ impl Connector {
         tunnel.call(server).await.map_err(io::Error::other)
     }
 
-    async fn secured(&self, io: Stream, peer: &Uri) -> io::Result<Stream> {
+    async fn start_tls_if_https(&self, io: Stream, peer: &Uri) -> io::Result<Stream> {
         if peer.scheme_str() != Some("https") {
             return Ok(io);
         }
@@ -170,7 +171,7 @@ impl Connector {
     }
 }
 
-async fn tcp(peer: Uri) -> io::Result<Stream> {
+async fn connect_tcp(peer: Uri) -> io::Result<Stream> {
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);
     connector.set_nodelay(true);

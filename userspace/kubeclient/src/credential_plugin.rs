@@ -59,7 +59,8 @@ impl CredentialPlugin {
         if has_credentials(user) {
             if has_certificate(user) {
                 warn(
-                    "the kubeconfig has exec and client-certificate, and exec is ignored: to use exec, remove client-certificate",
+                    "the kubeconfig has exec and client-certificate, and exec is ignored: to use \
+                     exec, remove client-certificate",
                 );
             }
             return Ok(None);
@@ -70,9 +71,11 @@ impl CredentialPlugin {
         if exec.interactive_mode == Some(ExecInteractiveMode::Always) && !io::stdin().is_terminal()
         {
             warn(
-                "the kubeconfig has interactiveMode: Always, but the credential plugin runs without a terminal: use IfAvailable",
+                "the kubeconfig has interactiveMode: Always, but the credential plugin runs \
+                 without a terminal: use IfAvailable",
             );
         }
+
         let status = run(&exec)?;
         let token = status.token()?;
         if token.header.is_none() && status.identity().is_none() {
@@ -99,7 +102,9 @@ impl CredentialPlugin {
         if has_expired && token.header.is_some() {
             let exec = Arc::clone(&self.exec);
             let renewed = spawn_blocking(move || run(&exec)?.token()).await??;
-            renewed.header.as_ref().ok_or(AuthError::ExecPluginFailed)?;
+            if renewed.header.is_none() {
+                return Err(AuthError::ExecPluginFailed.into());
+            }
             *token = renewed;
         }
         Ok(token.header.clone())
@@ -109,19 +114,24 @@ impl CredentialPlugin {
 impl Status {
     /// The client certificate and its key, in PEM.
     fn identity(&self) -> Option<(&str, &str)> {
-        filled(self.client_certificate_data.as_deref()).zip(filled(self.client_key_data.as_deref()))
+        non_empty(self.client_certificate_data.as_deref())
+            .zip(non_empty(self.client_key_data.as_deref()))
     }
 
     fn token(&self) -> Result<Token, AuthError> {
-        let header = filled(self.token.as_deref()).map(|token| format!("Bearer {token}").parse());
+        let header =
+            non_empty(self.token.as_deref()).map(|token| format!("Bearer {token}").parse());
         let mut header: Option<HeaderValue> =
             header.transpose().map_err(AuthError::InvalidBearerToken)?;
         if let Some(header) = &mut header {
             header.set_sensitive(true);
         }
-        let expiry = self.expiration_timestamp.as_deref().map(str::parse);
-        let expiry = expiry.transpose();
-        let expiry = expiry.map_err(AuthError::MalformedTokenExpirationDate)?;
+        let expiry = self
+            .expiration_timestamp
+            .as_deref()
+            .map(str::parse)
+            .transpose()
+            .map_err(AuthError::MalformedTokenExpirationDate)?;
         Ok(Token { header, expiry })
     }
 }
@@ -139,7 +149,7 @@ fn has_certificate(user: &AuthInfo) -> bool {
     user.client_certificate.is_some() || user.client_certificate_data.is_some()
 }
 
-fn filled(text: Option<&str>) -> Option<&str> {
+fn non_empty(text: Option<&str>) -> Option<&str> {
     text.map(str::trim).filter(|text| !text.is_empty())
 }
 
@@ -155,6 +165,7 @@ fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
         spec.insert("cluster".to_owned(), json!(cluster));
     }
     let info = json!({"apiVersion": exec.api_version, "kind": "ExecCredential", "spec": spec});
+
     let variables = exec.env.iter().flatten().filter_map(|variable| {
         let value = variable.get("value").map_or("", String::as_str);
         Some((variable.get("name")?, value))
@@ -165,12 +176,13 @@ fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
     if is_interactive {
         command.stdin(Stdio::inherit());
     }
-    // A plugin prints its instructions for logging in there.
+    // A plugin prints its login instructions to stderr.
     command.stderr(Stdio::inherit());
+
     let output = command.output().map_err(|error| {
         // Arguments that were put into `command` by mistake may be secret.
         let name = program.split_whitespace().next().unwrap_or_default();
-        let hint = filled(exec.install_hint.as_deref()).map(|hint| format!(". {hint}"));
+        let hint = non_empty(exec.install_hint.as_deref()).map(|hint| format!(". {hint}"));
         let text = format!("{name}: {error}{}", hint.unwrap_or_default());
         AuthError::AuthExecStart(io::Error::new(error.kind(), text))
     })?;

@@ -61,29 +61,34 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
             proxy => proxy?,
         },
     };
-    let has_variable = variable("HTTPS_PROXY")
+    let has_https_proxy = variable("HTTPS_PROXY")
         .or(variable("https_proxy"))
         .is_some();
     let advice = match (&proxy, &config.proxy_url) {
         (Some(_), None) => "; to connect directly, add the API server to NO_PROXY",
-        (None, _) if has_variable && !is_in_pod => {
+        (None, _) if has_https_proxy && !is_in_pod => {
             "; HTTPS_PROXY does not apply to this server: to use a proxy, set proxy-url in the kubeconfig"
         }
         _ => "",
     };
+
     let plugin = CredentialPlugin::start(&mut config.auth_info, warn);
     let plugin = Arc::new(plugin.map_err(|error| Error::Credentials(error.into()))?);
+
     let is_tls = |url: &http::Uri| url.scheme_str() == Some("https");
     let needs_tls = is_tls(&config.cluster_url) || proxy.iter().any(|proxy| is_tls(&proxy.url));
-    let tls = needs_tls.then(|| Tls::new(config.clone())).transpose()?;
+    let tls = if needs_tls {
+        Some(Tls::new(config.clone())?)
+    } else {
+        None
+    };
     if let Some(proxy) = &proxy
         && proxy.gets_requests(&config.cluster_url)
+        && let Some(value) = proxy.authorization()
     {
-        let header = proxy.authorization();
-        config
-            .headers
-            .extend(header.map(|value| (PROXY_AUTHORIZATION, value)));
+        config.headers.push((PROXY_AUTHORIZATION, value));
     }
+
     let connector = Arc::new(Connector {
         proxy,
         tls,
@@ -106,6 +111,7 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
             Ok::<_, BoxError>(http.request(request).await?)
         }
     });
+
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)

@@ -35,11 +35,12 @@ fn warn_of_oddities(document: &Value, warn: Warn) {
             .into_iter()
             .flatten()
     };
-    let mut switches =
+    let mut skip_verify_values =
         entries("clusters").filter_map(|named| named.pointer("/cluster/insecure-skip-tls-verify"));
-    if switches.any(Value::is_string) {
+    if skip_verify_values.any(Value::is_string) {
         warn(
-            "the kubeconfig has insecure-skip-tls-verify in quotes, which is read as a boolean: remove the quotes",
+            "the kubeconfig has insecure-skip-tls-verify in quotes, which is read as a boolean: \
+             remove the quotes",
         );
     }
     for (list, warning) in [
@@ -69,15 +70,19 @@ fn warn_of_oddities(document: &Value, warn: Warn) {
 fn parse_leniently(documents: &[Value]) -> Option<Kubeconfig> {
     let [document] = documents else { return None };
     let mut value = document.clone();
-    fill_in(&mut value, "");
+    fill_defaults(&mut value, "");
     serde_json::from_value(value).ok()
 }
 
 /// Recursively removes `null` fields and an empty `interactiveMode` from `value`, and adds the missing fields that kube
 /// requires as `""`. `key` is the name of the field that holds `value`.
-fn fill_in(value: &mut Value, key: &str) {
+fn fill_defaults(value: &mut Value, key: &str) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| fill_in(item, key)),
+        Value::Array(items) => {
+            for item in items {
+                fill_defaults(item, key);
+            }
+        }
         // Only the program that owns an extension knows its fields.
         Value::Object(fields) if key != "extension" => {
             fields.retain(|name, value| {
@@ -93,7 +98,7 @@ fn fill_in(value: &mut Value, key: &str) {
                 fields.entry(*name).or_insert_with(|| "".into());
             }
             for (name, value) in fields {
-                fill_in(value, name);
+                fill_defaults(value, name);
             }
         }
         _ => {}
@@ -102,9 +107,10 @@ fn fill_in(value: &mut Value, key: &str) {
 
 /// Resolves relative paths against the kubeconfig's `directory`, as kubectl does.
 fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
-    let clusters = kubeconfig.clusters.iter_mut();
-    let clusters = clusters.filter_map(|named| named.cluster.as_mut());
-    let mut paths: Vec<_> = clusters
+    let mut paths: Vec<_> = kubeconfig
+        .clusters
+        .iter_mut()
+        .filter_map(|named| named.cluster.as_mut())
         .map(|cluster| &mut cluster.certificate_authority)
         .collect();
     let users = kubeconfig.auth_infos.iter_mut();
@@ -115,12 +121,12 @@ fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
             &mut user.token_file,
         ]);
         // A command without a path separator is looked up in PATH.
-        let command = user.exec.as_mut().map(|exec| &mut exec.command);
-        paths.extend(command.filter(|command| {
-            command
-                .as_ref()
-                .is_some_and(|path| path.contains(std::path::is_separator))
-        }));
+        if let Some(exec) = &mut user.exec
+            && let Some(command) = &exec.command
+            && command.contains(std::path::is_separator)
+        {
+            paths.push(&mut exec.command);
+        }
     }
     for path in paths.into_iter().flatten().filter(|path| !path.is_empty()) {
         *path = directory.join(&*path).to_string_lossy().into_owned();

@@ -34,8 +34,9 @@ impl Proxy {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
             (decoded(user), decoded(password))
         });
-        let url = format!("{scheme}://{host}:{port}").parse();
-        let url = url.map_err(|_| unsupported())?;
+        let url = format!("{scheme}://{host}:{port}")
+            .parse()
+            .map_err(|_| unsupported())?;
         Ok(Self { url, login })
     }
 
@@ -45,7 +46,7 @@ impl Proxy {
         server: &Uri,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Option<Self>, Error> {
-        let either = |name: &str| {
+        let variable_in_either_case = |name: &str| {
             let values = [variable(name), variable(&name.to_ascii_lowercase())];
             values.into_iter().flatten().find(|value| !value.is_empty())
         };
@@ -55,11 +56,16 @@ impl Proxy {
         };
         let host = host(server).to_ascii_lowercase();
         let port = server.port_u16().unwrap_or(port);
-        let exceptions = either("NO_PROXY").unwrap_or_default().to_ascii_lowercase();
+        let exceptions = variable_in_either_case("NO_PROXY")
+            .unwrap_or_default()
+            .to_ascii_lowercase();
         let mut exceptions = exceptions.split(',').map(str::trim);
         let is_local = host == "localhost" || address(&host).is_some_and(|ip| ip.is_loopback());
-        let is_direct = is_local || exceptions.any(|entry| matches(entry, &host, port));
-        let Some(mut url) = either(name).filter(|_| !is_direct) else {
+        if is_local || exceptions.any(|entry| matches(entry, &host, port)) {
+            return Ok(None);
+        }
+
+        let Some(mut url) = variable_in_either_case(name) else {
             return Ok(None);
         };
         if !url.contains("://") {
@@ -67,7 +73,12 @@ impl Proxy {
         }
         // Go ignores a variable that is no URL.
         let proxy = url.parse().ok().as_ref().map(Self::new).transpose();
-        proxy.map_err(|_| Error::Setting("the proxy's protocol in HTTPS_PROXY or HTTP_PROXY is not supported: to connect directly, add the API server to NO_PROXY"))
+        proxy.map_err(|_| {
+            Error::Setting(
+                "the proxy's protocol in HTTPS_PROXY or HTTP_PROXY is not supported: to connect \
+                 directly, add the API server to NO_PROXY",
+            )
+        })
     }
 
     pub(crate) fn is_socks(&self) -> bool {
@@ -112,8 +123,8 @@ fn matches(entry: &str, host: &str, port: u16) -> bool {
             .split_once(':')
             .filter(|(_, port)| !port.contains(':')),
     };
-    let (name, wanted) = with_port.unwrap_or((entry, ""));
-    if name.is_empty() || !(wanted.is_empty() || wanted == port.to_string()) {
+    let (name, entry_port) = with_port.unwrap_or((entry, ""));
+    if name.is_empty() || !(entry_port.is_empty() || entry_port == port.to_string()) {
         return false;
     }
     if address(name).or(address(host)).is_some() {
@@ -178,9 +189,9 @@ mod tests {
             ("HTTP_PROXY", "b.example:3128"),
             ("http_proxy", "c.example"),
         ];
-        let of = |server| chosen(server, &variables).unwrap();
-        assert_eq!(of("https://api.example"), "socks5://a.example:1080/");
-        assert_eq!(of("http://api.example"), "http://b.example:3128/");
+        let proxy_for = |server| chosen(server, &variables).unwrap();
+        assert_eq!(proxy_for("https://api.example"), "socks5://a.example:1080/");
+        assert_eq!(proxy_for("http://api.example"), "http://b.example:3128/");
         assert_eq!(chosen("https://api.example", &variables[2..]), None);
     }
 }

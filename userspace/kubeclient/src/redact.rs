@@ -38,10 +38,11 @@ pub fn describe(error: &KubeconfigError) -> String {
     };
     match error {
         KubeconfigError::Parse(error) => {
-            let place = error.location();
-            let place = place.map(|at| format!(" at line {}, column {}", at.line(), at.column()));
-            let place = place.unwrap_or_default();
-            format!("it has invalid YAML or a value of the wrong type{place}")
+            let position = error
+                .location()
+                .map(|at| format!(" at line {}, column {}", at.line(), at.column()))
+                .unwrap_or_default();
+            format!("it has invalid YAML or a value of the wrong type{position}")
         }
         KubeconfigError::CurrentContextNotSet => {
             "it has no current-context: set one, or use --kube-context".to_owned()

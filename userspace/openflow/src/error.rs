@@ -12,7 +12,8 @@ use crate::{
 pub enum SwitchError {
     /// The management socket is missing: there is no such bridge, or ovs-vswitchd is not running.
     #[error(
-        "bridge {bridge} has no management socket at {socket}: does the bridge exist, and is ovs-vswitchd running?"
+        "bridge {bridge} has no management socket at {socket}: does the bridge exist, and is \
+         ovs-vswitchd running?"
     )]
     SocketMissing {
         /// The bridge's name.
@@ -41,7 +42,8 @@ pub enum SwitchError {
     },
     /// The bridge closed the connection.
     #[error(
-        "cannot {operation} on bridge {bridge}: it closed the connection. Was it deleted, or did ovs-vswitchd end?"
+        "cannot {operation} on bridge {bridge}: it closed the connection. Was it deleted, or did \
+         ovs-vswitchd end?"
     )]
     Closed {
         /// The bridge's name.
@@ -51,7 +53,8 @@ pub enum SwitchError {
     },
     /// The operation timed out.
     #[error(
-        "bridge {bridge} did not answer the request to {operation} within {after:?}: see the log of ovs-vswitchd"
+        "bridge {bridge} did not answer the request to {operation} within {after:?}: see the log \
+         of ovs-vswitchd"
     )]
     Timeout {
         /// The bridge's name.
@@ -63,7 +66,8 @@ pub enum SwitchError {
     },
     /// The bridge does not support the OpenFlow version that the operation needs.
     #[error(
-        "bridge {bridge} does not speak OpenFlow {version:?}: add it to the bridge's `protocols` column, or clear that column"
+        "bridge {bridge} does not speak OpenFlow {version:?}: add it to the bridge's `protocols` \
+         column, or clear that column"
     )]
     Version {
         /// The bridge's name.

@@ -6,7 +6,7 @@
 //! A lasting flow is therefore written as two halves, one for each value of that bit. Together they match the same frames
 //! as the ordinary flow. This crate reads them as one [`Flow`].
 
-use std::collections::{HashMap, hash_map::Entry};
+use std::collections::HashMap;
 
 use crate::{Cookie, Flow, InstalledFlow, Match, Protocol};
 
@@ -51,12 +51,13 @@ impl Tci {
         vec![half(0), half(LOWEST_PCP_BIT)]
     }
 
-    /// The matches with which a flow lasts.
+    /// Returns the `vlan_tci` matches that make `flow` a lasting flow.
     pub(crate) fn of(flow: &Flow) -> Vec<Self> {
         if is_pcp_flow(flow) {
-            let value = PCP;
-            let mask = PCP;
-            return vec![Self { value, mask }];
+            return vec![Self {
+                value: PCP,
+                mask: PCP,
+            }];
         }
         Self::halves(flow.matches.dl_vlan)
     }
@@ -87,8 +88,8 @@ fn is_pcp_flow(flow: &Flow) -> bool {
     flow.key() == pcp_flow(flow.cookie).key()
 }
 
-/// The flow of which a decoded flow is a half. Other programs' flows are unchanged.
-pub(crate) fn whole(mut flow: Flow) -> Flow {
+/// Converts a decoded half of a lasting flow back to the whole flow. Other programs' flows are unchanged.
+pub(crate) fn strip_pcp_match(mut flow: Flow) -> Flow {
     if flow.cookie.is_own() {
         let other = &mut flow.matches.other;
         other.retain(|field| !matches!(&**field, "dl_vlan_pcp=0" | "dl_vlan_pcp=1"));
@@ -101,20 +102,15 @@ pub(crate) fn merge(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledF
     let mut merged: Vec<InstalledFlow> = Vec::new();
     let mut positions = HashMap::new();
     for installed in dump {
-        let key = installed
-            .flow
-            .cookie
-            .is_own()
-            .then(|| installed.flow.clone());
-        let first = match key.map(|flow| positions.entry(flow)) {
-            Some(Entry::Occupied(position)) => merged.get_mut::<usize>(*position.get()),
-            Some(Entry::Vacant(position)) => {
-                position.insert(merged.len());
-                None
-            }
-            None => None,
-        };
-        match first {
+        if !installed.flow.cookie.is_own() {
+            merged.push(installed);
+            continue;
+        }
+        // A new flow gets the index just past the end, and is pushed below.
+        let index = *positions
+            .entry(installed.flow.clone())
+            .or_insert(merged.len());
+        match merged.get_mut(index) {
             Some(first) => {
                 first.packets = first.packets.saturating_add(installed.packets);
                 first.bytes = first.bytes.saturating_add(installed.bytes);

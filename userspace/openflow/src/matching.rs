@@ -97,11 +97,11 @@ impl Match {
 
 /// Sets `field` to `value` if `field` is `None` and `value` is not. Returns whether it did.
 pub(crate) fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
-    let known = value.is_some() && field.is_none();
-    if known {
+    let should_set = value.is_some() && field.is_none();
+    if should_set {
         *field = value;
     }
-    known
+    should_set
 }
 
 impl fmt::Display for Match {

@@ -34,7 +34,7 @@ pub enum PipelineAction {
     Resubmit(u8),
     /// Causes a [`PipelineEvent::PacketIn`].
     PacketIn {
-        /// The meter that limits the packet-ins. The packet itself goes on in any case.
+        /// The meter that limits the packet-ins. The packet itself continues in any case.
         meter: u32,
     },
     /// [`ExtraAction::Exit`](crate::ExtraAction::Exit).

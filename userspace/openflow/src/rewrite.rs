@@ -140,8 +140,10 @@ impl RewriteTable {
 
     /// The forms in which a flow is written; `None` is the ordinary one.
     fn forms(&self, flow: &RewriteFlow) -> Vec<Option<Tci>> {
+        if !self.is_lasting {
+            return vec![None];
+        }
         match (flow.action, flow.matches.dl_vlan) {
-            _ if !self.is_lasting => vec![None],
             (Rewrite::Once(_), None) => vec![Some(Tci::UNTAGGED)],
             (_, vlan) => Tci::halves(vlan).into_iter().map(Some).collect(),
         }
@@ -150,7 +152,9 @@ impl RewriteTable {
     async fn request(&mut self, request: Request<'_>) -> Result<Vec<Message>, SwitchError> {
         self.session.restart_timeout();
         let parts = self.session.list(request).await?;
-        parts.iter().for_each(|part| self.note_deletions(part));
+        for part in &parts {
+            self.note_deletions(part);
+        }
         Ok(parts)
     }
 

@@ -1,4 +1,4 @@
-//! Unix sockets. The plugin of kubectl links this crate on Windows, where tokio has none and connecting fails.
+//! Unix sockets. The kubectl plugin links this crate on Windows, where tokio has none and connecting fails.
 
 use std::{io, path::Path};
 

@@ -157,7 +157,7 @@ impl Switch {
         for frame in frames {
             session.send(Request::Switch { from, frame })?;
         }
-        match session.settle(Request::Barrier).await? {
+        match session.send_and_wait(Request::Barrier).await? {
             Some((_, error)) => Err(session.rejected("a frame", &error)),
             None => Ok(()),
         }
@@ -171,7 +171,7 @@ impl Switch {
     pub async fn resubmit(&self, bridge: &str, table: u8, frame: &[u8]) -> Result<(), SwitchError> {
         let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
         session.send(Request::Resubmit { table, frame })?;
-        match session.settle(Request::Barrier).await? {
+        match session.send_and_wait(Request::Barrier).await? {
             Some((_, error)) => Err(session.rejected("a frame", &error)),
             None => Ok(()),
         }
@@ -207,25 +207,30 @@ impl Switch {
             return Ok(());
         }
         let mut session = self.connect(bridge, "change flows", Version::V1_3).await?;
-        let actions = changes.add.iter().flat_map(|flow| &flow.actions);
-        let meters = actions.filter_map(|action| match action {
-            Action::MeteredController { meter, .. } => Some(*meter),
-            _ => None,
-        });
-        for meter in meters.into_iter().collect::<BTreeSet<_>>() {
+
+        let meters: BTreeSet<_> = changes
+            .add
+            .iter()
+            .flat_map(|flow| &flow.actions)
+            .filter_map(|action| match action {
+                Action::MeteredController { meter, .. } => Some(*meter),
+                _ => None,
+            })
+            .collect();
+        for meter in meters {
             // A flow binds to its meter when it is added, so the meter comes first. Adding it fails
             // if it exists or the datapath has no meters; the flows work in both cases.
             session.send(Request::AddMeter(meter, PACKET_IN_RATE))?;
-            session.settle(Request::Barrier).await?;
+            session.send_and_wait(Request::Barrier).await?;
         }
+
         session.send(Request::OpenBundle)?;
         let mut sent = BTreeMap::new();
         for flow in &changes.delete {
-            for request in [false, true]
-                .into_iter()
-                .flat_map(|is_lasting| deletions(flow, is_lasting))
-            {
-                sent.insert(session.send(request)?, flow);
+            for is_lasting in [false, true] {
+                for request in deletions(flow, is_lasting) {
+                    sent.insert(session.send(request)?, flow);
+                }
             }
         }
         for flow in &changes.add {
@@ -233,10 +238,11 @@ impl Switch {
                 sent.insert(session.send(request)?, flow);
             }
         }
+
         // Open vSwitch would commit the rest of a bundle after rejecting one of its messages, so
         // check for errors before the commit. It discards an open bundle when the connection ends.
         for request in [Request::Barrier, Request::CommitBundle] {
-            if let Some((xid, error)) = session.settle(request).await? {
+            if let Some((xid, error)) = session.send_and_wait(request).await? {
                 let request = match sent.get(&xid) {
                     Some(flow) => format!("the flow `{flow}`"),
                     None => "the bundle".to_owned(),
@@ -261,11 +267,11 @@ impl Switch {
             .connect(bridge, "list the meters", Version::V1_3)
             .await?;
         let parts = session.list(Request::MeterConfigs).await?;
-        let there = parts.into_iter().filter_map(|part| match part {
+        let existing = parts.into_iter().filter_map(|part| match part {
             Message::MeterConfigs(meters) => Some(meters),
             _ => None,
         });
-        let ours = there.flatten().filter(|meter| meter.is_for_packet_ins);
+        let ours = existing.flatten().filter(|meter| meter.is_for_packet_ins);
         Ok(ours
             .map(|meter| meter.number)
             .filter(|number| meters.contains(number))
@@ -303,7 +309,7 @@ impl Switch {
         for meter in meters {
             session.send(Request::DeleteMeter(*meter))?;
         }
-        match session.settle(Request::Barrier).await? {
+        match session.send_and_wait(Request::Barrier).await? {
             Some((_, error)) => Err(session.rejected("to delete a meter", &error)),
             None => Ok(()),
         }
@@ -348,7 +354,7 @@ impl Switch {
         for frame in frames {
             session.send(Request::Output { to, frame })?;
         }
-        match session.settle(Request::Barrier).await? {
+        match session.send_and_wait(Request::Barrier).await? {
             Some((_, error)) => Err(session.rejected("a packet-out", &error)),
             None => Ok(()),
         }
@@ -378,8 +384,8 @@ impl Switch {
         let mut session = self
             .connect(bridge, "list the ports", Version::V1_0)
             .await?;
-        let listed = session.list(Request::Ports).await?;
-        let blocked = by_number(&listed)
+        let parts = session.list(Request::Ports).await?;
+        let blocked = ports_by_number(&parts)
             .into_iter()
             .filter_map(|(ofport, (.., config))| {
                 let (_, action) = FLAGS.into_iter().find(|(flag, _)| config & flag != 0)?;
@@ -402,12 +408,13 @@ impl Switch {
             return Ok(());
         }
         let mut session = self.connect(bridge, "change ports", Version::V1_0).await?;
-        let listed = session.list(Request::Ports).await?;
-        let there = by_number(&listed);
+        let parts = session.list(Request::Ports).await?;
+        let existing = ports_by_number(&parts);
+
         let mut failure = None;
         let mut sent = BTreeMap::new();
         for (&ofport, &on) in wanted {
-            match there.get(&ofport) {
+            match existing.get(&ofport) {
                 None => {
                     let bridge = bridge.to_owned();
                     failure.get_or_insert(SwitchError::NoSuchPort { bridge, ofport });
@@ -419,8 +426,9 @@ impl Switch {
                 }
             }
         }
+
         if !sent.is_empty()
-            && let Some((xid, error)) = session.settle(Request::Barrier).await?
+            && let Some((xid, error)) = session.send_and_wait(Request::Barrier).await?
         {
             let request = match sent.get(&xid) {
                 Some(port) => format!("the change to port {port}"),
@@ -428,7 +436,10 @@ impl Switch {
             };
             failure.get_or_insert(session.rejected(request, &error));
         }
-        failure.map_or(Ok(()), Err)
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 }
 
@@ -437,14 +448,17 @@ pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
     if !is_lasting {
         return vec![Request::Delete(flow)];
     }
-    let halves = Tci::of(flow).into_iter().filter(|_| flow.cookie.is_own());
-    halves
+    if !flow.cookie.is_own() {
+        return Vec::new();
+    }
+    Tci::of(flow)
+        .into_iter()
         .map(|tci| Request::DeleteLasting(flow, tci))
         .collect()
 }
 
 /// The ports in a multipart reply, with their MACs, by port number.
-fn by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)> {
+fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)> {
     let ports = parts.iter().filter_map(|part| match part {
         Message::Ports(ports) => Some(ports),
         _ => None,
@@ -457,6 +471,6 @@ fn by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)
 
 /// The ports in a multipart reply, sorted by number.
 pub(crate) fn ports(parts: &[Message]) -> Vec<PortDescription> {
-    let ports = by_number(parts).into_values();
+    let ports = ports_by_number(parts).into_values();
     ports.map(|(port, ..)| port.clone()).collect()
 }

@@ -104,7 +104,7 @@ impl Switch {
         session.send(Request::ControllerId(id))?;
         session.send(Request::ChooseEvents(Events::Frames))?;
         session.send(Request::SendEvents)?;
-        if let Some((_, error)) = session.settle(Request::Barrier).await? {
+        if let Some((_, error)) = session.send_and_wait(Request::Barrier).await? {
             return Err(session.rejected("to send frames", &error));
         }
         Ok(Watch::new(session, |message| match message {

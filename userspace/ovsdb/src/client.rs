@@ -88,7 +88,8 @@ impl Client {
         let operations = || assertion.iter().chain(operations);
         let params = std::iter::once(Param::Database(&self.options.database));
         let params: Vec<_> = params.chain(operations().map(Param::Operation)).collect();
-        let (reply, answer) = oneshot::channel();
+
+        let (reply, reply_receiver) = oneshot::channel();
         let transaction = Transaction {
             params: write_params(&params),
             operations: operations().count(),
@@ -97,7 +98,7 @@ impl Client {
         let executed = async {
             let sent = self.transactions.send(transaction).await;
             sent.map_err(|_| TransactError::ShutDown)?;
-            answer.await.map_err(|_| TransactError::ShutDown)?
+            reply_receiver.await.map_err(|_| TransactError::ShutDown)?
         };
         let after = self.options.transact_timeout;
         tokio::time::timeout(after, executed)
@@ -169,11 +170,15 @@ impl Client {
         table: &str,
         condition: MonitorCondition,
     ) -> Result<u64, NotMonitored> {
-        let mut tables = self.options.monitor.tables.iter();
-        let position = tables.position(|entry| &*entry.table == table);
-        let position = position.ok_or_else(|| NotMonitored {
-            table: table.to_owned(),
-        })?;
+        let position = self
+            .options
+            .monitor
+            .tables
+            .iter()
+            .position(|entry| &*entry.table == table)
+            .ok_or_else(|| NotMonitored {
+                table: table.to_owned(),
+            })?;
         Ok(self.shared.want_condition(position, condition))
     }
 }
@@ -188,7 +193,7 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.shared.leave();
+        self.shared.detach_monitor();
     }
 }
 

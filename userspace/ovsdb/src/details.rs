@@ -29,7 +29,7 @@ pub fn nonexistent_row(details: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// As ovsdb-server 3.1 says it.
+    /// The text is from ovsdb-server 3.1.
     #[test]
     fn the_values_of_an_index_are_read() {
         let details = "Transaction causes multiple rows in \"Lease\" table to have identical \
@@ -38,8 +38,8 @@ mod tests {
             database before this transaction and was not modified by the transaction.";
         let values = identical_values(details);
         assert_eq!(values, Some(HashSet::from(["pool-a", "fd00::1"])));
-        let of_three = identical_values("identical values (a, \"b c\", and d) for index on");
-        assert_eq!(of_three, Some(HashSet::from(["a", "b c", "d"])));
+        let three_values = identical_values("identical values (a, \"b c\", and d) for index on");
+        assert_eq!(three_values, Some(HashSet::from(["a", "b c", "d"])));
         assert_eq!(nonexistent_row(details), None);
     }
 
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_speak_of_no_row() {
+    fn other_texts_name_no_row() {
         for details in [
             "",
             "disk full",

@@ -34,7 +34,7 @@ impl Drop for Driver {
 }
 
 /// Every `Client` and the `Monitor` have been dropped.
-struct Unused;
+struct HandlesDropped;
 
 impl Driver {
     /// Connects, serves the handles, and reconnects after failures, until every handle is dropped.
@@ -47,11 +47,11 @@ impl Driver {
         let mut failures = 0;
         loop {
             let remotes = shared.wanted_remotes();
-            let mut order: Vec<&Remote> = remotes.iter().collect();
-            fastrand::shuffle(&mut order);
-            for remote in order {
+            let mut shuffled: Vec<&Remote> = remotes.iter().collect();
+            fastrand::shuffle(&mut shuffled);
+            for remote in shuffled {
                 let mut changes = Vec::new();
-                let connected = async {
+                let connect = async {
                     let wanted = shared.wanted_conditions();
                     let connection = replica
                         .establish(remote, options, wanted, &mut changes)
@@ -64,21 +64,22 @@ impl Driver {
                     Ok::<_, SessionError>((connection, writer))
                 };
                 let connected = tokio::select! {
-                    connected = timeout(options.snapshot_timeout, connected) => {
+                    connected = timeout(options.snapshot_timeout, connect) => {
                         let after = options.snapshot_timeout;
                         connected.unwrap_or(Err(SessionError::NoSnapshot { after }))
                     }
-                    () = shared.other_remotes(&remotes) => {
+                    () = shared.remotes_changed(&remotes) => {
                         // The replica may have its snapshot already, and would not report these rows again.
                         shared.changed_unsynced(changes);
                         break;
                     }
-                    Unused = refuse(transactions, cause.as_ref()) => return,
+                    HandlesDropped = reject_transactions(transactions, cause.as_ref()) => return,
                 };
+
                 let error = match connected {
                     Ok((connection, writer)) => {
                         tracing::info!(%remote, database = %options.database, "database connected");
-                        let since = Instant::now();
+                        let connected_at = Instant::now();
                         shared.connected_to(remote.clone());
                         shared.synced(changes, replica.conditions.generation);
                         let session = Session::new(
@@ -94,32 +95,37 @@ impl Driver {
                         };
                         // Only a lasting session resets the backoff: a server may accept and drop
                         // us in a loop.
-                        if since.elapsed() >= options.backoff.longest {
+                        if connected_at.elapsed() >= options.backoff.longest {
                             failures = 0;
                         }
                         error
                     }
                     Err(error) => {
                         shared.changed_unsynced(changes);
-                        // A list may have places where the socket never was. These must not hide the error of the one in use.
+                        // The list may have socket paths that never existed. Their errors must not hide
+                        // the error of the remote in use.
                         let is_missing = matches!(
                             error,
                             SessionError::Connect(ConnectError::SocketMissing { .. })
                         );
-                        let used = shared.last_remote();
+                        let last_remote = shared.last_remote();
                         if is_missing
-                            && used.is_some_and(|used| used != *remote && remotes.contains(&used))
+                            && last_remote.is_some_and(|last_remote| {
+                                last_remote != *remote && remotes.contains(&last_remote)
+                            })
                         {
                             continue;
                         }
                         Arc::new(error)
                     }
                 };
+
                 // Only `debug`: the consumer gets each failure as an event, and chooses its log level.
                 tracing::debug!(%remote, database = %options.database, error = %error, "database disconnected");
                 shared.disconnected(Arc::clone(&error));
                 cause = Some(error);
             }
+
             if remotes.is_empty() {
                 let error = Arc::new(SessionError::Connect(ConnectError::NoRemote));
                 shared.disconnected(Arc::clone(&error));
@@ -129,22 +135,22 @@ impl Driver {
             let wait = options.backoff.wait(failures, fastrand::f64());
             tokio::select! {
                 () = sleep(wait) => {}
-                () = shared.other_remotes(&remotes) => failures = 0,
-                Unused = refuse(transactions, cause.as_ref()) => return,
+                () = shared.remotes_changed(&remotes) => failures = 0,
+                HandlesDropped = reject_transactions(transactions, cause.as_ref()) => return,
             }
         }
     }
 }
 
 /// Fails each transaction with `NotConnected`. Returns when every handle has been dropped.
-async fn refuse(
+async fn reject_transactions(
     transactions: &mut mpsc::Receiver<Transaction>,
     cause: Option<&Arc<SessionError>>,
-) -> Unused {
+) -> HandlesDropped {
     while let Some(transaction) = transactions.recv().await {
         let _gone = transaction.reply.send(Err(TransactError::NotConnected {
             cause: cause.map(Arc::clone),
         }));
     }
-    Unused
+    HandlesDropped
 }

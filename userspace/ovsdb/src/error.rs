@@ -133,7 +133,8 @@ pub enum UnfitServer {
     },
     /// The cluster member's log is behind an index that this client has already seen.
     #[error(
-        "{remote} is behind: database {database} has log index {index} there, but its cluster has reached {newest}"
+        "{remote} is behind: database {database} has log index {index} there, but its cluster \
+         has reached {newest}"
     )]
     Behind {
         /// The server.

@@ -66,7 +66,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        self.shared.unwant_lock(&self.name);
+        self.shared.release_lock(&self.name);
     }
 }
 

@@ -64,7 +64,7 @@ impl WantedLocks {
         }
     }
 
-    pub(crate) fn forget(&self) {
+    pub(crate) fn reset_states(&self) {
         for name in self.0.keys() {
             self.set(name, LockState::Unknown);
         }
@@ -74,9 +74,9 @@ impl WantedLocks {
 /// The OVSDB locks requested on one connection, whether granted or not. Until the reply arrives, each has its request's
 /// ID and send time.
 #[derive(Debug, Default)]
-pub(crate) struct HeldLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
+pub(crate) struct RequestedLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
 
-impl HeldLocks {
+impl RequestedLocks {
     /// Sends `lock` for each newly wanted lock and `unlock` for each that is no longer wanted.
     /// `request(method, name)` sends a request and returns its ID.
     pub(crate) fn reconcile(
@@ -115,7 +115,7 @@ impl HeldLocks {
 
     /// Whether the lock was requested and the reply has arrived. Otherwise, a `locked` or `stolen`
     /// notification is about an earlier request.
-    pub(crate) fn knows(&self, name: &str) -> bool {
+    pub(crate) fn is_answered(&self, name: &str) -> bool {
         self.0.get(name) == Some(&None)
     }
 }
@@ -126,9 +126,9 @@ mod tests {
 
     #[test]
     fn lock_that_is_wanted_again_ignores_the_reply_to_the_first_request() {
-        let mut held = HeldLocks::default();
+        let mut held = RequestedLocks::default();
         let mut sent = Vec::new();
-        let mut reconcile = |held: &mut HeldLocks, wanted: &[&str]| {
+        let mut reconcile = |held: &mut RequestedLocks, wanted: &[&str]| {
             let wanted: Vec<Arc<str>> = wanted.iter().map(|name| Arc::from(*name)).collect();
             held.reconcile(&wanted, |method, name| {
                 sent.push(format!("{method} {name}"));
@@ -141,14 +141,14 @@ mod tests {
         reconcile(&mut held, &["a", "b"]);
         assert_eq!(sent, ["lock a", "lock b", "unlock a", "lock a"]);
         assert_eq!(held.answered(1), None);
-        assert!(!held.knows("a"));
+        assert!(!held.is_answered("a"));
         assert_eq!(held.answered(4).as_deref(), Some("a"));
-        assert!(held.knows("a"));
+        assert!(held.is_answered("a"));
         assert_eq!(held.answered(4), None);
     }
 
     #[test]
-    fn lock_is_wanted_until_its_last_handle_goes() {
+    fn lock_is_wanted_until_its_last_handle_is_dropped() {
         let mut wanted = WantedLocks::default();
         let name: Arc<str> = "a".into();
         let first = wanted.add(&name);
@@ -160,7 +160,7 @@ mod tests {
         );
         wanted.remove("a");
         assert_eq!(wanted.names(), [name]);
-        wanted.forget();
+        wanted.reset_states();
         assert_eq!(*second.borrow(), LockState::Unknown);
         wanted.remove("a");
         assert!(wanted.names().is_empty());

@@ -147,7 +147,7 @@ impl Remote {
         match self {
             Self::Unix(path) => {
                 let stream = connect_unix(path).await;
-                stream.map_err(|source| self.explain(path, source))
+                stream.map_err(|source| self.unix_socket_error(path, source))
             }
             Self::Tcp { host, port } => Ok(Box::new(self.connect_tcp(host, *port).await?)),
             Self::Ssl { host, port } => {
@@ -176,7 +176,7 @@ impl Remote {
         Ok(stream)
     }
 
-    fn explain(&self, path: &std::path::Path, source: io::Error) -> ConnectError {
+    fn unix_socket_error(&self, path: &std::path::Path, source: io::Error) -> ConnectError {
         let path = path.to_owned();
         match source.kind() {
             io::ErrorKind::NotFound => ConnectError::SocketMissing { path },
@@ -195,7 +195,7 @@ async fn connect_unix(path: &std::path::Path) -> io::Result<Box<dyn Transport>> 
     Ok(Box::new(tokio::net::UnixStream::connect(path).await?))
 }
 
-/// The plugin of kubectl links this crate on Windows, where tokio has no Unix sockets.
+/// The kubectl plugin links this crate on Windows, where tokio has no Unix sockets.
 #[cfg(not(unix))]
 async fn connect_unix(_: &std::path::Path) -> io::Result<Box<dyn Transport>> {
     Err(io::ErrorKind::Unsupported.into())
@@ -229,8 +229,9 @@ impl FromStr for Remote {
                 Some((host, port)) => (host, Some(port)),
             }
         };
-        let port = port.map_or(Ok(DEFAULT_PORT), str::parse);
-        let port = port.map_err(|_| invalid())?;
+        let port = port
+            .map_or(Ok(DEFAULT_PORT), str::parse)
+            .map_err(|_| invalid())?;
         if host.is_empty() || port == 0 {
             return Err(invalid());
         }
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_remote_is_refused() {
+    fn invalid_remotes_are_refused() {
         for text in [
             "",
             "unix:",

@@ -6,7 +6,7 @@ use super::{
     error::{SessionError, unreadable},
     options::Options,
     remote::Remote,
-    served::Newest,
+    served::LogPosition,
     value::Uuid,
     wire::{message::write_params, monitor::MonitorCondition, schema},
 };
@@ -31,7 +31,7 @@ pub(crate) struct Replica {
     /// The conditions that selected the cached rows.
     pub(crate) conditions: Conditions,
     /// The highest log index seen in the cluster. A member that is behind it is rejected.
-    pub(crate) newest: Newest,
+    pub(crate) newest: LogPosition,
 }
 
 impl Replica {
@@ -53,14 +53,17 @@ impl Replica {
         let schema = connection.schema(database).await?;
         let layouts = schema::layouts(&schema, database, &options.monitor)?;
         drop(schema);
+
         // The monitor can resume only with the same columns and conditions as before.
         if self.cache.set_layouts(layouts) || self.conditions.tables != wanted.tables {
             self.last_transaction = Uuid::NIL;
         }
         let requests = schema::monitor_requests(self.cache.layouts(), &wanted.tables);
         let params = write_params(&(database, MONITOR, requests, self.last_transaction));
-        let result = connection.call("monitor_cond_since", database, &params);
-        let result = result.await?;
+        let result = connection
+            .call("monitor_cond_since", database, &params)
+            .await?;
+
         self.conditions = wanted;
         // If applying the reply fails, the cache matches no transaction.
         self.last_transaction = Uuid::NIL;

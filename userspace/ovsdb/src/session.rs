@@ -10,9 +10,9 @@ use tokio::{
 };
 
 use super::{
-    connection::{Connection, at},
+    connection::{Connection, sleep_until_deadline},
     error::{SessionError, TransactError},
-    lock_state::{HeldLocks, LockState},
+    lock_state::{LockState, RequestedLocks},
     options::Options,
     pending::Shared,
     remote::Remote,
@@ -47,9 +47,9 @@ pub(crate) struct Session<'a> {
     /// The transactions that await their reply, by request ID, with their send time.
     in_flight: HashMap<u64, (Transaction, Instant)>,
     /// The pending `monitor_cond_change`: its request ID, the new conditions and its send time.
-    changing: Option<(u64, Conditions, Instant)>,
+    pending_conditions: Option<(u64, Conditions, Instant)>,
     /// The locks requested on the connection that sends transactions.
-    locks: HeldLocks,
+    locks: RequestedLocks,
 }
 
 impl<'a> Session<'a> {
@@ -69,8 +69,8 @@ impl<'a> Session<'a> {
             remotes,
             shared,
             in_flight: HashMap::new(),
-            changing: None,
-            locks: HeldLocks::default(),
+            pending_conditions: None,
+            locks: RequestedLocks::default(),
         }
     }
 
@@ -89,7 +89,7 @@ impl<'a> Session<'a> {
                 cause: Arc::clone(&error),
             }));
         }
-        if self.changing.is_some() {
+        if self.pending_conditions.is_some() {
             // The cache may mix rows of the old and the new conditions, so it needs a snapshot.
             self.replica.last_transaction = Uuid::NIL;
         }
@@ -102,20 +102,20 @@ impl<'a> Session<'a> {
     ) -> Result<(), SessionError> {
         self.reconcile()?;
         loop {
-            let overdue = self.first_deadline();
-            let room = self.in_flight.len() < self.options.max_in_flight.max(1);
+            let next_deadline = self.first_deadline();
+            let has_capacity = self.in_flight.len() < self.options.max_in_flight.max(1);
             tokio::select! {
                 incoming = self.connection.next() => self.receive(incoming?)?,
                 incoming = next(self.writer.as_mut()) => match incoming? {
-                    Incoming::Reply { id, result } => self.settle(id, result),
-                    other => self.lock_notification(&other),
+                    Incoming::Reply { id, result } => self.handle_reply(id, result),
+                    other => self.handle_lock_notification(&other),
                 },
-                transaction = transactions.recv(), if room => match transaction {
+                transaction = transactions.recv(), if has_capacity => match transaction {
                     Some(transaction) => self.send(transaction),
                     None => return Ok(()),
                 },
-                () = at(overdue.map(|(deadline, _)| deadline)) => {
-                    let after = overdue.unzip().1.unwrap_or_default();
+                () = sleep_until_deadline(next_deadline.map(|(deadline, _)| deadline)) => {
+                    let after = next_deadline.unzip().1.unwrap_or_default();
                     return Err(SessionError::Unanswered { after });
                 }
                 () = self.shared.wanted_changed() => self.reconcile()?,
@@ -139,9 +139,9 @@ impl<'a> Session<'a> {
     fn first_deadline(&self) -> Option<(Instant, Duration)> {
         // Twice the caller's timeout: by then, the transaction only blocks a slot in `in_flight`.
         let timeout = self.options.transact_timeout.saturating_mul(2);
-        let transactions = self.in_flight.values().map(|(_, at)| (*at, timeout));
-        let changing = self.changing.as_ref().map(|(.., sent)| *sent);
-        let others = self.locks.unanswered().chain(changing);
+        let transactions = self.in_flight.values().map(|(_, sent)| (*sent, timeout));
+        let pending_conditions = self.pending_conditions.as_ref().map(|(.., sent)| *sent);
+        let others = self.locks.unanswered().chain(pending_conditions);
         let others = others.map(|sent| (sent, self.options.snapshot_timeout));
         let all = transactions.chain(others);
         all.map(|(sent, timeout)| (sent + timeout, timeout)).min()
@@ -171,29 +171,30 @@ impl<'a> Session<'a> {
                 Err(SessionError::MonitorCanceled)
             }
             Incoming::Reply { id, result } => {
-                if let Some((_, conditions, _)) =
-                    self.changing.take_if(|(request_id, ..)| *request_id == id)
+                if let Some((_, conditions, _)) = self
+                    .pending_conditions
+                    .take_if(|(request_id, ..)| *request_id == id)
                 {
-                    return self.changed_conditions(conditions, result);
+                    return self.handle_conditions_reply(conditions, result);
                 }
                 // Each connection numbers its own requests, so this ID cannot be one of the writer's.
                 match self.writer {
-                    None => self.settle(id, result),
+                    None => self.handle_reply(id, result),
                     Some(_) => tracing::debug!(id, "ignoring a reply with an unknown id"),
                 }
                 Ok(())
             }
             other => {
-                self.lock_notification(&other);
+                self.handle_lock_notification(&other);
                 Ok(())
             }
         }
     }
 
     /// Publishes a lock's state from the reply to its `lock` request.
-    fn locked(&self, name: &str, result: Result<Bytes, ServerError>) {
+    fn handle_lock_reply(&self, name: &str, result: Result<Bytes, ServerError>) {
         #[derive(serde::Deserialize)]
-        struct Answer {
+        struct LockReply {
             locked: bool,
         }
         let answer = match result {
@@ -201,14 +202,14 @@ impl<'a> Session<'a> {
             Err(error) => Err(error.to_string()),
         };
         match answer {
-            Ok(Answer { locked: true }) => self.shared.set_lock(name, LockState::Held),
-            Ok(Answer { locked: false }) => self.shared.set_lock(name, LockState::Waiting),
+            Ok(LockReply { locked: true }) => self.shared.set_lock(name, LockState::Held),
+            Ok(LockReply { locked: false }) => self.shared.set_lock(name, LockState::Waiting),
             Err(error) => tracing::warn!(lock = name, error, "lock not granted"),
         }
     }
 
     /// Publishes a lock's state from a `locked` or `stolen` notification. Ignores other messages.
-    fn lock_notification(&self, message: &Incoming) {
+    fn handle_lock_notification(&self, message: &Incoming) {
         let (state, params) = match message {
             Incoming::Notification { method, params } if method == "locked" => {
                 (LockState::Held, params)
@@ -219,17 +220,17 @@ impl<'a> Session<'a> {
             _ => return tracing::debug!(incoming = ?message, "ignoring an unexpected message"),
         };
         if let Ok((name,)) = serde_json::from_slice::<(String,)>(params)
-            && self.locks.knows(&name)
+            && self.locks.is_answered(&name)
         {
             self.shared.set_lock(&name, state);
         }
     }
 
     /// Delivers a reply to the transaction or lock request with this ID.
-    fn settle(&mut self, id: u64, result: Result<Bytes, ServerError>) {
+    fn handle_reply(&mut self, id: u64, result: Result<Bytes, ServerError>) {
         let Some((sent, _)) = self.in_flight.remove(&id) else {
             return match self.locks.answered(id) {
-                Some(name) => self.locked(&name, result),
+                Some(name) => self.handle_lock_reply(&name, result),
                 None => tracing::debug!(id, "ignoring a reply with an unknown id"),
             };
         };
@@ -245,7 +246,7 @@ impl<'a> Session<'a> {
 
     /// Puts `conditions` in force after the reply to `monitor_cond_change`, and requests any that were set since. Fails
     /// if the reply is an error.
-    fn changed_conditions(
+    fn handle_conditions_reply(
         &mut self,
         conditions: Conditions,
         result: Result<Bytes, ServerError>,
@@ -255,7 +256,7 @@ impl<'a> Session<'a> {
             database: self.options.database.to_string(),
             error,
         })?;
-        self.in_force(conditions);
+        self.apply_conditions(conditions);
         self.change_conditions();
         Ok(())
     }
@@ -263,7 +264,7 @@ impl<'a> Session<'a> {
     /// Requests the wanted conditions. If a change is pending, does nothing: its reply calls this
     /// again.
     fn change_conditions(&mut self) {
-        if self.changing.is_some()
+        if self.pending_conditions.is_some()
             || self.shared.wanted_generation() == self.replica.conditions.generation
         {
             return;
@@ -279,15 +280,15 @@ impl<'a> Session<'a> {
             .map(|(request, (wanted, _))| (&*request.table, wanted));
         let changes = condition_changes(changes);
         if changes.is_empty() {
-            self.in_force(wanted);
+            self.apply_conditions(wanted);
             return;
         }
         let params = write_params(&(MONITOR, MONITOR, changes));
         let id = self.connection.request("monitor_cond_change", &params);
-        self.changing = Some((id, wanted, Instant::now()));
+        self.pending_conditions = Some((id, wanted, Instant::now()));
     }
 
-    fn in_force(&mut self, conditions: Conditions) {
+    fn apply_conditions(&mut self, conditions: Conditions) {
         self.shared.conditions_in_force(conditions.generation);
         self.replica.conditions = conditions;
     }

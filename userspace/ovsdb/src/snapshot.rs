@@ -63,7 +63,7 @@ impl Snapshot {
     /// If every server fails, or there is none.
     pub async fn fetch_with(options: Options) -> Result<Self, SnapshotError> {
         let timeout = options.connect_timeout;
-        let mut last = SnapshotError::Remote(RemoteError::Empty);
+        let mut last_error = SnapshotError::Remote(RemoteError::Empty);
         for remote in &options.remotes {
             let fetched = tokio::time::timeout(timeout, Self::fetch_from(remote, &options));
             let error = match fetched.await {
@@ -75,13 +75,13 @@ impl Snapshot {
                 }
                 .into(),
             };
-            last = SnapshotError::Session {
+            last_error = SnapshotError::Session {
                 database: options.database.to_string(),
                 remote: remote.clone(),
                 source: Box::new(error),
             };
         }
-        Err(last)
+        Err(last_error)
     }
 
     async fn fetch_from(remote: &Remote, options: &Options) -> Result<Self, SessionError> {

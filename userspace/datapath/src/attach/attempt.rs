@@ -12,7 +12,7 @@ use super::{options::AttachOptions, warning::Warning};
 use crate::{
     error::{BoxedError, DatapathError, cannot, errno_of},
     hook::Hook,
-    links::Pinned,
+    links::OpenLink,
     other_versions,
     pins::{self, Pins},
 };
@@ -29,19 +29,19 @@ pub(super) struct Attempt<'a> {
     pub(super) warnings: Vec<Warning>,
     pub(super) pins: &'a Pins,
     /// The pins of other ABI versions. They are removed once the program is attached.
-    pub(super) others: Vec<Pins>,
+    pub(super) other_version_pins: Vec<Pins>,
     /// The maps of the new program, each with the path of its pin.
     pub(super) maps: Vec<(Map, PathBuf)>,
     /// Maps that replace the existing pin at their path once the program is attached. `None` if the object lacks the
     /// map.
-    pub(super) replacing: Vec<(Option<Map>, PathBuf)>,
+    pub(super) replacement_maps: Vec<(Option<Map>, PathBuf)>,
     /// Pins that are removed unless the attempt succeeds.
-    pub(super) made: Vec<PathBuf>,
+    pub(super) new_pins: Vec<PathBuf>,
 }
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        for pin in &self.made {
+        for pin in &self.new_pins {
             if let Err(error) = pins::remove(pin) {
                 tracing::warn!(pin = %pin.display(), %error, "cannot remove a pin");
             }
@@ -53,7 +53,7 @@ impl Drop for Attempt<'_> {
 impl Attempt<'_> {
     /// Cancels the rollback, so that the new pins stay, and returns the attachment's warnings.
     pub(super) fn keep(mut self) -> Vec<Warning> {
-        self.made.clear();
+        self.new_pins.clear();
         std::mem::take(&mut self.warnings)
     }
 
@@ -67,52 +67,58 @@ impl Attempt<'_> {
         for (map, pin) in &self.maps {
             if !pin.exists() {
                 map.pin(pin).map_err(cannot_pin(pin))?;
-                self.made.push(pin.clone());
+                self.new_pins.push(pin.clone());
             }
         }
         let next = self.pins.next_program();
         pins::remove(&next).map_err(cannot_pin(&next))?;
         pin_program(&next).map_err(cannot_pin(&next))?;
-        self.made.push(next);
+        self.new_pins.push(next);
         Ok(())
     }
 
     /// Renames the attached program's pin to its final name, pins the replacing maps, and removes the pins of other ABI
     /// versions.
     pub(super) fn finish(&mut self) -> Result<(), DatapathError> {
-        self.put(&self.pins.next_program(), self.pins.program())?;
-        for (map, pin) in &self.replacing {
+        self.move_pin(&self.pins.next_program(), self.pins.program())?;
+        for (map, pin) in &self.replacement_maps {
             let is_new = !pins::remove(pin).map_err(cannot_pin(pin))?;
             if let Some(map) = map {
                 map.pin(pin).map_err(cannot_pin(pin))?;
-                self.made.extend(is_new.then(|| pin.clone()));
+                if is_new {
+                    self.new_pins.push(pin.clone());
+                }
             }
         }
-        other_versions::remove(&self.others);
+        other_versions::remove(&self.other_version_pins);
         Ok(())
     }
 
     /// Pins a link. An earlier pinned link is removed, which detaches its program.
-    pub(super) fn pin_link(&mut self, link: FdLink, place: PathBuf) -> Result<(), DatapathError> {
+    pub(super) fn pin_link(
+        &mut self,
+        link: FdLink,
+        destination: PathBuf,
+    ) -> Result<(), DatapathError> {
         let next = self.pins.next_link();
         pins::remove(&next).map_err(cannot_pin(&next))?;
         link.pin(&next).map_err(cannot_pin(&next))?;
-        self.made.push(next.clone());
-        self.put(&next, place)
+        self.new_pins.push(next.clone());
+        self.move_pin(&next, destination)
     }
 
-    fn put(&mut self, next: &Path, place: PathBuf) -> Result<(), DatapathError> {
-        let is_new = !place.exists();
-        fs::rename(next, &place).map_err(cannot_pin(&place))?;
+    fn move_pin(&mut self, next: &Path, destination: PathBuf) -> Result<(), DatapathError> {
+        let is_new = !destination.exists();
+        fs::rename(next, &destination).map_err(cannot_pin(&destination))?;
         if is_new {
-            self.made.push(place);
+            self.new_pins.push(destination);
         }
         Ok(())
     }
 
     /// Waits until the kernel has detached the unpinned link `former`, so that no later frame counts twice. Adds a
     /// warning on timeout.
-    pub(super) fn await_end(&mut self, former: Option<Pinned>) {
+    pub(super) fn wait_for_detach(&mut self, former: Option<OpenLink>) {
         if former.is_some_and(|former| !former.wait_until_gone(self.interface_index)) {
             self.warnings.push(Warning::FormerLinkHeld {
                 interface: self.options.interface.clone(),

@@ -4,26 +4,30 @@ use aya::programs::TcAttachType;
 
 use crate::{
     error::{DatapathError, cannot},
-    links::{self, Pinned},
+    links::{self, OpenLink},
     netlink::filter,
     pins::Pins,
 };
 
 /// What an earlier process left attached to an interface, for one direction.
-pub(super) struct Earlier {
-    pub(super) link: Option<Pinned>,
+pub(super) struct EarlierAttachment {
+    pub(super) link: Option<OpenLink>,
     pub(super) has_filter: bool,
 }
 
-impl Earlier {
+impl EarlierAttachment {
     pub(super) fn find(
         interface_index: u32,
         pins: &Pins,
-        others: &[Pins],
-        way: TcAttachType,
+        other_version_pins: &[Pins],
+        attach_type: TcAttachType,
     ) -> Result<Self, DatapathError> {
         let mut link = None;
-        for path in [pins].into_iter().chain(others).map(|pins| pins.link(way)) {
+        for path in [pins]
+            .into_iter()
+            .chain(other_version_pins)
+            .map(|pins| pins.link(attach_type))
+        {
             let opened = links::open(&path).map_err(cannot(format!("use {}", path.display())))?;
             let Some(found) = opened else { continue };
             if found.is_on(interface_index) {
@@ -34,10 +38,10 @@ impl Earlier {
                     interface_index,
                 });
             }
-            // Otherwise the interface of a former link is gone; its pin gives way to the new one.
+            // Otherwise the link's interface was deleted, and the new link will replace the pin.
         }
-        let program =
-            filter::program_id(interface_index, way).map_err(cannot("list the tc filters"))?;
+        let program = filter::program_id(interface_index, attach_type)
+            .map_err(cannot("list the tc filters"))?;
         Ok(Self {
             link,
             has_filter: program.is_some(),

@@ -22,7 +22,7 @@ mod xdp;
 
 pub use crate::hook::{Hook, Mode};
 use attempt::Attempt;
-use earlier::Earlier;
+use earlier::EarlierAttachment;
 pub use options::AttachOptions;
 pub use warning::Warning;
 
@@ -47,7 +47,7 @@ pub struct Attached {
 
 /// Attaches the embedded program to an interface.
 ///
-/// An earlier attachment of ours is replaced atomically, whatever its ABI version. The counters go on, and no
+/// An earlier attachment of ours is replaced atomically, whatever its ABI version. The counters are kept, and no
 /// frame is missed. When the hook changes, a few frames may count twice.
 ///
 /// # Errors
@@ -97,27 +97,40 @@ fn load_and_attach(
     load::check_preconditions()?;
     bpffs::ensure(&options.bpffs)?;
     renamed::follow(&options.bpffs, interface)?;
+
     let pins = Pins::new(&options.bpffs, interface);
-    let others = other_versions::find(&options.bpffs, interface);
-    let others = others.map_err(cannot_list(&options.bpffs))?;
-    let earlier = Earlier::find(interface_index, &pins, &others, TcAttachType::Ingress)?;
-    let leaving = Earlier::find(interface_index, &pins, &others, TcAttachType::Egress)?;
-    let mut kept = other_versions::reusable_maps(object, &pins, &others);
+    let other_version_pins =
+        other_versions::find(&options.bpffs, interface).map_err(cannot_list(&options.bpffs))?;
+    let earlier = EarlierAttachment::find(
+        interface_index,
+        &pins,
+        &other_version_pins,
+        TcAttachType::Ingress,
+    )?;
+    let earlier_egress = EarlierAttachment::find(
+        interface_index,
+        &pins,
+        &other_version_pins,
+        TcAttachType::Egress,
+    )?;
+
+    let mut reused_maps = other_versions::reusable_maps(object, &pins, &other_version_pins);
     if options.policy.is_some() {
-        kept.extend(mac_changes::reusable_maps(
+        reused_maps.extend(mac_changes::reusable_maps(
             object,
             interface,
             &options.bpffs,
             bond,
         ));
     }
+
     let settings = Settings::new(
         options.direction,
         options.policy.as_ref(),
         options.tag,
         options.validate,
     );
-    let mut ebpf = load::load(object, &settings, &kept)?;
+    let mut ebpf = load::load(object, &settings, &reused_maps)?;
     let mut maps = Vec::new();
     for (name, pin) in pins.maps() {
         match ebpf.take_map(name) {
@@ -126,6 +139,7 @@ fn load_and_attach(
             None => return Err(DatapathError::Missing { name }),
         }
     }
+
     let replaced = earlier.link.is_some() || earlier.has_filter;
     let mut attempt = Attempt {
         options,
@@ -133,17 +147,17 @@ fn load_and_attach(
         is_offloaded,
         warnings: Vec::new(),
         pins: &pins,
-        others,
+        other_version_pins,
         maps,
-        replacing: mac_changes::MAPS
+        replacement_maps: mac_changes::MAPS
             .into_iter()
             .map(|name| (ebpf.take_map(name), pins.map(name)))
             .collect(),
-        made: Vec::new(),
+        new_pins: Vec::new(),
     };
     let (mode, program_id) = match options.hook {
-        Hook::Tc => attempt.tc(&mut ebpf, earlier, leaving)?,
-        Hook::Xdp => attempt.xdp(&mut ebpf, earlier, leaving)?,
+        Hook::Tc => attempt.attach_tc(&mut ebpf, earlier, earlier_egress)?,
+        Hook::Xdp => attempt.attach_xdp(&mut ebpf, earlier, earlier_egress)?,
     };
     Ok(Attached {
         interface: interface.clone(),
@@ -151,7 +165,7 @@ fn load_and_attach(
         mode,
         program_id,
         replaced,
-        counters_kept: kept.iter().any(|(name, _)| *name == abi::COUNTERS),
+        counters_kept: reused_maps.iter().any(|(name, _)| *name == abi::COUNTERS),
         warnings: attempt.keep(),
     })
 }

@@ -14,129 +14,136 @@ use aya::{
 use neighsteer_common::abi;
 use nix::errno::Errno;
 
-use super::{Attempt, earlier::Earlier, warning::Warning};
+use super::{Attempt, earlier::EarlierAttachment, warning::Warning};
 use crate::{
     error::{DatapathError, cannot, errno_of},
     hook::{Hook, Mode},
-    links::Pinned,
+    links::OpenLink,
     load,
     netlink::filter,
     pins,
 };
 
 impl Attempt<'_> {
-    pub(super) fn tc(
+    pub(super) fn attach_tc(
         &mut self,
         ebpf: &mut Ebpf,
-        earlier: Earlier,
-        leaving: Earlier,
+        earlier: EarlierAttachment,
+        earlier_egress: EarlierAttachment,
     ) -> Result<(Mode, u32), DatapathError> {
         let program: &mut SchedClassifier = load::program(ebpf, abi::TC_INGRESS)?;
-        load::verified(Hook::Tc, || program.load())?;
+        load::load_with_retries(Hook::Tc, || program.load())?;
         let program_id = program.info().map_err(load::refused)?.id();
         self.begin(|pin| program.pin(pin))?;
 
         // The program reads the direction from the frame.
-        let (mode, former) = self.one_way(program, earlier, TcAttachType::Ingress)?;
-        // An `ingress` qdisc, such as Open vSwitch makes for hardware offload, has no place for what leaves.
-        let former_leaving = match self.one_way(program, leaving, TcAttachType::Egress) {
-            Ok((_, former)) => former,
-            Err(error) => {
-                let reason = error.to_string();
-                self.warnings.push(Warning::LeavingNotCounted { reason });
-                None
-            }
-        };
+        let (mode, former) = self.attach_direction(program, earlier, TcAttachType::Ingress)?;
+        // An `ingress` qdisc, such as Open vSwitch makes for hardware offload, has no egress hook.
+        let former_egress =
+            match self.attach_direction(program, earlier_egress, TcAttachType::Egress) {
+                Ok((_, former)) => former,
+                Err(error) => {
+                    let reason = error.to_string();
+                    self.warnings.push(Warning::LeavingNotCounted { reason });
+                    None
+                }
+            };
         self.finish()?;
-        self.await_end(former);
-        self.await_end(former_leaving);
+        self.wait_for_detach(former);
+        self.wait_for_detach(former_egress);
         Ok((mode, program_id))
     }
 
     /// Attaches the program for one direction. Returns the mode, and a former link that has yet to be detached.
-    fn one_way(
+    fn attach_direction(
         &mut self,
         program: &mut SchedClassifier,
-        mut earlier: Earlier,
-        way: TcAttachType,
-    ) -> Result<(Mode, Option<Pinned>), DatapathError> {
+        mut earlier: EarlierAttachment,
+        attach_type: TcAttachType,
+    ) -> Result<(Mode, Option<OpenLink>), DatapathError> {
         let (mode, former) = match earlier.link.take() {
             Some(link) if !self.options.clsact && link.link_type == Some(LinkType::Tcx) => {
-                let link = SchedClassifierLink::try_from(link.link);
-                let attached = program.attach_to_link(link.map_err(|error| self.refused(error))?);
-                self.keep_tcx(program, attached.map_err(|error| self.refused(error))?, way)?;
+                let link = SchedClassifierLink::try_from(link.link)
+                    .map_err(|error| self.refused(error))?;
+                let id = program
+                    .attach_to_link(link)
+                    .map_err(|error| self.refused(error))?;
+                self.pin_tcx_link(program, id, attach_type)?;
                 (Mode::Tcx, None)
             }
             former => (
-                self.tcx_or_clsact(program, earlier.has_filter, way)?,
+                self.attach_tcx_or_clsact(program, earlier.has_filter, attach_type)?,
                 former,
             ),
         };
-        // What another mechanism attached earlier would count a second time.
+        // An earlier attachment through the other mechanism would count each frame twice.
         if mode == Mode::Clsact {
-            pins::remove(&self.pins.link(way)).map_err(cannot("remove the former link"))?;
+            pins::remove(&self.pins.link(attach_type)).map_err(cannot("remove the former link"))?;
         } else {
-            self.take_off_filter(&earlier, way)?;
+            self.remove_earlier_filter(&earlier, attach_type)?;
         }
         Ok((mode, former))
     }
 
     /// Removes our filter, if an earlier process left one.
-    pub(super) fn take_off_filter(
+    pub(super) fn remove_earlier_filter(
         &self,
-        earlier: &Earlier,
-        way: TcAttachType,
+        earlier: &EarlierAttachment,
+        attach_type: TcAttachType,
     ) -> Result<(), DatapathError> {
         if earlier.has_filter {
-            filter::remove(&self.options.interface, way).map_err(|error| self.refused(error))?;
+            filter::remove(&self.options.interface, attach_type)
+                .map_err(|error| self.refused(error))?;
         }
         Ok(())
     }
 
-    fn tcx_or_clsact(
+    fn attach_tcx_or_clsact(
         &mut self,
         program: &mut SchedClassifier,
         has_filter: bool,
-        way: TcAttachType,
+        attach_type: TcAttachType,
     ) -> Result<Mode, DatapathError> {
         if self.options.clsact {
-            return self.clsact(program, has_filter, way);
+            return self.attach_clsact(program, has_filter, attach_type);
         }
-        // Next to the wire: what other programs make of a frame is not what was received or is sent.
-        let order = match way {
+        // Run closest to the wire, because other programs may modify the frame.
+        let order = match attach_type {
             TcAttachType::Egress => LinkOrder::last(),
             _ => LinkOrder::first(),
         };
         let order = TcAttachOptions::TcxOrder(order);
-        match program.attach_with_options(&self.options.interface, way, order) {
-            Ok(id) => self.keep_tcx(program, id, way).map(|()| Mode::Tcx),
+        match program.attach_with_options(&self.options.interface, attach_type, order) {
+            Ok(id) => self
+                .pin_tcx_link(program, id, attach_type)
+                .map(|()| Mode::Tcx),
             Err(error) if errno_of(&error) == Some(Errno::EINVAL) => {
-                self.clsact(program, has_filter, way)
+                self.attach_clsact(program, has_filter, attach_type)
             }
             Err(error) => Err(self.refused(error)),
         }
     }
 
-    fn keep_tcx(
+    fn pin_tcx_link(
         &mut self,
         program: &mut SchedClassifier,
         id: SchedClassifierLinkId,
-        way: TcAttachType,
+        attach_type: TcAttachType,
     ) -> Result<(), DatapathError> {
         let link = program.take_link(id).map_err(|error| self.refused(error))?;
         let link = FdLink::try_from(link).map_err(|error| self.refused(error))?;
-        self.pin_link(link, self.pins.link(way))
+        self.pin_link(link, self.pins.link(attach_type))
     }
 
-    fn clsact(
+    fn attach_clsact(
         &self,
         program: &mut SchedClassifier,
         has_filter: bool,
-        way: TcAttachType,
+        attach_type: TcAttachType,
     ) -> Result<Mode, DatapathError> {
         let interface = &self.options.interface;
         let attached = if has_filter {
-            let link = filter::on(interface, way).map_err(|error| self.refused(error))?;
+            let link = filter::link(interface, attach_type).map_err(|error| self.refused(error))?;
             program.attach_to_link(link)
         } else {
             if self.is_offloaded {
@@ -157,11 +164,11 @@ impl Attempt<'_> {
                 handle: filter::HANDLE,
                 classid: None,
             };
-            program.attach_with_options(interface, way, TcAttachOptions::Netlink(options))
+            program.attach_with_options(interface, attach_type, TcAttachOptions::Netlink(options))
         };
         let id = attached.map_err(|error| self.refused(error))?;
         let link = program.take_link(id).map_err(|error| self.refused(error))?;
-        // Dropping it would remove the filter.
+        // Dropping the link would remove the filter.
         std::mem::forget(link);
         Ok(Mode::Clsact)
     }

@@ -44,8 +44,11 @@ const BPF_ID: u16 = 11;
 
 /// The ID of the program that our filter on an interface runs; `None` if there is no such filter, or no
 /// clsact qdisc.
-pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<Option<u32>> {
-    let parent = match way {
+pub(crate) fn program_id(
+    interface_index: u32,
+    attach_type: TcAttachType,
+) -> io::Result<Option<u32>> {
+    let parent = match attach_type {
         TcAttachType::Egress => CLSACT_EGRESS,
         _ => CLSACT_INGRESS,
     };
@@ -60,11 +63,17 @@ pub(crate) fn program_id(interface_index: u32, way: TcAttachType) -> io::Result<
     let program = |body: &Vec<u8>| {
         let attributes = body.get(TRAFFIC_HEADER..)?;
         let options = attribute(attributes, OPTIONS)?;
-        let is_ours = read_u32(body.get(8..)?)? == u32::from(HANDLE)
-            && read_u32(body.get(16..)?)? >> 16 == u32::from(PRIORITY)
+        let handle = read_u32(body.get(8..)?)?;
+        // The upper half of `tcm_info` is the priority.
+        let priority = read_u32(body.get(16..)?)? >> 16;
+        let is_ours = handle == u32::from(HANDLE)
+            && priority == u32::from(PRIORITY)
             && read_text(attribute(attributes, KIND)?) == "bpf"
             && read_text(attribute(options, BPF_NAME)?) == abi::TC_INGRESS;
-        read_u32(attribute(options, BPF_ID)?).filter(|_| is_ours)
+        if !is_ours {
+            return None;
+        }
+        read_u32(attribute(options, BPF_ID)?)
     };
     Ok(bodies.iter().find_map(program))
 }
@@ -75,13 +84,15 @@ pub(crate) fn qdisc(interface_index: u32) -> io::Result<Option<String>> {
         .dump()
         .header(&[&[0; TRAFFIC_HEADER]]);
     let kind = |body: &Vec<u8>| {
-        let place = (read_u32(body.get(4..)?)?, read_u32(body.get(12..)?)?);
-        let kind = attribute(body.get(TRAFFIC_HEADER..)?, KIND)?;
-        (place == (interface_index, INGRESS)).then(|| read_text(kind))
+        let index = read_u32(body.get(4..)?)?;
+        let parent = read_u32(body.get(12..)?)?;
+        if index != interface_index || parent != INGRESS {
+            return None;
+        }
+        attribute(body.get(TRAFFIC_HEADER..)?, KIND).map(read_text)
     };
-    Ok(query(SockProtocol::NetlinkRoute, &request)?
-        .iter()
-        .find_map(kind))
+    let bodies = query(SockProtocol::NetlinkRoute, &request)?;
+    Ok(bodies.iter().find_map(kind))
 }
 
 /// Whether an interface is known to have our filter in a clsact qdisc.
@@ -96,11 +107,11 @@ pub fn is_in_clsact(interface: &str) -> bool {
 /// An aya link to our filter on an interface, for replacing or removing the filter.
 ///
 /// Dropping the link removes the filter.
-pub(crate) fn on(interface: &str, way: TcAttachType) -> io::Result<SchedClassifierLink> {
-    SchedClassifierLink::attached(interface, way, PRIORITY, HANDLE, None)
+pub(crate) fn link(interface: &str, attach_type: TcAttachType) -> io::Result<SchedClassifierLink> {
+    SchedClassifierLink::attached(interface, attach_type, PRIORITY, HANDLE, None)
 }
 
 /// Removes our filter from an interface.
-pub(crate) fn remove(interface: &str, way: TcAttachType) -> Result<(), ProgramError> {
-    on(interface, way)?.detach()
+pub(crate) fn remove(interface: &str, attach_type: TcAttachType) -> Result<(), ProgramError> {
+    link(interface, attach_type)?.detach()
 }

@@ -74,7 +74,7 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
 /// The parent's index and the VLAN ID of each VLAN interface in this network namespace.
 ///
 /// # Errors
-/// If the kernel gives no list.
+/// If the kernel fails the netlink dump.
 pub fn vlans() -> io::Result<Vec<(u32, u16)>> {
     let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
     let request = request.nested(INFO, &[(INFO_KIND, b"vlan\0")]);
@@ -105,10 +105,8 @@ pub fn carrier(interface: &str) -> io::Result<(bool, u32)> {
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let read = |body: &Vec<u8>| {
         let losses = attribute(body.get(HEADER..)?, CARRIER_DOWN_COUNT).and_then(read_u32);
-        Some((
-            read_u32(body.get(8..)?)? & RUNNING != 0,
-            losses.unwrap_or(0),
-        ))
+        let flags = read_u32(body.get(8..)?)?;
+        Some((flags & RUNNING != 0, losses.unwrap_or(0)))
     };
     bodies.iter().find_map(read).ok_or_else(malformed)
 }
@@ -123,6 +121,7 @@ pub(crate) fn xdp(interface_index: u32) -> io::Result<Option<(Mode, Vec<u32>)>> 
 
 fn read_xdp(body: &[u8]) -> Option<(Mode, Vec<u32>)> {
     let xdp = attribute(body.get(HEADER..)?, XDP)?;
+    // 0 is `XDP_ATTACHED_NONE`, and 2 is `XDP_ATTACHED_SKB`.
     let mode = match attribute(xdp, XDP_ATTACHED)?.first()? {
         0 => return None,
         2 => Mode::XdpGeneric,

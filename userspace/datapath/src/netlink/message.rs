@@ -93,7 +93,7 @@ fn push_attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
 }
 
 /// Appends the bodies of a datagram's messages to `bodies`. Returns whether the reply is complete.
-pub(super) fn take(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> io::Result<bool> {
+pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> io::Result<bool> {
     while !datagram.is_empty() {
         let (kind, body, rest) = split_message(datagram).ok_or_else(malformed)?;
         datagram = rest;
@@ -132,7 +132,9 @@ pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
 
 /// The first attribute of a type.
 pub(super) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
-    attributes(bytes).find_map(|(kind, value)| (kind == wanted).then_some(value))
+    attributes(bytes)
+        .find(|(kind, _)| *kind == wanted)
+        .map(|(_, value)| value)
 }
 
 pub(super) fn read_u16(bytes: &[u8]) -> Option<u16> {
@@ -180,9 +182,9 @@ mod tests {
         assert_eq!(nested, [(1, &[5][..]), (2, b"xy")]);
     }
 
-    fn taken(datagram: &[u8]) -> (io::Result<bool>, Vec<Vec<u8>>) {
+    fn parse(datagram: &[u8]) -> (io::Result<bool>, Vec<Vec<u8>>) {
         let mut bodies = Vec::new();
-        (take(datagram, &mut bodies), bodies)
+        (parse_datagram(datagram, &mut bodies), bodies)
     }
 
     #[test]
@@ -190,20 +192,20 @@ mod tests {
         let message = |kind, body: &[u8]| Request::new(kind).header(&[body]).bytes();
         let objects = [message(NOOP, &[]), message(16, &[8, 8, 8, 8])].concat();
         let bodies = vec![vec![8, 8, 8, 8]];
-        let (ended, read) = taken(&objects);
+        let (ended, read) = parse(&objects);
         assert_eq!((ended.unwrap(), &read), (false, &bodies));
         for end in [message(ERROR, &0i32.to_ne_bytes()), message(DONE, &[])] {
-            let (ended, read) = taken(&[&objects[..], &end].concat());
+            let (ended, read) = parse(&[&objects[..], &end].concat());
             assert_eq!((ended.unwrap(), &read), (true, &bodies));
         }
-        let (refused, _) = taken(&message(ERROR, &(-2i32).to_ne_bytes()));
+        let (refused, _) = parse(&message(ERROR, &(-2i32).to_ne_bytes()));
         assert_eq!(refused.unwrap_err().raw_os_error(), Some(2));
     }
 
     #[test]
     fn malformed_messages_and_attributes_end_the_walk() {
         for bytes in [&[1, 2, 3][..], &[200, 0, 0, 0, 1, 0, 0, 0], &[0; 16]] {
-            let (refused, bodies) = taken(bytes);
+            let (refused, bodies) = parse(bytes);
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::InvalidData);
             assert!(bodies.is_empty(), "{bytes:?}");
         }

@@ -35,7 +35,7 @@ const STALE: u16 = 0x04;
 /// REACHABLE, DELAY, PROBE and PERMANENT are included, so STALE entries are not.
 ///
 /// # Errors
-/// If there is no such interface, or the kernel gives no list.
+/// If there is no such interface, or the kernel fails the netlink dump.
 pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
     in_states(interface, IN_USE)
 }
@@ -43,7 +43,7 @@ pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
 /// Like [`neighbours`], with the STALE entries. The kernel makes such an entry for each host that it answers.
 ///
 /// # Errors
-/// If there is no such interface, or the kernel gives no list.
+/// If there is no such interface, or the kernel fails the netlink dump.
 pub fn all_neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
     in_states(interface, IN_USE | STALE)
 }
@@ -74,7 +74,7 @@ fn in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> 
         .attribute(INTERFACE, &interface_index.to_ne_bytes());
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
     let neighbours = bodies.iter().filter_map(|body| {
-        let is_here = read_u32(body.get(4..)?)? == interface_index;
+        let is_on_interface = read_u32(body.get(4..)?)? == interface_index;
         let is_wanted = read_u16(body.get(8..)?)? & states != 0;
         let attributes = body.get(HEADER..)?;
         let address = attribute(attributes, DESTINATION)?;
@@ -83,7 +83,7 @@ fn in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> 
             _ => IpAddr::from(<[u8; 16]>::try_from(address).ok()?),
         };
         let mac = attribute(attributes, LINK_ADDRESS)?.try_into().ok()?;
-        if is_here && is_wanted {
+        if is_on_interface && is_wanted {
             Some((address, Mac(mac)))
         } else {
             None

@@ -59,7 +59,7 @@ pub fn size(family: AddressFamily) -> io::Result<(u64, u64)> {
 /// A family's entries in this network namespace, by the index of their interface.
 ///
 /// # Errors
-/// If the kernel gives no list.
+/// If the kernel fails the netlink dump.
 pub fn by_interface(family: AddressFamily) -> io::Result<BTreeMap<u32, InterfaceEntries>> {
     // `struct ndmsg`.
     let request = Request::new(GET_NEIGHBOUR)

@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, prelude::*, sample::Index};
 
-use super::message::{Request, attributes, take};
+use super::message::{Request, attributes, parse_datagram};
 
 type Attributes = Vec<(u16, Vec<u8>)>;
 
@@ -37,8 +37,10 @@ proptest! {
         });
         let whole: Vec<_> = ends.filter(|message_end| *message_end <= end).collect();
         let mut bodies = Vec::new();
-        let ended = take(&datagram[..end], &mut bodies).ok();
-        prop_assert_eq!(ended, (whole.last().unwrap_or(&0) == &end).then_some(false));
+        let ended = parse_datagram(&datagram[..end], &mut bodies).ok();
+        let is_at_boundary = whole.last().unwrap_or(&0) == &end;
+        let expected = if is_at_boundary { Some(false) } else { None };
+        prop_assert_eq!(ended, expected);
         let decoded: Vec<_> = bodies.iter().map(|body| decode(body)).collect();
         prop_assert_eq!(&decoded[..], &messages[..whole.len()]);
     }
@@ -53,7 +55,7 @@ proptest! {
             *at.get_mut(&mut datagram) = byte;
         }
         let mut bodies = Vec::new();
-        drop(take(&datagram, &mut bodies));
+        drop(parse_datagram(&datagram, &mut bodies));
         prop_assert!(bodies.iter().map(|body| 16 + body.len()).sum::<usize>() <= datagram.len());
         for body in &bodies {
             let sizes = attributes(body).take(1_000).map(|(_, value)| 4 + value.len());

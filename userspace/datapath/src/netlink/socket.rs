@@ -27,7 +27,7 @@ pub(super) fn query(protocol: SockProtocol, request: &Request) -> io::Result<Vec
             length => length?,
         };
         let received = buffer.get(..length).unwrap_or_default();
-        if message::take(received, &mut bodies)? {
+        if message::parse_datagram(received, &mut bodies)? {
             return Ok(bodies);
         }
     }

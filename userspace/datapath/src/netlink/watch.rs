@@ -34,11 +34,11 @@ impl LinkWatch {
     /// Lists the interfaces and follows them from then on: nothing between the two is missed.
     ///
     /// # Errors
-    /// If the kernel gives no socket, or no list.
+    /// If the kernel refuses the netlink socket or the dump.
     pub async fn start() -> io::Result<Self> {
         let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, LINK_GROUP))?;
-        // tokio waits for a pipe's bytes as for a socket's datagrams.
+        // tokio's pipe type works for any readable descriptor, including this socket.
         let notifications = pipe::Receiver::from_owned_fd_unchecked(socket)?;
         let (sender, table) = watch::channel(spawn_blocking(links).await??);
         let task = tokio::spawn(follow(notifications, sender));
@@ -69,19 +69,20 @@ impl Drop for LinkWatch {
 /// Lists the interfaces after any notification. A notification's content does not matter, and neither do lost
 /// notifications.
 async fn follow(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>) {
-    let mut is_known = true;
+    let mut is_up_to_date = true;
     loop {
-        if is_known && let Err(error) = notifications.readable().await {
+        if is_up_to_date && let Err(error) = notifications.readable().await {
             tracing::error!(%error, "cannot read link notifications from netlink");
             return;
         }
         sleep(MIN_LIST_INTERVAL).await;
+        // Drain the socket.
         while notifications
             .try_read(&mut [0; 16])
             .is_ok_and(|length| length > 0)
         {}
         let listed = spawn_blocking(links).await.map_err(io::Error::other);
-        is_known = match listed.flatten() {
+        is_up_to_date = match listed.flatten() {
             Ok(links) => {
                 sender.send_if_modified(|table| {
                     let changed = *table != links;

@@ -9,6 +9,7 @@ use der::{Any, Decode as _, Encode as _, Tag, TagNumber, Tagged as _};
 use jiff::civil::{DateTime, date};
 use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, ServerName};
 
+// The DER-encoded OIDs of X.509 extensions (RFC 5280).
 const KEY_USAGE: &[u8] = &[0x55, 29, 15];
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 29, 17];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
@@ -55,57 +56,65 @@ pub(super) struct Certificate {
 }
 
 impl Certificate {
-    /// `None` if the certificate is malformed. The copy has version 3, no unique identifiers, and no date before 1970.
+    /// Parses a certificate and makes its copy; `None` if the certificate is malformed. The copy has version 3, no unique identifiers, and no date before 1970.
     pub(super) fn parse(original: &[u8], role: Role<'_>) -> Option<Self> {
-        let [signed, algorithm, signature] = list(original)?.try_into().ok()?;
+        let [signed, algorithm, signature] = decode_sequence(original)?.try_into().ok()?;
         let signed = signed.to_der().ok()?;
-        let mut fields = list(&signed)?;
-        let version = (fields.first()?.tag() == VERSION).then(|| fields.remove(0));
+        let mut fields = decode_sequence(&signed)?;
+        let version = if fields.first()?.tag() == VERSION {
+            Some(fields.remove(0))
+        } else {
+            None
+        };
         let has_extensions = version.is_some_and(|version| version.value() == VERSION_3);
         let extensions = match fields.pop_if(|last| has_extensions && last.tag() == EXTENSIONS) {
-            Some(field) => list(field.value())?,
+            Some(field) => decode_sequence(field.value())?,
             None => Vec::new(),
         };
+
+        // Drop the unique identifiers, which follow the six mandatory fields.
         fields.truncate(6);
         let [_serial, _algorithm, issuer, validity, subject, _key] = &mut *fields else {
             return None;
         };
         let [mut start, end] = children(validity)?.try_into().ok()?;
-        let mut this = Self {
+        let mut certificate = Self {
             copy: Vec::new().into(),
             signed,
             signed_in_copy: Vec::new(),
             issuer: issuer.clone(),
             subject: subject.clone(),
-            validity: [seconds(&start)?, seconds(&end)?],
+            validity: [unix_seconds(&start)?, unix_seconds(&end)?],
             is_authority: !has_extensions,
             may_sign: true,
             may_serve: true,
         };
-        if this.validity[0] == 0 {
+        if certificate.validity[0] == 0 {
             start = Any::new(Tag::UtcTime, *b"700101000000Z").ok()?;
         }
         *validity = parent(Tag::Sequence, &[start, end])?;
-        let mut kept = Vec::new();
+
+        let mut retained = Vec::new();
         for extension in extensions {
             let mut parts = children(&extension)?;
             let value = parts.pop()?;
             let is_critical = parts.get(1).is_some_and(is_true);
-            match this.relax(parts.first()?.value(), is_critical, value.value(), role)? {
-                Change::Keep => kept.push(extension),
+            match certificate.relax(parts.first()?.value(), is_critical, value.value(), role)? {
+                Change::Keep => retained.push(extension),
                 Change::Remove => {}
                 Change::Replace(items) => {
                     parts.push(Any::new(Tag::OctetString, items.to_der().ok()?).ok()?);
-                    kept.push(parent(Tag::Sequence, &parts)?);
+                    retained.push(parent(Tag::Sequence, &parts)?);
                 }
             }
         }
+
         fields.insert(0, Any::new(VERSION, VERSION_3).ok()?);
-        fields.push(Any::new(EXTENSIONS, kept.to_der().ok()?).ok()?);
-        this.signed_in_copy = fields.to_der().ok()?;
+        fields.push(Any::new(EXTENSIONS, retained.to_der().ok()?).ok()?);
+        certificate.signed_in_copy = fields.to_der().ok()?;
         let copy = vec![parent(Tag::Sequence, &fields)?, algorithm, signature];
-        this.copy = copy.to_der().ok()?.into();
-        Some(this)
+        certificate.copy = copy.to_der().ok()?.into();
+        Some(certificate)
     }
 
     /// Notes what an extension allows, and returns how the copy differs in it.
@@ -120,7 +129,7 @@ impl Certificate {
             // `openssl req -x509` writes CA:TRUE into a server's certificate.
             (BASIC_CONSTRAINTS, Role::Server(_)) => Change::Remove,
             (BASIC_CONSTRAINTS, Role::Issuer) => {
-                self.is_authority = list(value)?.first().is_some_and(is_true);
+                self.is_authority = decode_sequence(value)?.first().is_some_and(is_true);
                 Change::Keep
             }
             (KEY_USAGE, _) => {
@@ -131,7 +140,7 @@ impl Certificate {
                 Change::Keep
             }
             (EXTENDED_KEY_USAGE, _) => {
-                let purposes = list(value)?;
+                let purposes = decode_sequence(value)?;
                 let has = |wanted| purposes.iter().any(|purpose| purpose.value() == wanted);
                 if purposes.is_empty() || has(ANY_PURPOSE) {
                     return Some(Change::Remove);
@@ -142,8 +151,8 @@ impl Certificate {
             // Every policy is accepted, but webpki refuses a list that is marked critical.
             (CERTIFICATE_POLICIES, _) => Change::Remove,
             (SUBJECT_ALT_NAME, _) => {
-                let names = list(value)?.into_iter();
-                Change::Replace(names.filter_map(|name| host(name, role)).collect())
+                let names = decode_sequence(value)?.into_iter();
+                Change::Replace(names.filter_map(|name| host_name(name, role)).collect())
             }
             (NAME_CONSTRAINTS, _) => Change::Replace(constraints(value, is_critical)?),
             _ => Change::Keep,
@@ -159,7 +168,7 @@ enum Change {
 }
 
 /// An alternative name in a form that webpki compares; `None` if it names no host.
-fn host(name: Any, role: Role<'_>) -> Option<Any> {
+fn host_name(name: Any, role: Role<'_>) -> Option<Any> {
     if name.tag() == IP {
         let octets = <[u8; 16]>::try_from(name.value()).ok();
         return match octets.and_then(|octets| Ipv6Addr::from(octets).to_ipv4_mapped()) {
@@ -167,9 +176,11 @@ fn host(name: Any, role: Role<'_>) -> Option<Any> {
             None => Some(name),
         };
     }
-    let text = str::from_utf8(name.value())
-        .ok()
-        .filter(|_| name.tag() == DNS)?;
+    if name.tag() != DNS {
+        return None;
+    }
+
+    let text = str::from_utf8(name.value()).ok()?;
     let domain = text.strip_prefix("*.");
     DnsName::try_from(domain.unwrap_or(text)).ok()?;
     // webpki refuses a wildcard under a single label, such as `*.svc`.
@@ -187,23 +198,23 @@ fn host(name: Any, role: Role<'_>) -> Option<Any> {
 /// chain below a constraint on directory names, even if it is not critical.
 fn constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
     let mut lists = Vec::new();
-    for subtrees in list(value)? {
-        let mut kept = Vec::new();
+    for subtrees in decode_sequence(value)? {
+        let mut retained = Vec::new();
         for subtree in children(&subtrees)? {
             let kind = children(&subtree)?.first()?.tag();
             if [DNS, IP].contains(&kind) || (is_critical && ![EMAIL, URI].contains(&kind)) {
-                kept.push(subtree);
+                retained.push(subtree);
             }
         }
-        if !kept.is_empty() {
-            lists.push(parent(subtrees.tag(), &kept)?);
+        if !retained.is_empty() {
+            lists.push(parent(subtrees.tag(), &retained)?);
         }
     }
     Some(lists)
 }
 
 /// A time as seconds since the epoch. An earlier time, which the crate `der` refuses, is 0.
-fn seconds(time: &Any) -> Option<u64> {
+fn unix_seconds(time: &Any) -> Option<u64> {
     let century = match (time.tag(), time.value().first()?) {
         (Tag::GeneralizedTime, _) => "",
         (Tag::UtcTime, b'5'..) => "19",
@@ -228,7 +239,7 @@ fn is_true(element: &Any) -> bool {
 }
 
 /// The items of an encoded SEQUENCE.
-fn list(encoded: &[u8]) -> Option<Vec<Any>> {
+fn decode_sequence(encoded: &[u8]) -> Option<Vec<Any>> {
     Vec::from_der(encoded).ok()
 }
 

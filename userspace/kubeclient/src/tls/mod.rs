@@ -36,17 +36,27 @@ pub(crate) struct Tls {
 
 impl Tls {
     pub(crate) fn new(mut config: Config) -> Result<Self, Error> {
-        let name = config.tls_server_name.take().map(ServerName::try_from);
-        let name = name.transpose();
-        let name = name.map_err(|_| Error::Setting("tls-server-name is no name or address"))?;
+        let name = config
+            .tls_server_name
+            .take()
+            .map(ServerName::try_from)
+            .transpose()
+            .map_err(|_| Error::Setting("tls-server-name is no name or address"))?;
+
         let is_verified = !config.accept_invalid_certs;
         let roots = config.root_cert.take();
-        let roots = is_verified.then(|| roots.or_else(system_roots)).flatten();
+        let roots = if is_verified {
+            roots.or_else(system_roots)
+        } else {
+            None
+        };
         let has_own_verifier = roots.is_some() || !is_verified;
         if has_own_verifier {
             // kube then loads no CA itself. After a CA rotation, requests fail until the caller creates a new client.
-            (config.root_cert, config.root_cert_file) = (Some(Vec::new()), None);
+            config.root_cert = Some(Vec::new());
+            config.root_cert_file = None;
         }
+
         let mut tls = with_identity(config)?;
         if has_own_verifier {
             let algorithms = tls.crypto_provider().signature_verification_algorithms;
@@ -87,7 +97,7 @@ fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
                 rustls::Error::InvalidCertificate(_),
             )),
         ) => error,
-        made => return Ok(made?),
+        result => return Ok(result?),
     };
     let user = std::mem::take(&mut config.auth_info);
     let mut tls = config.rustls_client_config()?;
@@ -101,11 +111,20 @@ fn identity(user: &AuthInfo, tls: &ClientConfig) -> Option<CertifiedKey> {
         Some(data) => STANDARD.decode(data).ok(),
         None => fs::read(file.as_ref()?).ok(),
     };
-    let chain = user.client_certificate_data.as_deref();
-    let chain = load(chain, &user.client_certificate)?;
-    let chain: Vec<_> = CertificateDer::pem_slice_iter(&chain).flatten().collect();
-    let key = user.client_key_data.as_ref().map(|key| key.expose_secret());
-    let key = PrivateKeyDer::from_pem_slice(&load(key, &user.client_key)?).ok()?;
-    let key = tls.crypto_provider().key_provider.load_private_key(key);
-    Some(CertifiedKey::new(chain, key.ok()?))
+    let chain_pem = load(
+        user.client_certificate_data.as_deref(),
+        &user.client_certificate,
+    )?;
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(&chain_pem)
+        .flatten()
+        .collect();
+
+    let key_data = user.client_key_data.as_ref().map(|key| key.expose_secret());
+    let key = PrivateKeyDer::from_pem_slice(&load(key_data, &user.client_key)?).ok()?;
+    let signing_key = tls
+        .crypto_provider()
+        .key_provider
+        .load_private_key(key)
+        .ok()?;
+    Some(CertifiedKey::new(chain, signing_key))
 }

@@ -27,7 +27,7 @@ impl TlsRefusal {
     }
 }
 
-/// Like [`Error::source`], which skips the error that an [`io::Error`] wraps.
+/// Like [`Error::source`], but does not skip the error that an [`io::Error`] wraps.
 fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
     match error.downcast_ref().and_then(io::Error::get_ref) {
         Some(wrapped) => Some(wrapped),
@@ -39,7 +39,8 @@ fn describe(fault: &CertificateError) -> String {
     let sentence = match fault {
         CertificateError::UnknownIssuer => "no trusted certificate authority has signed it",
         CertificateError::BadSignature => {
-            "a signature does not verify, so the trusted certificate authority may have the issuer's name but another key"
+            "a signature does not verify, so the trusted certificate authority may have the \
+             issuer's name but another key"
         }
         CertificateError::BadEncoding => "it is malformed",
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {

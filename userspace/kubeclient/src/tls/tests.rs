@@ -166,8 +166,8 @@ fn every_byte_is_signed_even_if_the_copy_lacks_it() {
 fn a_validity_may_begin_in_the_year_1_and_end_in_9999() {
     let always: Change = |params| {
         CA(params);
-        (params.not_before, params.not_after) =
-            (date_time_ymd(1, 1, 1), date_time_ymd(9999, 12, 31));
+        params.not_before = date_time_ymd(1, 1, 1);
+        params.not_after = date_time_ymd(9999, 12, 31);
     };
     assert_eq!(refusal(&chain(&[always; 3]), HOST), None);
 }

@@ -21,7 +21,8 @@ use tokio_rustls::rustls::{
 
 use super::certificate::{Certificate, Role};
 
-const NO_AUTHORITY: &str = "the certificate authority lacks CA:TRUE or keyCertSign: issue it again, or put the server's own certificate into certificate-authority";
+const NO_AUTHORITY: &str = "the certificate authority lacks CA:TRUE or keyCertSign: \
+    issue it again, or put the server's own certificate into certificate-authority";
 
 /// The verifier of the API server's certificate.
 #[derive(Debug)]
@@ -42,8 +43,9 @@ impl Verifier {
             |der: &[u8]| Certificate::parse(der, Role::Issuer).filter(|issuer| issuer.may_sign);
         let intermediates: Vec<_> = intermediates.iter().filter_map(|der| issuer(der)).collect();
         let sent: Vec<_> = intermediates.iter().chain([server]).collect();
+
         let mut anchors = RootCertStore::empty();
-        let mut unusable = None;
+        let mut first_root_error = None;
         let roots = self.roots.iter().flatten();
         for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
             if sent.iter().any(|sent| sent.issuer == root.subject) {
@@ -53,21 +55,26 @@ impl Verifier {
                     let error = Box::<dyn std::error::Error + Send + Sync>::from(NO_AUTHORITY);
                     Err(CertificateError::Other(OtherError(error.into())).into())
                 };
-                unusable = unusable.or(added.err());
+                first_root_error = first_root_error.or(added.err());
             }
         }
-        if let Some(error) = unusable.filter(|_| anchors.is_empty()) {
+        if let Some(error) = first_root_error
+            && anchors.is_empty()
+        {
             return Err(error);
         }
-        let algorithms = self.algorithms.all.iter();
-        let algorithms: Vec<_> = algorithms
-            .map(|&algorithm| OnOriginal {
+
+        let wrappers: Vec<_> = self
+            .algorithms
+            .all
+            .iter()
+            .map(|&algorithm| VerifyOriginal {
                 algorithm,
                 sent: &sent,
             })
             .collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
-            algorithms.iter().map(|algorithm| algorithm as _).collect();
+            wrappers.iter().map(|algorithm| algorithm as _).collect();
         let copies: Vec<_> = intermediates
             .iter()
             .map(|issuer| issuer.copy.clone())
@@ -83,15 +90,16 @@ fn check_trusted(trusted: &Certificate, time: UnixTime) -> Result<(), Error> {
         .validity
         .map(Duration::from_secs)
         .map(UnixTime::since_unix_epoch);
-    Err(Error::from(if time < not_before {
-        CertificateError::NotValidYetContext { time, not_before }
-    } else if time > not_after {
-        CertificateError::ExpiredContext { time, not_after }
-    } else if !trusted.may_serve {
-        CertificateError::InvalidPurpose
-    } else {
-        return Ok(());
-    }))
+    if time < not_before {
+        return Err(CertificateError::NotValidYetContext { time, not_before }.into());
+    }
+    if time > not_after {
+        return Err(CertificateError::ExpiredContext { time, not_after }.into());
+    }
+    if !trusted.may_serve {
+        return Err(CertificateError::InvalidPurpose.into());
+    }
+    Ok(())
 }
 
 fn parse(der: &[u8], role: Role<'_>) -> Result<Certificate, CertificateError> {
@@ -100,12 +108,12 @@ fn parse(der: &[u8], role: Role<'_>) -> Result<Certificate, CertificateError> {
 
 /// An algorithm that verifies the signature of a certificate's copy against the bytes that the server has sent.
 #[derive(Debug)]
-struct OnOriginal<'a> {
+struct VerifyOriginal<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
     sent: &'a [&'a Certificate],
 }
 
-impl SignatureVerificationAlgorithm for OnOriginal<'_> {
+impl SignatureVerificationAlgorithm for VerifyOriginal<'_> {
     fn verify_signature(
         &self,
         key: &[u8],

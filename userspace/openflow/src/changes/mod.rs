@@ -47,8 +47,8 @@ pub fn diff<'a>(
     }
     for (key, flow) in desired {
         match installed.get(&key) {
-            Some(there) if there.cookie != ours => changes.foreign.push((*there).clone()),
-            Some(there) if there.actions == flow.actions => {}
+            Some(existing) if existing.cookie != ours => changes.foreign.push((*existing).clone()),
+            Some(existing) if existing.actions == flow.actions => {}
             _ => changes.add.push(flow.clone()),
         }
     }

@@ -43,8 +43,8 @@ fn a_flow_of_another_owner_is_neither_overwritten_nor_deleted() {
     assert!(changes.is_empty());
 }
 
-/// What a switch does with changes: strict deletions, then additions that replace.
-fn carry_out(installed: &[Flow], changes: &FlowChanges) -> Vec<Flow> {
+/// Applies changes as a switch does: strict deletions, then additions that replace.
+fn apply(installed: &[Flow], changes: &FlowChanges) -> Vec<Flow> {
     let mut table: BTreeMap<FlowKey, Flow> = installed
         .iter()
         .map(|flow| (flow.key(), flow.clone()))
@@ -52,7 +52,7 @@ fn carry_out(installed: &[Flow], changes: &FlowChanges) -> Vec<Flow> {
     for flow in &changes.delete {
         if table
             .get(&flow.key())
-            .is_some_and(|there| there.cookie == flow.cookie)
+            .is_some_and(|existing| existing.cookie == flow.cookie)
         {
             table.remove(&flow.key());
         }
@@ -63,16 +63,16 @@ fn carry_out(installed: &[Flow], changes: &FlowChanges) -> Vec<Flow> {
     table.into_values().collect()
 }
 
-/// Flows that often meet: few keys, two owners.
+/// Generates flows that often collide: few keys, two owners.
 fn colliding_flows() -> impl Strategy<Value = Vec<Flow>> {
-    let near = any_flow().prop_map(|mut flow| {
+    let colliding = any_flow().prop_map(|mut flow| {
         flow.cookie = Cookie(flow.cookie.0 % 2 + OURS.0);
         flow.table = 0;
         flow.priority %= 3;
         flow.matches = crate::Match::default();
         flow
     });
-    proptest::collection::vec(prop_oneof![near, any_flow()], 0..12)
+    proptest::collection::vec(prop_oneof![colliding, any_flow()], 0..12)
 }
 
 proptest! {
@@ -83,7 +83,7 @@ proptest! {
     ) {
         let desired: Vec<Flow> = desired.into_iter().map(|flow| Flow { cookie: OURS, ..flow }).collect();
         let changes = diff(OURS, &desired, &installed);
-        let after = carry_out(&installed, &changes);
+        let after = apply(&installed, &changes);
         let again = diff(OURS, &desired, &after);
         prop_assert!(again.is_empty(), "{:?}", again);
         prop_assert_eq!(&again.foreign, &changes.foreign);

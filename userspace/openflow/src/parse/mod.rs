@@ -1,5 +1,5 @@
 //! Reads flows in the syntax of ovs-ofctl(8): what `add-flow` takes and what `dump-flows` prints.
-//! Different spellings of one match become one value, so that desired and installed compare.
+//! Different spellings of one match become one value, so that desired and installed flows can be compared.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -69,6 +69,7 @@ fn parse_line(line: &str) -> Result<InstalledFlow, ParseFlowError> {
         packets: 0,
         bytes: 0,
     };
+
     let mut fields = Vec::new();
     for token in split_outside_parentheses(front, |c| c == ',' || c.is_whitespace()) {
         let (name, value) = token.split_once('=').unwrap_or((token, ""));
@@ -94,7 +95,9 @@ fn split_actions(line: &str) -> Option<(&str, &str)> {
     line.match_indices("actions=").find_map(|(at, word)| {
         let front = line.get(..at)?;
         let is_word = front.is_empty() || front.ends_with([' ', ',', '\t']);
-        is_word.then_some(())?;
+        if !is_word {
+            return None;
+        }
         Some((front, line.get(at + word.len()..)?))
     })
 }
@@ -152,8 +155,9 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
         _ => None,
     });
     matches.protocol = protocol;
+
     for &(name, value, token) in fields {
-        let known = match name {
+        let is_typed = match name {
             "arp" | "ip" | "ipv6" | "icmp6" if value.is_empty() => true,
             "dl_type" | "eth_type" => protocol.is_some_and(|found| is_type(value, found)),
             "in_port" => set(&mut matches.in_port, parse_port(value)),
@@ -171,7 +175,7 @@ fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
             "nd_target" => set(&mut matches.nd_target, value.parse().ok()),
             _ => false,
         };
-        if !known {
+        if !is_typed {
             matches.other.insert(token.into());
         }
     }

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::Mac;
 
-/// As Open vSwitch 3.1 printed it with `-O OpenFlow13 --no-names`, but for the fourth line, which is
+/// Output of Open vSwitch 3.1 with `-O OpenFlow13 --no-names`, except for the fourth line, which is
 /// from OpenFlow 1.0.
 const DUMP: &str = "\
 OFPST_FLOW reply (OF1.3) (xid=0x2):

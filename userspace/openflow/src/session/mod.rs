@@ -84,6 +84,7 @@ impl Session {
                 });
             }
         };
+
         let mut session = Self {
             bridge,
             operation,
@@ -99,7 +100,7 @@ impl Session {
             probe_sent: None,
         };
         session.send(Request::Hello)?;
-        match session.next_in_time().await?.message {
+        match session.next_before_deadline().await?.message {
             Message::Hello(versions) if versions & 1 << version as u32 != 0 => Ok(session),
             _ => Err(SwitchError::Version {
                 bridge: session.bridge,
@@ -147,7 +148,7 @@ impl Session {
                 source,
             })?;
             match received {
-                None => self.progress().await?,
+                None => self.read_or_write().await?,
                 Some(received) => match received.message {
                     Message::EchoRequest(body) => {
                         self.queue(Request::EchoReply(&body), received.xid)?;
@@ -160,7 +161,7 @@ impl Session {
     }
 
     /// Like [`Session::next`], but fails after the operation's deadline.
-    async fn next_in_time(&mut self) -> Result<Received, SwitchError> {
+    async fn next_before_deadline(&mut self) -> Result<Received, SwitchError> {
         // `timeout_at` alone would never expire while the bridge sends without a pause.
         let in_time = Instant::now() < self.deadline;
         match timeout_at(self.deadline, self.next()).await {
@@ -208,7 +209,7 @@ impl Session {
         let mut messages = Vec::new();
         let mut entries = 0;
         loop {
-            let next = self.next_in_time().await?;
+            let next = self.next_before_deadline().await?;
             entries += match &next.message {
                 // Any error fails the list, because the connection serves only one operation.
                 Message::Error(error) => return Err(self.rejected("the request", error)),
@@ -239,29 +240,29 @@ impl Session {
 
     /// Sends a request and waits for its reply. Returns the first OpenFlow error that arrives until
     /// then, with the xid of the request that caused it.
-    pub(crate) async fn settle(
+    pub(crate) async fn send_and_wait(
         &mut self,
         request: Request<'_>,
     ) -> Result<Option<(u32, String)>, SwitchError> {
-        let last = self.send(request)?;
-        let mut first = None;
+        let request_xid = self.send(request)?;
+        let mut first_error = None;
         loop {
-            let Received { xid, message, .. } = self.next_in_time().await?;
+            let Received { xid, message, .. } = self.next_before_deadline().await?;
             if let Message::Error(error) = message {
-                first.get_or_insert((xid, error));
+                first_error.get_or_insert((xid, error));
             }
-            if xid == last {
-                return Ok(first);
+            if xid == request_xid {
+                return Ok(first_error);
             }
         }
     }
 
     /// Reads or writes some bytes, whichever is possible first. Writing alone could deadlock: a
     /// switch with many errors to send stops reading until we read them.
-    async fn progress(&mut self) -> Result<(), SwitchError> {
+    async fn read_or_write(&mut self) -> Result<(), SwitchError> {
         self.received.reserve(READ_SIZE);
         let (mut reader, mut writer) = self.stream.split();
-        let done = tokio::select! {
+        let result = tokio::select! {
             read = reader.read_buf(&mut self.received) => match read {
                 Ok(0) => Err(io::ErrorKind::BrokenPipe.into()),
                 Ok(_) => {
@@ -281,9 +282,10 @@ impl Session {
                 }
             }
         };
+
         let bridge = self.bridge.clone();
         let operation = self.operation;
-        done.map_err(|source| {
+        result.map_err(|source| {
             if is_hang_up(&source) {
                 SwitchError::Closed { bridge, operation }
             } else {

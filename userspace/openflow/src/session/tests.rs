@@ -7,7 +7,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const HELLO: [u8; 8] = [4, 0, 0, 8, 0, 0, 0, 1];
 const BARRIER_REPLY: u8 = 21;
 
-/// Both ends of a connection, agreed on 1.3. The HELLO of this side is read.
+/// Returns both ends of an OpenFlow 1.3 connection, after the exchange of HELLOs.
 async fn connected() -> (tempfile::TempDir, Session, UnixStream) {
     let directory = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(directory.path().join("br0.mgmt")).unwrap();
@@ -38,18 +38,18 @@ async fn receive(stream: &mut UnixStream) -> Vec<u8> {
 #[tokio::test]
 async fn an_echo_request_is_answered_with_its_bytes_and_not_returned() {
     let (_directory, mut session, mut bridge) = connected().await;
-    let other_side = async {
+    let bridge_side = async {
         let echo = message(2, 7, b"alive?");
         bridge.write_all(&echo).await.unwrap();
-        let answer = receive(&mut bridge).await;
+        let reply = receive(&mut bridge).await;
         let barrier = message(BARRIER_REPLY, 8, &[]);
         bridge.write_all(&barrier).await.unwrap();
-        answer
+        reply
     };
-    let (next, answer) = tokio::join!(session.next(), other_side);
+    let (next, reply) = tokio::join!(session.next(), bridge_side);
     let next = next.unwrap();
     assert_eq!((next.xid, next.message), (8, Other));
-    assert_eq!(answer, message(3, 7, b"alive?"));
+    assert_eq!(reply, message(3, 7, b"alive?"));
 }
 
 #[tokio::test]
@@ -76,26 +76,26 @@ async fn a_list_ends_with_the_last_part_of_its_own_answer() {
     let (_directory, mut session, mut bridge) = connected().await;
     let earlier = session.send(Request::Barrier).unwrap();
     let earlier = message(BARRIER_REPLY, earlier.try_into().unwrap(), &[]);
-    let other_side = async {
+    let bridge_side = async {
         assert_eq!(receive(&mut bridge).await[1], 20);
         let xid = receive(&mut bridge).await[7];
         let first = message(19, xid, &[0, 1, 0, 1, 0, 0, 0, 0]);
         let last = message(19, xid, &[0, 1, 0, 0, 0, 0, 0, 0]);
-        let answers = [earlier, first, last].concat();
-        bridge.write_all(&answers).await.unwrap();
+        let replies = [earlier, first, last].concat();
+        bridge.write_all(&replies).await.unwrap();
     };
-    let (answer, ()) = tokio::join!(session.list(Request::Flows(None)), other_side);
-    assert_eq!(answer.unwrap(), [Other, Flows(vec![]), Flows(vec![])]);
+    let (reply, ()) = tokio::join!(session.list(Request::Flows(None)), bridge_side);
+    assert_eq!(reply.unwrap(), [Other, Flows(vec![]), Flows(vec![])]);
 }
 
 #[tokio::test]
 async fn a_silent_bridge_gets_an_echo_request_and_then_times_out() {
     let (_directory, mut session, mut bridge) = connected().await;
     tokio::time::pause();
-    let begun = Instant::now();
+    let start = Instant::now();
     let error = session.next_event().await.unwrap_err();
     assert!(matches!(error, SwitchError::Timeout { .. }), "{error:?}");
-    assert!(begun.elapsed() >= PROBE_INTERVAL + TIMEOUT);
+    assert!(start.elapsed() >= PROBE_INTERVAL + TIMEOUT);
     assert_eq!(receive(&mut bridge).await[1], 2);
 }
 

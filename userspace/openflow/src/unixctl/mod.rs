@@ -1,4 +1,4 @@
-//! A client of the control socket that `ovs-appctl` talks to: JSON-RPC 1.0, one object a request
+//! A client of the control socket that `ovs-appctl` talks to: JSON-RPC 1.0, one object per request
 //! (ovs-appctl(8), unixctl in ovs-vswitchd(8)).
 
 #[cfg(test)]
@@ -163,10 +163,12 @@ impl UnixCtl {
             pid.map_err(|_| io::Error::other(format!("{content:?} is not a process ID")))
         });
         let pid = pid.map_err(|source| UnixCtlError::PidFile { path, source })?;
-        let usual = rundir.join(format!("{name}.{pid}.ctl"));
-        let named = rundir.join(format!("{name}.ctl"));
-        let is_named = !usual.exists() && named.exists();
-        Ok(Self::new(if is_named { named } else { usual }))
+        let with_pid = rundir.join(format!("{name}.{pid}.ctl"));
+        let without_pid = rundir.join(format!("{name}.ctl"));
+        if !with_pid.exists() && without_pid.exists() {
+            return Ok(Self::new(without_pid));
+        }
+        Ok(Self::new(with_pid))
     }
 
     /// Sets the timeout of each command.
@@ -187,7 +189,7 @@ impl UnixCtl {
                 let socket = self.socket.clone();
                 return Err(UnixCtlError::SocketMissing { socket });
             }
-            stream => stream.map_err(|source| self.broken(source))?,
+            stream => stream.map_err(|source| self.connection_error(source))?,
         };
         Ok(UnixCtlSession {
             control: self.clone(),
@@ -212,7 +214,7 @@ impl UnixCtl {
         }
     }
 
-    fn broken(&self, source: io::Error) -> UnixCtlError {
+    fn connection_error(&self, source: io::Error) -> UnixCtlError {
         UnixCtlError::Connection {
             socket: self.socket.clone(),
             source,
@@ -257,8 +259,11 @@ impl UnixCtlSession {
         };
         let request =
             serde_json::to_vec(&request).map_err(|error| self.control.malformed(command, error))?;
-        let written = self.stream.write_all(&request).await;
-        written.map_err(|source| self.control.broken(source))?;
+        self.stream
+            .write_all(&request)
+            .await
+            .map_err(|source| self.control.connection_error(source))?;
+
         let reply = self.reply(command).await?;
         if reply.id != Some(id) {
             return Err(self
@@ -281,7 +286,7 @@ impl UnixCtlSession {
         loop {
             received.reserve(64 << 10);
             let read = self.stream.read_buf(&mut received).await;
-            if read.map_err(|source| self.control.broken(source))? == 0 {
+            if read.map_err(|source| self.control.connection_error(source))? == 0 {
                 return Err(UnixCtlError::Closed {
                     socket: self.control.socket.clone(),
                     command: command.to_owned(),

@@ -11,7 +11,8 @@ proptest! {
     fn a_table_as_ovs_prints_it_gives_each_entry(
         rows in vec((option::of(1..=OfPort::MAX), 0..4096_u16, any::<[u8; 6]>(), option::of(0..100_000_u32)), 0..8),
     ) {
-        let (mut text, mut entries) = (HEADING.to_owned(), Vec::new());
+        let mut text = HEADING.to_owned();
+        let mut entries = Vec::new();
         for (port, vlan, mac, age) in rows {
             let name = port.map_or("LOCAL".to_owned(), |port| port.to_string());
             let shown = age.map_or("static".to_owned(), |age| age.to_string());

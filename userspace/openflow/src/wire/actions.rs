@@ -160,7 +160,9 @@ pub(super) fn put_extra(action: ExtraAction, to: &mut BytesMut) -> Result<(), Un
             to.put_u32(NICIRA);
             to.put_u16(CLONE);
             to.put_bytes(0, 6);
-            tables.iter().for_each(|table| put_resubmit(*table, to));
+            for table in tables {
+                put_resubmit(table, to);
+            }
         }
         ExtraAction::Owns(table, cookie) => {
             to.put_u16(EXPERIMENTER);
@@ -205,11 +207,11 @@ pub(super) fn put_resubmit(table: u8, to: &mut BytesMut) {
 pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireError> {
     let mut actions = Vec::new();
     while !reader.rest().is_empty() {
-        let (kind, mut body) = tlv("an instruction", &mut reader)?;
+        let (kind, mut body) = read_tlv("an instruction", &mut reader)?;
         match kind {
             APPLY_ACTIONS => {
                 body.skip(4)?;
-                actions.extend(body.all(whole_action)?.into_iter().flatten());
+                actions.extend(body.all(read_next_action)?.into_iter().flatten());
             }
             GOTO_TABLE => {
                 let table = format!("goto_table:{}", body.u8()?);
@@ -225,15 +227,15 @@ pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireEr
 }
 
 /// Decodes the next action; `None` for the second `learn` of a lasting lease, because the first stands for both.
-fn whole_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError> {
-    let (kind, body) = tlv("an action", reader)?;
+fn read_next_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError> {
+    let (kind, body) = read_tlv("an action", reader)?;
     if kind == EXPERIMENTER && is_second_half(&body) {
         return Ok(None);
     }
-    action(kind, body).map(Some)
+    read_action(kind, body).map(Some)
 }
 
-pub(super) fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
+pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireError> {
     let text = match kind {
         OUTPUT => {
             let to = body.u32()?;
@@ -260,7 +262,7 @@ pub(super) fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireErro
                 }
             }
         }
-        _ => match nicira(kind, &body) {
+        _ => match read_nicira_action(kind, &body) {
             Some(action) => return Ok(action),
             None => format!("action({kind},{})", hex(body.rest())),
         },
@@ -269,7 +271,7 @@ pub(super) fn action(kind: u16, mut body: Reader<'_>) -> Result<Action, WireErro
 }
 
 /// Decodes a Nicira action; `None` unless an [`Action`] represents it exactly.
-fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
+fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
     if kind != EXPERIMENTER {
         return None;
     }
@@ -284,6 +286,7 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
     let first = fields.u16().ok()?;
     let second = fields.u16().ok()?;
     let third = fields.u8().ok()?;
+    // `head` is the body's length, the experimenter ID and the subtype.
     match head {
         (12, NICIRA, EXIT) => Some(ExtraAction::Exit.into()),
         (12, NICIRA, CONTROLLER) if third == BY_ACTION => Some(Action::Controller {
@@ -306,7 +309,7 @@ fn nicira(kind: u16, body: &Reader<'_>) -> Option<Action> {
 }
 
 /// Reads the type and body of an action or instruction. Its length must be a multiple of eight.
-pub(super) fn tlv<'a>(
+pub(super) fn read_tlv<'a>(
     what: &'static str,
     reader: &mut Reader<'a>,
 ) -> Result<(u16, Reader<'a>), WireError> {

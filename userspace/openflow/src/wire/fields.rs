@@ -108,6 +108,7 @@ pub(super) fn put_match_with(
     if let Some(part) = matches.other.iter().find(|part| &***part != MULTICAST) {
         return Err(Unwritable(part.to_string()));
     }
+
     let ethertype = matches.protocol.map(Protocol::ethertype);
     let vlan = matches.dl_vlan.map(|vlan| VLAN_PRESENT | vlan);
     let is_icmpv6 = matches.protocol == Some(Protocol::Icmp6);
@@ -135,7 +136,9 @@ pub(super) fn put_match_with(
             }
             None => put(to, VLAN_VID, vlan.map(u16::to_be_bytes)),
         }
-        put(to, IP_PROTO, is_icmpv6.then_some([58]));
+        if is_icmpv6 {
+            put(to, IP_PROTO, Some([58]));
+        }
         put(to, ARP_OP, matches.arp_op.map(u16::to_be_bytes));
         put(to, ARP_SPA, matches.arp_spa.map(|address| address.octets()));
         put(to, ARP_TPA, matches.arp_tpa.map(|address| address.octets()));
@@ -154,7 +157,7 @@ pub(super) fn put_match_with(
 
 /// Reads a match with its padding.
 pub(super) fn read_match(reader: &mut Reader<'_>) -> Result<Match, WireError> {
-    Ok(matching(&read_fields(reader)?))
+    Ok(match_from_fields(&read_fields(reader)?))
 }
 
 /// Reads the fields of a match, and its padding.
@@ -169,7 +172,7 @@ pub(super) fn read_fields<'a>(reader: &mut Reader<'a>) -> Result<Vec<Field<'a>>,
     body.all(Field::read)
 }
 
-fn matching(fields: &[Field<'_>]) -> Match {
+fn match_from_fields(fields: &[Field<'_>]) -> Match {
     let number = |header| {
         let field = fields.iter().find(|field| field.header == header)?;
         unsigned(field.payload)
@@ -190,13 +193,14 @@ fn matching(fields: &[Field<'_>]) -> Match {
         (Some(IPV6), Some(132)) => (None, Some("sctp6")),
         _ => (None, None),
     };
+
     let mut matches = Match {
         protocol,
         other: keyword.into_iter().map(Into::into).collect(),
         ..Match::default()
     };
     for field in fields {
-        let known = match field.header {
+        let is_typed = match field.header {
             ETH_TYPE | IP_PROTO => protocol.is_some() || keyword.is_some(),
             IN_PORT => field.set(&mut matches.in_port, |bytes| {
                 port(u32::from_be_bytes(bytes))
@@ -221,7 +225,7 @@ fn matching(fields: &[Field<'_>]) -> Match {
             ND_TARGET => field.set(&mut matches.nd_target, |bytes: [u8; 16]| Some(bytes.into())),
             _ => false,
         };
-        if !known {
+        if !is_typed {
             let (name, value) = field.text();
             matches.other.insert(format!("{name}={value}").into());
         }
@@ -256,7 +260,10 @@ impl<'a> Field<'a> {
 
     /// The field's value if it is an unmasked `vlan_vid`.
     pub(super) fn vlan_vid(&self) -> Option<u64> {
-        unsigned(self.payload).filter(|_| self.header == VLAN_VID)
+        if self.header != VLAN_VID {
+            return None;
+        }
+        unsigned(self.payload)
     }
 
     /// The field's name and value (`value/mask` if masked) in the syntax of ovs-fields(7). An
@@ -315,7 +322,7 @@ impl<'a> Field<'a> {
         };
         let half = self.payload.len() / 2;
         let text = match self.payload.split_at_checked(half) {
-            Some((value, mask)) if self.header >> 8 & 1 == 1 => {
+            Some((value, mask)) if self.header & HAS_MASK != 0 => {
                 format!("{}/{}", format.value(value), format.mask(mask))
             }
             _ => format.value(self.payload),
@@ -380,8 +387,14 @@ fn address(bytes: &[u8]) -> Option<String> {
 }
 
 pub(super) fn unsigned(bytes: &[u8]) -> Option<u64> {
-    let digits = |number, byte: &u8| number << 8 | u64::from(*byte);
-    (bytes.len() <= 8).then(|| bytes.iter().fold(0, digits))
+    if bytes.len() > 8 {
+        return None;
+    }
+    Some(
+        bytes
+            .iter()
+            .fold(0, |number, byte| number << 8 | u64::from(*byte)),
+    )
 }
 
 /// Formats bytes as one hexadecimal number with `0x` and without leading zeros.

@@ -33,7 +33,7 @@ const NDP: [u8; 56] = [
 /// Learn spec: load `neig` into the packet mark.
 const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
 
-/// The learn specs of a lease. With `half`, the learnt flow matches this value in bit 13 of `vlan_tci`, and so lasts.
+/// The learn specs of a lease. With `half`, the learnt flow matches this value in bit 13 of `vlan_tci`, which makes it a lasting flow.
 fn lease_specs(half: Option<u8>) -> Vec<u8> {
     let matches = half.map(|bit| [0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13]);
     let mut specs: Vec<u8> = matches.into_iter().flatten().chain(LOAD_MARK).collect();
@@ -82,6 +82,7 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let cookie = Cookie(fields.u64().ok()?);
     fields.skip(2).ok()?;
     let table = fields.u8().ok()?;
+
     let mut arguments = Vec::new();
     put_arguments(table, cookie, hard_timeout, &mut arguments);
     let request = match body.rest().strip_prefix(arguments.as_slice())? {
@@ -95,9 +96,10 @@ pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
                 hard_timeout,
             };
             let mut forms = [None, Some(0), Some(1)].into_iter();
-            return forms
-                .any(|half| specs == lease_specs(half))
-                .then(|| lease.into());
+            if forms.any(|half| specs == lease_specs(half)) {
+                return Some(lease.into());
+            }
+            return None;
         }
     };
     Some(Action::Learn(LearnReply {

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Cookie, Flow, FlowEvent, FrameCopy, InstalledFlow, Mac, Meter, OfPort, Port, PortDescription,
-    PortEvent, lasting::whole, pipeline_flow::PipelineEvent,
+    PortEvent, lasting::strip_pcp_match, pipeline_flow::PipelineEvent,
 };
 
 /// The length of the header in front of every message.
@@ -106,15 +106,17 @@ impl Received {
         if stream.len() < length.into() {
             return Ok(None);
         }
+
         let bytes = stream.split_to(length.into());
         let mut body = Reader::new(malformed.what, &bytes);
         body.skip(HEADER.into())?;
         let mut more = false;
+        if kind == HELLO {
+            let message = Message::Hello(read_versions(version, body));
+            return Ok(Some(Self { xid, more, message }));
+        }
+
         let version = match version {
-            _ if kind == HELLO => {
-                let message = Message::Hello(versions(version, body));
-                return Ok(Some(Self { xid, more, message }));
-            }
             1 => Version::V1_0,
             4 => Version::V1_3,
             _ => return Err(malformed),
@@ -124,18 +126,18 @@ impl Received {
             (_, ECHO_REQUEST) => Message::EchoRequest(body.rest().to_vec()),
             (_, ECHO_REPLY) => Message::EchoReply,
             (Version::V1_0, MULTIPART_REPLY_1_0) | (Version::V1_3, MULTIPART_REPLY_1_3) => {
-                let list = body.u16()?;
+                let multipart_type = body.u16()?;
                 more = body.u16()? & 1 == 1;
                 match pipeline {
                     Some(events) => {
-                        events.extend(pipeline_part(list, body)?);
+                        events.extend(read_pipeline_part(multipart_type, body)?);
                         Message::Other
                     }
-                    None => part(version, list, body)?,
+                    None => read_multipart(version, multipart_type, body)?,
                 }
             }
-            (Version::V1_0, PORT_STATUS) => port_status(body)?,
-            (Version::V1_0, PACKET_IN) => frame(body)?,
+            (Version::V1_0, PORT_STATUS) => read_port_status(body)?,
+            (Version::V1_0, PACKET_IN) => read_frame(body)?,
             (Version::V1_3, PACKET_IN) => {
                 if let Some(events) = pipeline {
                     events.push(PipelineEvent::PacketIn(read_packet_in(body)?));
@@ -156,7 +158,7 @@ impl Received {
 }
 
 /// The versions that a HELLO offers, with bit n for wire version n: its bitmap, or else all up to `highest`.
-fn versions(highest: u8, mut body: Reader<'_>) -> u32 {
+fn read_versions(highest: u8, mut body: Reader<'_>) -> u32 {
     const BITMAP: u16 = 1;
     while let (Ok(kind), Ok(length)) = (body.u16(), body.u16()) {
         // OpenFlow 1.0 allows any bytes here, so a malformed element is no error.
@@ -175,23 +177,27 @@ fn versions(highest: u8, mut body: Reader<'_>) -> u32 {
 
 /// Decodes one part of a reply: "statistics" in OpenFlow 1.0 (section 5.3.5), "multipart" in 1.3
 /// (7.3.5).
-fn part(version: Version, list: u16, mut body: Reader<'_>) -> Result<Message, WireError> {
+fn read_multipart(
+    version: Version,
+    multipart_type: u16,
+    mut body: Reader<'_>,
+) -> Result<Message, WireError> {
     if version == Version::V1_0 {
-        return Ok(match list {
+        return Ok(match multipart_type {
             PORTS => {
-                let ports = body.all(port)?;
+                let ports = body.all(read_port)?;
                 Message::Ports(ports.into_iter().flatten().collect())
             }
             _ => Message::Other,
         });
     }
     body.skip(4)?;
-    Ok(match list {
-        FLOWS => Message::Flows(body.all(installed)?),
-        METERS => Message::Meters(body.all(meter)?),
+    Ok(match multipart_type {
+        FLOWS => Message::Flows(body.all(read_flow_stats)?),
+        METERS => Message::Meters(body.all(read_meter)?),
         METER_CONFIGS => Message::MeterConfigs(body.all(read_config)?),
         MULTIPART_EXPERIMENTER if (body.u32()?, body.u32()?) == (ONF, FLOW_MONITOR) => {
-            let events = body.all(flow_event)?;
+            let events = body.all(read_flow_event)?;
             Message::FlowEvents(events.into_iter().flatten().collect())
         }
         _ => Message::Other,
@@ -199,7 +205,7 @@ fn part(version: Version, list: u16, mut body: Reader<'_>) -> Result<Message, Wi
 }
 
 /// Decodes one meter's statistics (OpenFlow 1.3 section 7.3.5.14).
-fn meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
+fn read_meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
     let number = reader.u32()?;
     let length = reader.u16()?;
     let mut reader = reader.inner("a meter entry", length, 6)?;
@@ -214,11 +220,14 @@ fn meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
 }
 
 /// Decodes one part of a flow dump or of a flow monitor's updates as pipeline flows.
-fn pipeline_part(list: u16, mut body: Reader<'_>) -> Result<Vec<PipelineEvent>, WireError> {
+fn read_pipeline_part(
+    multipart_type: u16,
+    mut body: Reader<'_>,
+) -> Result<Vec<PipelineEvent>, WireError> {
     body.skip(4)?;
-    if list == FLOWS {
+    if multipart_type == FLOWS {
         return body.all(|reader| {
-            let (head, mut rest) = stats_head(reader)?;
+            let (head, mut rest) = read_stats_head(reader)?;
             // Packets and bytes.
             rest.skip(8 + 8)?;
             read_pipeline_flow(head, rest).map(PipelineEvent::Present)
@@ -226,7 +235,7 @@ fn pipeline_part(list: u16, mut body: Reader<'_>) -> Result<Vec<PipelineEvent>, 
     }
     // The experimenter and its type.
     body.skip(4 + 4)?;
-    let updates = body.all(update_head)?.into_iter().flatten();
+    let updates = body.all(read_update_head)?.into_iter().flatten();
     let events = updates.map(|(event, head, rest)| match event {
         DELETED => read_pipeline_flow(head, rest).map(PipelineEvent::Deleted),
         _ => read_pipeline_flow(head, rest).map(PipelineEvent::Present),
@@ -238,8 +247,8 @@ fn pipeline_part(list: u16, mut body: Reader<'_>) -> Result<Vec<PipelineEvent>, 
 type Head = (u8, u16, Cookie);
 
 /// Decodes a flow from its match on.
-fn flow((table, priority, cookie): Head, mut reader: Reader<'_>) -> Result<Flow, WireError> {
-    Ok(whole(Flow {
+fn read_flow((table, priority, cookie): Head, mut reader: Reader<'_>) -> Result<Flow, WireError> {
+    Ok(strip_pcp_match(Flow {
         cookie,
         table,
         priority,
@@ -248,17 +257,17 @@ fn flow((table, priority, cookie): Head, mut reader: Reader<'_>) -> Result<Flow,
     }))
 }
 
-fn installed(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
-    let (head, mut rest) = stats_head(reader)?;
+fn read_flow_stats(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> {
+    let (head, mut rest) = read_stats_head(reader)?;
     Ok(InstalledFlow {
         packets: rest.u64()?,
         bytes: rest.u64()?,
-        flow: flow(head, rest)?,
+        flow: read_flow(head, rest)?,
     })
 }
 
 /// Decodes one flow's statistics up to its counters.
-fn stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireError> {
+fn read_stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireError> {
     let length = reader.u16()?;
     let mut reader = reader.inner("a flow stats entry", length, 2)?;
     let table = reader.u8()?;
@@ -270,18 +279,20 @@ fn stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireErr
     Ok(((table, priority, Cookie(reader.u64()?)), reader))
 }
 
-fn flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
-    let event = update_head(reader)?.map(|(event, head, rest)| match event {
-        ADDED => flow(head, rest).map(FlowEvent::Added),
-        DELETED => flow(head, rest).map(FlowEvent::Deleted),
-        _ => flow(head, rest).map(FlowEvent::Modified),
+fn read_flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireError> {
+    let event = read_update_head(reader)?.map(|(event, head, rest)| match event {
+        ADDED => read_flow(head, rest).map(FlowEvent::Added),
+        DELETED => read_flow(head, rest).map(FlowEvent::Deleted),
+        _ => read_flow(head, rest).map(FlowEvent::Modified),
     });
     event.transpose()
 }
 
 /// Decodes one flow monitor update (ONF extension 187) up to its match; `None` for an abbreviated
 /// one, which has no flow.
-fn update_head<'a>(reader: &mut Reader<'a>) -> Result<Option<(u16, Head, Reader<'a>)>, WireError> {
+fn read_update_head<'a>(
+    reader: &mut Reader<'a>,
+) -> Result<Option<(u16, Head, Reader<'a>)>, WireError> {
     let length = reader.u16()?;
     let mut reader = reader.inner("a flow update", length, 2)?;
     let event = match reader.u16()? {
@@ -305,7 +316,7 @@ fn update_head<'a>(reader: &mut Reader<'a>) -> Result<Option<(u16, Head, Reader<
 }
 
 /// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags; `None` for LOCAL.
-fn port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u32)>, WireError> {
+fn read_port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u32)>, WireError> {
     let number = reader.u16()?;
     let mac = Mac(reader.array()?);
     let name: [u8; 16] = reader.array()?;
@@ -324,7 +335,7 @@ fn port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u32)>, 
 }
 
 /// Decodes a packet-in (OpenFlow 1.0 section 5.4.1); `Message::Other` if it is from a reserved port other than LOCAL.
-fn frame(mut body: Reader<'_>) -> Result<Message, WireError> {
+fn read_frame(mut body: Reader<'_>) -> Result<Message, WireError> {
     const LOCAL: u16 = 0xfffe;
     // The buffer's number and the frame's length.
     body.skip(4 + 2)?;
@@ -340,7 +351,7 @@ fn frame(mut body: Reader<'_>) -> Result<Message, WireError> {
     }))
 }
 
-fn port_status(mut body: Reader<'_>) -> Result<Message, WireError> {
+fn read_port_status(mut body: Reader<'_>) -> Result<Message, WireError> {
     let event = match body.u8()? {
         0 => PortEvent::Added,
         1 => PortEvent::Deleted,
@@ -348,6 +359,6 @@ fn port_status(mut body: Reader<'_>) -> Result<Message, WireError> {
         _ => return Err(body.error()),
     };
     body.skip(7)?;
-    let events = port(&mut body)?.map(|(port, ..)| event(port));
+    let events = read_port(&mut body)?.map(|(port, ..)| event(port));
     Ok(Message::PortEvents(events.into_iter().collect()))
 }

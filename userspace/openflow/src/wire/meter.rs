@@ -92,7 +92,7 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireEr
     put_config(number, PACKET_IN_RATE, &mut written);
     Ok(MeterConfig {
         number,
-        packet_rate: rate.filter(|_| flags & IN_PACKETS != 0),
+        packet_rate: if flags & IN_PACKETS != 0 { rate } else { None },
         is_for_packet_ins: written == config.rest(),
     })
 }

@@ -4,8 +4,8 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     actions::{
-        APPLY_ACTIONS, SET_FIELD, action, put_extra, put_metered_controller, put_resubmit,
-        put_set_field, read_actions, tlv,
+        APPLY_ACTIONS, SET_FIELD, put_extra, put_metered_controller, put_resubmit, put_set_field,
+        read_action, read_actions, read_tlv,
     },
     fields::{self, ETH_DST, ETH_TYPE, basic, put_match_with, read_fields, read_match, unsigned},
     reader::{Reader, WireError},
@@ -125,16 +125,16 @@ pub(super) fn read_pipeline_flow(
 ) -> Result<PipelineFlow, WireError> {
     let fields = read_fields(&mut reader)?.iter().map(decode).collect();
     let mut actions = Vec::new();
-    for (kind, mut body) in reader.all(|reader| tlv("an instruction", reader))? {
+    for (kind, mut body) in reader.all(|reader| read_tlv("an instruction", reader))? {
         if kind != APPLY_ACTIONS {
             continue;
         }
         body.skip(4)?;
-        for (kind, mut body) in body.all(|reader| tlv("an action", reader))? {
+        for (kind, mut body) in body.all(|reader| read_tlv("an action", reader))? {
             if kind == SET_FIELD {
                 let (field, value) = decode(&fields::Field::read(&mut body)?);
                 actions.push(PipelineAction::Set(field, value));
-            } else if let Action::Resubmit(table) = action(kind, body)? {
+            } else if let Action::Resubmit(table) = read_action(kind, body)? {
                 actions.push(PipelineAction::Resubmit(table));
             }
         }

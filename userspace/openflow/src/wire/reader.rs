@@ -76,14 +76,14 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// Calls `one` until no bytes are left, and collects the results.
+    /// Calls `read_item` until no bytes are left, and collects the results.
     pub(super) fn all<T>(
         mut self,
-        one: impl Fn(&mut Self) -> Result<T, WireError>,
+        read_item: impl Fn(&mut Self) -> Result<T, WireError>,
     ) -> Result<Vec<T>, WireError> {
         let mut all = Vec::new();
         while !self.bytes.is_empty() {
-            all.push(one(&mut self)?);
+            all.push(read_item(&mut self)?);
         }
         Ok(all)
     }

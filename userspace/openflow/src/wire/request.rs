@@ -24,6 +24,8 @@ const SET_ASYNC_CONFIG: u32 = 19;
 const SET_CONTROLLER_ID: u32 = 20;
 const BUNDLE_CONTROL: u32 = 2300;
 const BUNDLE_ADD: u32 = 2301;
+const BUNDLE_OPEN: u16 = 0;
+const BUNDLE_COMMIT: u16 = 4;
 /// Bundle flags: all messages apply or none, and in order.
 const ATOMIC_AND_ORDERED: u16 = 0b11;
 
@@ -179,6 +181,7 @@ impl Request<'_> {
         written.map(drop)
     }
 
+    /// Returns the `OFPT_*` message type. 18 is a barrier request in 1.0, and a multipart request in 1.3.
     const fn kind(self, version: Version) -> u8 {
         match (self, version) {
             (Self::Hello, _) => 0,
@@ -345,8 +348,8 @@ impl Request<'_> {
                 put_flow_mod(DELETE, cookie, ALL_TABLES, 0, NO_TIMEOUT, to);
                 put_match(&Match::default(), to)?;
             }
-            Self::OpenBundle => put_bundle_control(0, to),
-            Self::CommitBundle => put_bundle_control(4, to),
+            Self::OpenBundle => put_bundle_control(BUNDLE_OPEN, to),
+            Self::CommitBundle => put_bundle_control(BUNDLE_COMMIT, to),
             Self::Add(flow) => put_bundled(xid, to, |to| {
                 put_flow_mod(ADD, flow.cookie, flow.table, flow.priority, NO_TIMEOUT, to);
                 put_match(&flow.matches, to)?;
@@ -488,21 +491,21 @@ fn put_flow_mod(
     to.put_u16(timeouts.idle);
     to.put_u16(timeouts.hard);
     to.put_u16(priority);
-    for _ in ["buffered frame", "port", "group"] {
-        to.put_u32(ANY);
-    }
+    to.put_u32(ANY); // buffer_id
+    to.put_u32(ANY); // out_port
+    to.put_u32(ANY); // out_group
     to.put_u32(0);
 }
 
-/// Appends the body of a packet-out with the ingress port `from` and the output port `by`.
-fn put_frame(from: u16, by: u16, frame: &[u8], to: &mut BytesMut) {
+/// Appends the body of a packet-out with the ingress port `from` and the output port `out_port`.
+fn put_frame(from: u16, out_port: u16, frame: &[u8], to: &mut BytesMut) {
     to.put_u32(ANY);
     to.put_u16(from);
     // One action: output.
     to.put_u16(8);
     to.put_u16(0);
     to.put_u16(8);
-    to.put_u16(by);
+    to.put_u16(out_port);
     to.put_u16(0);
     to.put_slice(frame);
 }

@@ -22,31 +22,31 @@ pub(super) fn put_rewrite_match(
     tci: Option<Tci>,
     to: &mut BytesMut,
 ) -> Result<(), Unwritable> {
-    let mut more = BytesMut::new();
+    let mut extra_fields = BytesMut::new();
     match flow.destination {
         Some((IpAddr::V4(address), length)) => {
             let mask = !u32::MAX.checked_shr(length.into()).unwrap_or(0);
-            more.put_u32(IPV4_DST_MASKED);
-            more.put_u32(address.to_bits() & mask);
-            more.put_u32(mask);
+            extra_fields.put_u32(IPV4_DST_MASKED);
+            extra_fields.put_u32(address.to_bits() & mask);
+            extra_fields.put_u32(mask);
         }
         Some((IpAddr::V6(address), length)) => {
             let mask = !u128::MAX.checked_shr(length.into()).unwrap_or(0);
-            more.put_u32(IPV6_DST_MASKED);
-            more.put_u128(address.to_bits() & mask);
-            more.put_u128(mask);
+            extra_fields.put_u32(IPV6_DST_MASKED);
+            extra_fields.put_u128(address.to_bits() & mask);
+            extra_fields.put_u128(mask);
         }
         None => {}
     }
     if let Rewrite::Once(_) = flow.action {
-        more.put_u32(REG15);
-        more.put_u32(0);
+        extra_fields.put_u32(REG15);
+        extra_fields.put_u32(0);
         if flow.matches.dl_vlan.is_none() && tci.is_none() {
-            more.put_u32(VLAN_VID);
-            more.put_u16(0);
+            extra_fields.put_u32(VLAN_VID);
+            extra_fields.put_u16(0);
         }
     }
-    put_match_with(&flow.matches, tci, &more, to).map(drop)
+    put_match_with(&flow.matches, tci, &extra_fields, to).map(drop)
 }
 
 pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Result<(), Unwritable> {
@@ -60,7 +60,9 @@ pub(super) fn put_rewrite_actions(flow: &RewriteFlow, to: &mut BytesMut) -> Resu
         to.put_u16(APPLY_ACTIONS);
         to.put_bytes(0, 6);
         put_set_field(field, value, to)?;
-        tables.iter().for_each(|table| put_resubmit(*table, to));
+        for table in tables {
+            put_resubmit(*table, to);
+        }
         Ok(())
     })
     .map(drop)

@@ -13,9 +13,9 @@ fn hex(text: &str) -> BytesMut {
     digits.chunks(2).map(byte).collect()
 }
 
-/// A request is written as the bytes that ovs-ofctl 3.1 really sends.
+/// Asserts that a request is encoded as the bytes that ovs-ofctl 3.1 really sends.
 #[track_caller]
-fn is_written(request: Request<'_>, version: Version, bytes: &str) {
+fn assert_encodes_to(request: Request<'_>, version: Version, bytes: &str) {
     let bytes = hex(bytes);
     let xid = u32::from_be_bytes(bytes[4..8].try_into().unwrap());
     let mut written = BytesMut::new();
@@ -23,7 +23,7 @@ fn is_written(request: Request<'_>, version: Version, bytes: &str) {
     assert_eq!(written, bytes);
 }
 
-/// The one message that these bytes are.
+/// Decodes exactly one message from hex digits.
 #[track_caller]
 fn read(bytes: &str) -> Received {
     let mut bytes = hex(bytes);
@@ -38,7 +38,7 @@ fn flow(text: &str) -> Flow {
 
 #[test]
 fn a_flow_in_a_bundle_is_written_as_ovs_ofctl_writes_it() {
-    is_written(
+    assert_encodes_to(
         Request::Add(&flow("priority=3, arp, dl_vlan=5, actions=output:2")),
         Version::V1_3,
         "04040070 00000006 4f4e4600 000008fd 00000000 00000003
@@ -51,7 +51,7 @@ fn a_flow_in_a_bundle_is_written_as_ovs_ofctl_writes_it() {
 
 #[test]
 fn a_deletion_names_the_cookie_in_full_and_no_actions() {
-    is_written(
+    assert_encodes_to(
         Request::Delete(&flow("cookie=7, priority=3, actions=output:2")),
         Version::V1_3,
         "04040050 00000006 4f4e4600 000008fd 00000000 00000003
@@ -63,12 +63,12 @@ fn a_deletion_names_the_cookie_in_full_and_no_actions() {
 #[test]
 fn a_bundle_is_committed_as_ovs_ofctl_commits_it() {
     let bytes = "04040018 0000000a 4f4e4600 000008fc 00000000 0004 0003";
-    is_written(Request::CommitBundle, Version::V1_3, bytes);
+    assert_encodes_to(Request::CommitBundle, Version::V1_3, bytes);
 }
 
 #[test]
 fn a_flow_monitor_request_is_that_of_ovs_ofctl_without_own_changes() {
-    is_written(
+    assert_encodes_to(
         Request::FlowEvents(&[Match::default()]),
         Version::V1_3,
         "04120030 00000006 ffff 0000 00000000 4f4e4600 0000074e
@@ -78,7 +78,7 @@ fn a_flow_monitor_request_is_that_of_ovs_ofctl_without_own_changes() {
 
 #[test]
 fn a_flow_dump_request_is_that_of_ovs_ofctl() {
-    is_written(
+    assert_encodes_to(
         Request::Flows(None),
         Version::V1_3,
         "04120038 00000002 0001 0000 00000000 ff 000000 ffffffff ffffffff 00000000
@@ -94,13 +94,13 @@ fn no_flood_is_set_as_ovs_ofctl_sets_it() {
         on: true,
     };
     let bytes = "010f0020 00000004 0001 aa55aa55000f 00000010 00000010 00000000 00000000";
-    is_written(request, Version::V1_0, bytes);
+    assert_encodes_to(request, Version::V1_0, bytes);
 }
 
 #[test]
 fn a_hello_with_a_bitmap_is_written_as_ovs_ofctl_writes_it() {
     let bytes = "04000010 00000001 0001 0008 00000010";
-    is_written(Request::Hello, Version::V1_3, bytes);
+    assert_encodes_to(Request::Hello, Version::V1_3, bytes);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn errors_have_the_names_that_ovs_ofctl_prints() {
 }
 
 #[test]
-fn a_message_longer_than_its_length_field_can_say_is_refused_and_leaves_nothing_behind() {
+fn an_oversized_message_is_refused_and_leaves_the_buffer_unchanged() {
     let mut bytes = BytesMut::from(&b"before"[..]);
     let mut flow = flow("actions=NORMAL");
     flow.actions = vec![Action::Normal; 5_000];
@@ -221,14 +221,14 @@ fn a_field_that_is_kept_as_text_is_refused_by_name() {
 }
 
 #[test]
-fn a_stream_with_a_length_below_eight_is_beyond_repair() {
+fn a_message_length_below_eight_is_an_error() {
     assert_eq!(Received::take(&mut hex("0400")), Ok(None));
     assert_eq!(Received::take(&mut hex("0400001000000001")), Ok(None));
     assert!(Received::take(&mut hex("0400000700000001")).is_err());
 }
 
-/// A list of one flow with this match and these instructions, without padding between them.
-fn listed(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
+/// Decodes a dump of one flow with this match and these instructions, without padding between them.
+fn decode_dumped_flow(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
     let mut bytes = hex("04130000 00000001 0001 0000 00000000
          0000 01 00 00000000 00000000 0034 0000 0000 0000 00000000
          0000000000000007 0000000000000003 00000000000000b4");
@@ -249,21 +249,21 @@ fn listed(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
 fn an_unknown_field_and_action_show_their_bytes() {
     let matches = hex("0001 000c 0001c904 000affff 00000000");
     let instructions = hex("0004 0018 00000000 ffff 0010 00002320 00010002 00000000");
-    let flow = listed(&matches, &instructions).flow;
+    let flow = decode_dumped_flow(&matches, &instructions).flow;
     assert_eq!(flow.matches.to_string(), "oxm(0x0001,100)=0xa/0xffff");
     let text = "action(65535,0x2320000100020000_0000)".replace('_', "");
     assert_eq!(flow.actions, [Action::Other(text.into())]);
 }
 
 #[test]
-fn output_to_a_controller_or_back_is_no_output_to_a_port() {
+fn output_to_a_reserved_or_invalid_port_is_kept_as_text() {
     for (output, text) in [
         ("fffffffd 0080", "CONTROLLER:128"),
         ("fffffff8 0000", "IN_PORT"),
         ("00010000 0000", "output:65536"),
     ] {
         let instructions = format!("0004 0018 00000000 0000 0010 {output} 000000000000");
-        let flow = listed(&hex("0001 0004 00000000"), &hex(&instructions)).flow;
+        let flow = decode_dumped_flow(&hex("0001 0004 00000000"), &hex(&instructions)).flow;
         assert_eq!(flow.actions, [Action::Other(text.into())]);
     }
 }
@@ -325,7 +325,7 @@ fn any_actions() -> impl Strategy<Value = Vec<Action>> {
     vec(action, 0..6)
 }
 
-/// A reply of one of the lists, or flow updates: with a plausible beginning and any bytes behind.
+/// Generates a message with a plausible header and a random body.
 fn nearly_a_message() -> impl Strategy<Value = Vec<u8>> {
     let head = prop_oneof![
         Just("04130000 00000001 0001 0000 00000000"),
@@ -349,8 +349,8 @@ proptest! {
         let flow = Flow { cookie: Cookie(7), table: 1, priority: 0x34, matches, actions };
         let mut request = BytesMut::new();
         Request::Add(&flow).encode(Version::V1_3, 1, &mut request).unwrap();
-        // Behind two headers, the bundle's numbers and what else a FLOW_MOD begins with.
-        let installed = listed(&request[72..], &[]);
+        // Skip two headers, the bundle's fields and the fixed part of the FLOW_MOD.
+        let installed = decode_dumped_flow(&request[72..], &[]);
         prop_assert_eq!(installed.flow, flow);
         prop_assert_eq!((installed.packets, installed.bytes), (3, 180));
     }
@@ -372,7 +372,7 @@ proptest! {
     fn a_message_with_any_end_is_read_or_refused(mut bytes in nearly_a_message()) {
         let length = u16::try_from(bytes.len()).unwrap();
         bytes[2..4].copy_from_slice(&length.to_be_bytes());
-        // Not one of its beginnings is taken for a message.
+        // A truncated message is not decoded yet.
         let mut cut = BytesMut::from(&bytes[..bytes.len() - 1]);
         prop_assert_eq!(Received::take(&mut cut), Ok(None));
         let _ = Received::take(&mut BytesMut::from(&bytes[..]));
@@ -397,7 +397,7 @@ proptest! {
             let at = index.index(bytes.len());
             bytes[at] = byte;
         }
-        // Past the header, lengths inside may contradict the whole.
+        // Restore the header. The inner lengths may still contradict it.
         bytes[..4].copy_from_slice(&[4, 19, (length >> 8) as u8, (length & 0xff) as u8]);
         let _ = Received::take(&mut bytes);
     }

@@ -22,7 +22,11 @@ impl Interner {
     pub(super) fn share(&mut self, value: &mut Datum) {
         match value {
             Datum::Scalar(atom) => self.share_atom(atom),
-            Datum::Set(atoms) => atoms.iter_mut().for_each(|atom| self.share_atom(atom)),
+            Datum::Set(atoms) => {
+                for atom in atoms {
+                    self.share_atom(atom);
+                }
+            }
             Datum::Map(pairs) => {
                 for (key, value) in pairs {
                     self.share_atom(key);
@@ -76,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_nothing_holds_do_not_pile_up() {
+    fn unused_strings_are_dropped() {
         let mut interner = Interner::default();
         let kept = shared(&mut interner, "kept");
         for number in 0..100_000 {

@@ -156,7 +156,7 @@ impl Cache {
                 // Growing a large vector by doubling would briefly take 1.5 times its memory.
                 changes.reserve_exact(updates.len().saturating_sub(rows.len()));
             }
-            let mut change = |uuid, old, new| {
+            let mut record_change = |uuid, old, new| {
                 changes.push(Change {
                     table: Arc::clone(&layout.table),
                     uuid,
@@ -168,19 +168,20 @@ impl Cache {
                 rows.retain(|uuid, row| {
                     let stays = updates.contains_key(uuid);
                     if !stays {
-                        change(*uuid, Some(row.clone()), None);
+                        record_change(*uuid, Some(row.clone()), None);
                     }
                     stays
                 });
             }
+
             for (uuid, update) in updates {
-                let known = rows.get(&uuid);
+                let cached = rows.get(&uuid);
                 let new = match serde_json::from_str(update.get())? {
                     RowUpdate::Insert(columns) => {
                         Some(read_row(layout, None, &columns, &mut self.interner)?)
                     }
-                    RowUpdate::Modify(columns) if known.is_some() && !is_snapshot => {
-                        Some(read_row(layout, known, &columns, &mut self.interner)?)
+                    RowUpdate::Modify(columns) if cached.is_some() && !is_snapshot => {
+                        Some(read_row(layout, cached, &columns, &mut self.interner)?)
                     }
                     RowUpdate::Delete(_) if !is_snapshot => None,
                     _ => {
@@ -191,12 +192,12 @@ impl Cache {
                     }
                 };
                 // A row that was inserted and deleted between two messages is no change.
-                if known != new.as_ref() {
+                if cached != new.as_ref() {
                     let old = match &new {
                         Some(row) => rows.insert(uuid, row.clone()),
                         None => rows.remove(&uuid),
                     };
-                    change(uuid, old, new);
+                    record_change(uuid, old, new);
                 }
             }
         }
@@ -229,8 +230,8 @@ pub(crate) fn build_row(
 ) -> Result<Row, Error> {
     let mut values = Vec::with_capacity(layout.types.len());
     let columns = layout.columns.iter().zip(&layout.types).zip(sent);
-    for (place, ((name, kind), sent)) in columns.enumerate() {
-        let old = old.and_then(|row| row.values().get(place));
+    for (index, ((name, kind), sent)) in columns.enumerate() {
+        let old = old.and_then(|row| row.values().get(index));
         let mut value = match (sent?, old) {
             (None, Some(old)) => old.clone(),
             (None, None) => kind.default_datum(),

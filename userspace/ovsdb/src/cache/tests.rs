@@ -29,7 +29,7 @@ fn uuid(number: u128) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number))
 }
 
-/// What a row of the table holds, apart from the database.
+/// A reference model of one row.
 #[derive(Clone, Debug, PartialEq)]
 struct Model {
     name: String,
@@ -48,7 +48,7 @@ impl Model {
         ]
     }
 
-    /// The row as a server sends it at first.
+    /// The row as a server sends it in a snapshot.
     fn initial(&self) -> serde_json::Value {
         let [name, peer, tags, ids] = &self.values()[..] else {
             unreachable!()
@@ -111,7 +111,7 @@ fn contents(cache: &Cache) -> BTreeMap<Uuid, Vec<Datum>> {
 
 const NIL: &str = "00000000-0000-0000-0000-000000000000";
 
-fn replace(
+fn apply_snapshot(
     cache: &mut Cache,
     models: &BTreeMap<u128, Model>,
     changes: &mut Vec<Change>,
@@ -124,7 +124,7 @@ fn replace(
     cache.monitor_reply(reply.as_bytes(), changes)
 }
 
-/// Applies an update of the row with this number; the answer is whether it was for us.
+/// Applies an update of the row with this number. Returns whether the update was for our monitor.
 fn update(
     cache: &mut Cache,
     number: u128,
@@ -137,8 +137,8 @@ fn update(
     Ok(transaction == Some(Uuid::NIL))
 }
 
-/// What the changes make of what was known, where each must start from.
-fn follow(known: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
+/// Applies `changes` to `known`, and asserts that each change starts from the known row.
+fn apply_changes(known: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
     for change in changes {
         assert_ne!(change.old, change.new);
         assert_eq!(known.get(&change.uuid), change.old.as_ref());
@@ -150,7 +150,7 @@ fn follow(known: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
 }
 
 proptest! {
-    /// Differences, now and then a snapshot after a gap: always the same as a recompute.
+    /// The cache equals the server's rows after each update, and after a snapshot that follows missed updates.
     #[test]
     fn differences_and_snapshots_give_what_the_server_has(
         steps in proptest::collection::vec(
@@ -161,7 +161,7 @@ proptest! {
         let mut cache = cache();
         let mut server: BTreeMap<u128, Model> = BTreeMap::new();
         let mut known = BTreeMap::new();
-        let mut away = false;
+        let mut needs_snapshot = false;
         for (number, model, missed) in steps {
             let old = server.get(&number).cloned();
             let update = match (&old, &model) {
@@ -175,17 +175,17 @@ proptest! {
                 None => server.remove(&number),
             };
             if missed {
-                away = true;
+                needs_snapshot = true;
                 continue;
             }
             let mut changes = Vec::new();
-            if away {
-                away = false;
-                replace(&mut cache, &server, &mut changes).unwrap();
+            if needs_snapshot {
+                needs_snapshot = false;
+                apply_snapshot(&mut cache, &server, &mut changes).unwrap();
             } else {
                 prop_assert!(self::update(&mut cache, number, &update.to_string(), &mut changes).unwrap());
             }
-            follow(&mut known, changes);
+            apply_changes(&mut known, changes);
             let expected: BTreeMap<Uuid, Vec<Datum>> = server
                 .iter()
                 .map(|(number, model)| (uuid(*number), model.values()))
@@ -217,10 +217,10 @@ fn sample() -> BTreeMap<u128, Model> {
 #[test]
 fn snapshot_of_what_is_known_changes_nothing_and_keeps_the_rows() {
     let mut cache = cache();
-    replace(&mut cache, &sample(), &mut Vec::new()).unwrap();
+    apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
     let before = contents(&cache);
     let mut changes = Vec::new();
-    let transaction = replace(&mut cache, &sample(), &mut changes);
+    let transaction = apply_snapshot(&mut cache, &sample(), &mut changes);
     assert_eq!(transaction.unwrap(), uuid(7));
     assert_eq!(changes, []);
     assert_eq!(contents(&cache), before);
@@ -229,7 +229,7 @@ fn snapshot_of_what_is_known_changes_nothing_and_keeps_the_rows() {
 #[test]
 fn reply_with_differences_leaves_the_other_rows() {
     let mut cache = cache();
-    replace(&mut cache, &sample(), &mut Vec::new()).unwrap();
+    apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
     let reply = format!(
         r#"[true,"{NIL}",{{"T":{{"{}":{{"delete":null}}}}}}]"#,
         uuid(3)
@@ -257,7 +257,7 @@ fn change_of_a_row_that_is_not_cached_is_an_error() {
 #[test]
 fn rows_of_another_layout_count_as_changed() {
     let mut cache = cache();
-    replace(&mut cache, &sample(), &mut Vec::new()).unwrap();
+    apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
     let mut layouts: Vec<_> = cache.layouts().cloned().collect();
     layouts[0].columns = ["name"].map(Arc::from).into();
     layouts[0].types.truncate(1);
@@ -265,7 +265,7 @@ fn rows_of_another_layout_count_as_changed() {
     let mut rows = sample();
     rows.retain(|number, _| *number == 1);
     let mut changes = Vec::new();
-    replace(&mut cache, &rows, &mut changes).unwrap();
+    apply_snapshot(&mut cache, &rows, &mut changes).unwrap();
     assert_eq!(changes.len(), 10);
     assert_eq!(contents(&cache).len(), 1);
 }

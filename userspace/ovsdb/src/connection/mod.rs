@@ -13,7 +13,7 @@ use super::{
     error::SessionError,
     options::Options,
     remote::{ConnectError, Remote, Transport},
-    served::{self, Newest, Served, concerns_server},
+    served::{self, LogPosition, ServerHealth, is_server_update},
     tls::TlsError,
     wire::{
         frame::Framer,
@@ -33,7 +33,7 @@ pub(crate) struct Connection {
     framer: Framer,
     /// Checks by `_Server` that the server stays usable. `None` until that database is monitored, or if the server
     /// refuses or lacks it (before OVS 2.9).
-    served: Option<Served>,
+    health: Option<ServerHealth>,
     input: BytesMut,
     output: BytesMut,
     /// An upper bound on the bytes in `output` that are replies to the server's requests.
@@ -65,7 +65,7 @@ impl Connection {
     pub(crate) async fn open(
         remote: &Remote,
         options: &Options,
-        newest: Option<Newest>,
+        newest: Option<LogPosition>,
     ) -> Result<Self, SessionError> {
         let after = options.connect_timeout;
         let stream = timeout(after, remote.connect(options.tls.as_ref())).await;
@@ -73,27 +73,34 @@ impl Connection {
             remote: remote.clone(),
             after,
         })??;
-        let probe = options.probe_interval.unwrap_or(match remote {
+        let interval = options.probe_interval.unwrap_or(match remote {
             Remote::Unix(_) => Options::LOCAL_PROBE_INTERVAL,
             _ => Options::PROBE_INTERVAL,
         });
-        let probe = (!probe.is_zero()).then_some(probe);
-        let mut this = Self::new(stream, options.max_message_bytes, probe, remote.is_tls());
-        let schema = match this.schema(served::DATABASE).await {
+        let probe = if interval.is_zero() {
+            None
+        } else {
+            Some(interval)
+        };
+        let mut connection = Self::new(stream, options.max_message_bytes, probe, remote.is_tls());
+
+        let schema = match connection.schema(served::DATABASE).await {
             Err(SessionError::Refused { error, .. }) => {
                 tracing::debug!(%remote, %error, "the server refuses access to its _Server database");
-                return Ok(this);
+                return Ok(connection);
             }
             schema => schema?,
         };
-        let mut served = Served::new(&schema, remote, options, newest)?;
+        let mut health = ServerHealth::new(&schema, remote, options, newest)?;
         // On a schema change, the server then cancels monitors instead of closing the connection.
-        this.request("set_db_change_aware", b"[true]");
-        let params = served.monitor_params();
-        let reply = this.call("monitor_cond_since", served::DATABASE, &params);
-        served.reply(&reply.await?)?;
-        this.served = Some(served);
-        Ok(this)
+        connection.request("set_db_change_aware", b"[true]");
+        let params = health.monitor_params();
+        let reply = connection
+            .call("monitor_cond_since", served::DATABASE, &params)
+            .await?;
+        health.reply(&reply)?;
+        connection.health = Some(health);
+        Ok(connection)
     }
 
     /// Wraps a connected stream. Without a probe interval, an idle connection never times out.
@@ -108,7 +115,7 @@ impl Connection {
             reader,
             writer,
             framer: Framer::new(max_message_bytes),
-            served: None,
+            health: None,
             input: BytesMut::new(),
             output: BytesMut::new(),
             queued_reply_bytes: 0,
@@ -141,10 +148,10 @@ impl Connection {
         database: &str,
         params: &[u8],
     ) -> Result<Bytes, SessionError> {
-        let awaited = self.request(method, params);
+        let request_id = self.request(method, params);
         loop {
             match self.next().await? {
-                Incoming::Reply { id, result } if id == awaited => {
+                Incoming::Reply { id, result } if id == request_id => {
                     return result.map_err(|error| SessionError::Refused {
                         method,
                         database: database.to_owned(),
@@ -163,8 +170,11 @@ impl Connection {
     }
 
     /// The highest index of the cluster's log seen so far.
-    pub(crate) fn newest(&self) -> Newest {
-        self.served.as_ref().map(Served::newest).unwrap_or_default()
+    pub(crate) fn newest(&self) -> LogPosition {
+        self.health
+            .as_ref()
+            .map(ServerHealth::newest)
+            .unwrap_or_default()
     }
 
     /// The next reply or notification. Echoes and updates of `_Server` are handled here and not
@@ -175,9 +185,8 @@ impl Connection {
     pub(crate) async fn next(&mut self) -> Result<Incoming, SessionError> {
         loop {
             while let Some(frame) = self.framer.take(&mut self.input)? {
-                if let Some(message) =
-                    self.handle_internal(Incoming::parse(&frame).map_err(SessionError::Message)?)?
-                {
+                let incoming = Incoming::parse(&frame).map_err(SessionError::Message)?;
+                if let Some(message) = self.handle_internal(incoming)? {
                     return Ok(message);
                 }
             }
@@ -189,10 +198,10 @@ impl Connection {
     fn handle_internal(&mut self, message: Incoming) -> Result<Option<Incoming>, SessionError> {
         if let Incoming::Notification { method, params } = &message
             && method == "update3"
-            && concerns_server(params)
-            && let Some(served) = &mut self.served
+            && is_server_update(params)
+            && let Some(health) = &mut self.health
         {
-            return served.update(params).map(|()| None);
+            return health.update(params).map(|()| None);
         }
         match message {
             Incoming::Request { id, method, params } => {
@@ -232,7 +241,7 @@ impl Connection {
             {
                 self.unflushed = match written {
                     Ok(flushed) => !flushed,
-                    Err(error) => return Err(self.broken(error)),
+                    Err(error) => return Err(self.io_error(error)),
                 };
                 if self.output.is_empty() {
                     self.queued_reply_bytes = 0;
@@ -243,25 +252,25 @@ impl Connection {
             }
             read = self.reader.read_buf(&mut self.input) => {
                 match read {
-                    Ok(0) => return Err(self.closed()),
+                    Ok(0) => return Err(self.closed_error()),
                     Ok(_) => self.tls_unconfirmed = false,
                     // ovsdb-server closes TLS connections without `close_notify`.
                     Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                        return Err(self.closed());
+                        return Err(self.closed_error());
                     }
-                    Err(error) => return Err(self.broken(error)),
+                    Err(error) => return Err(self.io_error(error)),
                 }
                 if let Some(probe) = &mut self.probe {
                     probe.echo_sent = false;
                     probe.deadline = Instant::now() + probe.interval;
                 }
             }
-            () = at(deadline), if deadline.is_some() => self.probe_due()?,
+            () = sleep_until_deadline(deadline), if deadline.is_some() => self.probe_due()?,
         }
         Ok(())
     }
 
-    fn closed(&self) -> SessionError {
+    fn closed_error(&self) -> SessionError {
         if self.tls_unconfirmed {
             return SessionError::Tls(Box::new(TlsError::Dropped(None)));
         }
@@ -270,7 +279,7 @@ impl Connection {
         }
     }
 
-    fn broken(&self, error: io::Error) -> SessionError {
+    fn io_error(&self, error: io::Error) -> SessionError {
         if self.tls_unconfirmed {
             return SessionError::Tls(Box::new(TlsError::of_first_read(error)));
         }
@@ -308,7 +317,7 @@ async fn write(
 }
 
 /// Sleeps until `deadline`, or for ever if it is `None`.
-pub(super) async fn at(deadline: Option<Instant>) {
+pub(super) async fn sleep_until_deadline(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,

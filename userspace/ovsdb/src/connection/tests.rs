@@ -13,7 +13,7 @@ fn pair(limit: usize) -> (Connection, DuplexStream) {
     )
 }
 
-/// Everything that was sent so far.
+/// Reads the next `bytes` bytes that the client has sent.
 async fn sent(server: &mut DuplexStream, bytes: usize) -> String {
     let mut buffer = vec![0; bytes];
     server.read_exact(&mut buffer).await.unwrap();
@@ -59,7 +59,7 @@ async fn silence_is_probed_once_and_then_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_byte_is_a_sign_of_life() {
+async fn any_received_byte_resets_the_probe() {
     let (mut connection, mut server) = pair(1000);
     for byte in br#"{"method":"update3"#.iter() {
         server.write_all(&[*byte]).await.unwrap();
@@ -142,7 +142,7 @@ async fn flood_of_echoes_whose_answers_nobody_reads_is_cut_off() {
     let flood = async { while server.write_all(echo.as_bytes()).await.is_ok() {} };
     let error = tokio::select! {
         ended = connection.next() => ended.unwrap_err(),
-        () = flood => panic!("it was not read"),
+        () = flood => panic!("the client stopped reading"),
     };
     assert!(matches!(error, SessionError::Unread { .. }), "{error:?}");
 }

@@ -16,18 +16,18 @@ use serde::{Deserialize, de::DeserializeSeed as _};
 use serde_json::value::RawValue;
 
 pub use self::records::is_database;
-use self::{records::Records, transaction::Wanted};
+use self::{records::Records, transaction::TransactionSeed};
 use crate::{
     Datum, MonitorRequest, Row, Snapshot,
     cache::{Interner, build_row},
     wire::schema::{Layout, SchemaError, layouts},
 };
 
-/// The most bytes of a schema. OVN's have 20 kB.
+/// The maximum number of bytes of a schema. OVN's have 20 kB.
 const MAX_SCHEMA_BYTES: u64 = 4 << 20;
-/// The most bytes of a transaction. After a compaction, one transaction has the whole database.
+/// The maximum number of bytes of a transaction. After a compaction, one transaction has the whole database.
 const MAX_RECORD_BYTES: u64 = 8 << 30;
-/// The most rows of the requested tables together. 500 dual-stack networks on 500 nodes have about a million.
+/// The maximum number of rows of the requested tables together. 500 dual-stack networks on 500 nodes have about a million.
 const MAX_ROWS: usize = 4_000_000;
 
 /// Why a database file cannot be read. Each message is worded to follow the file's name, and quotes no row.
@@ -41,7 +41,9 @@ pub enum FileError {
     )]
     Clustered,
     #[error(
-        "it does not begin with a schema, so it is a command's output, or only the end of a database, as a sosreport keeps of a large one; copy the file itself from /etc/ovn in the node's pod"
+        "it does not begin with a schema, so it is a command's output, or only the end of a \
+         database, as a sosreport keeps of a large one; copy the file itself from /etc/ovn in \
+         the node's pod"
     )]
     NoSchema,
     #[error("it is cut off before its first rows; copy it again")]
@@ -149,10 +151,10 @@ impl<R: Read> DatabaseFile<R> {
         let mut contents = Contents::default();
         let mut interner = Interner::default();
         loop {
-            let wanted = Wanted(&layouts);
+            let seed = TransactionSeed(&layouts);
             let record = self
                 .records
-                .next(MAX_RECORD_BYTES, |json| wanted.deserialize(json));
+                .next(MAX_RECORD_BYTES, |json| seed.deserialize(json));
             let transaction = match record {
                 Ok(Some(transaction)) => transaction,
                 Ok(None) => break,
@@ -166,6 +168,7 @@ impl<R: Read> DatabaseFile<R> {
             if transaction.rows.len() > MAX_ROWS {
                 return Err(FileError::ManyRows);
             }
+
             for (table, uuid, values) in transaction.rows {
                 let Some((layout, rows)) = layouts.get(table).zip(tables.get_mut(table)) else {
                     continue;
@@ -195,6 +198,7 @@ impl<R: Read> DatabaseFile<R> {
             }
             contents.at_ms = transaction.at_ms.or(contents.at_ms);
         }
+
         for (layout, stored) in layouts.into_iter().zip(tables) {
             let mut rows = Vec::with_capacity(stored.len());
             for (uuid, row) in stored {

@@ -9,7 +9,7 @@ use super::FileError;
 
 const STANDALONE: &str = "OVSDB JSON ";
 const CLUSTERED: &str = "OVSDB CLUSTER ";
-/// The most bytes of messages that a copying tool may have put before or after the records.
+/// The maximum number of bytes of messages that a copying tool may have put before or after the records.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 /// The byte order marks of UTF-8 and UTF-16.
 const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
@@ -27,14 +27,14 @@ pub fn is_database(head: &[u8]) -> bool {
 type Json<'a, 'b, R> = Deserializer<IoRead<BufReader<&'a mut Body<'b, R>>>>;
 
 pub(super) struct Records<R> {
-    text: BufReader<AsWritten<R>>,
+    text: BufReader<StripCrAndNul<R>>,
     /// The number of the record that was begun last, from 1.
     pub(super) number: u64,
 }
 
 impl<R: Read> Records<R> {
     pub(super) fn new(file: R) -> io::Result<Self> {
-        let mut text = BufReader::with_capacity(64 << 10, AsWritten { file, zeros: 0 });
+        let mut text = BufReader::with_capacity(64 << 10, StripCrAndNul { file, zeros: 0 });
         let head = text.fill_buf()?;
         let mark = MARKS.iter().find(|mark| head.starts_with(mark));
         text.consume(mark.map_or(0, |mark| mark.len()));
@@ -72,6 +72,7 @@ impl<R: Read> Records<R> {
         if length > max_bytes {
             return Err(FileError::LongRecord(self.number, max_bytes >> 20));
         }
+
         let mut body = Body {
             bytes: self.text.by_ref().take(length),
             hash: Sha1::new(),
@@ -81,13 +82,12 @@ impl<R: Read> Records<R> {
         let parsed = parse(&mut json);
         let has_value = parsed.is_ok();
         let parsed = parsed.and_then(|value| json.end().map(|()| value));
-        if let Some(kind) = parsed
-            .as_ref()
-            .err()
-            .and_then(serde_json::Error::io_error_kind)
+        if let Err(error) = &parsed
+            && let Some(kind) = error.io_error_kind()
         {
             return Err(FileError::Io(kind));
         }
+
         io::copy(&mut body, &mut io::sink())?;
         match body.bytes.limit() {
             0 => {}
@@ -97,6 +97,7 @@ impl<R: Read> Records<R> {
             // The tool's error message may follow the cut.
             _ => return Err(FileError::CutOff),
         }
+
         // A message after a cut may be longer than the bytes that are lost.
         let may_be_cut = !has_value || parsed.is_err() && !body.has_line_break;
         let hash = body.hash.finalize();
@@ -104,8 +105,10 @@ impl<R: Read> Records<R> {
         if may_be_cut && hash != checksum {
             return Err(self.cut_off_or_damaged());
         }
-        let parsed = parsed.ok().filter(|_| hash == checksum);
-        parsed.map(Some).ok_or_else(|| self.damaged())
+        match parsed {
+            Ok(value) if hash == checksum => Ok(Some(value)),
+            _ => Err(self.damaged()),
+        }
     }
 
     /// The length and the checksum of the next record. Skips empty lines, and messages before the first record or after
@@ -126,6 +129,7 @@ impl<R: Read> Records<R> {
                 }
                 return Ok(None);
             }
+
             let line = String::from_utf8_lossy(&line);
             if line.starts_with(CLUSTERED) {
                 return Err(FileError::Clustered);
@@ -135,14 +139,17 @@ impl<R: Read> Records<R> {
                 return Err(FileError::CutOff);
             }
             if let Some(fields) = line.strip_prefix(STANDALONE) {
-                let fields = fields
+                // Messages are allowed before the first record, but not between records.
+                if !is_first && skipped > 0 {
+                    return Err(self.cut_off_or_damaged());
+                }
+                let header = fields
                     .trim()
                     .split_once(' ')
-                    .filter(|_| is_first || skipped == 0);
-                let header =
-                    fields.and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
+                    .and_then(|(length, sum)| Some((length.parse().ok()?, sum.to_owned())));
                 return header.map(Some).ok_or_else(|| self.cut_off_or_damaged());
             }
+
             skipped += line.trim_start().len();
             if skipped >= MAX_MESSAGE_BYTES || line.starts_with('{') {
                 return Err(if is_first {
@@ -157,7 +164,7 @@ impl<R: Read> Records<R> {
 
 /// The bytes of one record, which are hashed as they are read.
 pub(super) struct Body<'a, R> {
-    bytes: Take<&'a mut BufReader<AsWritten<R>>>,
+    bytes: Take<&'a mut BufReader<StripCrAndNul<R>>>,
     hash: Sha1,
     has_line_break: bool,
 }
@@ -174,13 +181,13 @@ impl<R: Read> Read for Body<'_, R> {
 
 /// Drops CR and NUL, which ovsdb-server never writes. `kubectl exec -t` adds the first, and PowerShell's `>` both, as
 /// it converts ASCII to UTF-16. The checksums show whether that restores the file.
-struct AsWritten<R> {
+struct StripCrAndNul<R> {
     file: R,
     /// How many NUL bytes the file has had since its last other byte.
     zeros: usize,
 }
 
-impl<R: Read> Read for AsWritten<R> {
+impl<R: Read> Read for StripCrAndNul<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let length = self.file.read(buffer)?;

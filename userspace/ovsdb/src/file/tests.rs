@@ -54,11 +54,11 @@ fn transaction(old: &State, new: &State, is_diff: bool) -> String {
         }
         let columns = ["one", "set", "map"].into_iter().zip(datums(written));
         let columns = columns.zip(datums(before).into_iter().zip(datums(values.clone())));
-        let changed = columns.filter_map(|(column, (old, new))| (old != new).then_some(column));
-        rows.insert(
-            uuid(*key).to_string(),
-            json!(changed.into_iter().collect::<BTreeMap<_, _>>()),
-        );
+        let changed: BTreeMap<_, _> = columns
+            .filter(|(_, (old, new))| old != new)
+            .map(|(column, _)| column)
+            .collect();
+        rows.insert(uuid(*key).to_string(), json!(changed));
     }
     record(&json!({"T": rows, "U": {"x": [1, "}"]}, "_is_diff": is_diff, "_date": 7}))
 }
@@ -68,7 +68,7 @@ fn read(file: &[u8]) -> Result<Contents, FileError> {
     DatabaseFile::open(file)?.read(&request)
 }
 
-fn has(contents: &Contents, state: &State) -> bool {
+fn has_rows(contents: &Contents, state: &State) -> bool {
     let rows = contents.snapshot.rows("T");
     let rows = rows.map(|(uuid, row)| (uuid, row.values().to_vec()));
     rows.eq(state
@@ -109,7 +109,7 @@ proptest! {
             // A record is whole without its line break.
             match (ends.iter().rfind(|(end, _)| *end <= length + 1), result) {
                 (Some((end, state)), Ok(contents)) => {
-                    prop_assert!(has(&contents, state), "{contents:?}");
+                    prop_assert!(has_rows(&contents, state), "{contents:?}");
                     prop_assert_eq!((contents.is_cut_off, contents.at_ms), (*end < length, Some(7)));
                 }
                 (None, Ok(_)) => prop_assert!([length, length + 1].contains(&schema().len())),
@@ -140,7 +140,7 @@ proptest! {
         for bytes in [crlf.as_bytes(), marked.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
             prop_assert!(is_database(&bytes[..32]));
             let contents = read(bytes).unwrap();
-            prop_assert!(has(&contents, &ends.last().unwrap().1) && !contents.is_cut_off);
+            prop_assert!(has_rows(&contents, &ends.last().unwrap().1) && !contents.is_cut_off);
         }
     }
 }

@@ -19,7 +19,7 @@ type WrittenRow = (usize, Uuid, Option<Box<str>>);
 /// come last, and the record may be cut off.
 #[derive(Default)]
 pub(super) struct Transaction {
-    /// The rows; after [`MAX_ROWS`] only one more.
+    /// The rows, truncated to [`MAX_ROWS`] + 1 so that the caller can detect the excess.
     pub(super) rows: Vec<WrittenRow>,
     /// Whether the sets and maps of a modified row are differences.
     pub(super) is_diff: bool,
@@ -27,9 +27,9 @@ pub(super) struct Transaction {
 }
 
 /// Parses a transaction, and skips the tables that have none of these layouts.
-pub(super) struct Wanted<'a>(pub(super) &'a [Layout]);
+pub(super) struct TransactionSeed<'a>(pub(super) &'a [Layout]);
 
-impl<'de> DeserializeSeed<'de> for Wanted<'_> {
+impl<'de> DeserializeSeed<'de> for TransactionSeed<'_> {
     type Value = Transaction;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Transaction, D::Error> {
@@ -37,7 +37,7 @@ impl<'de> DeserializeSeed<'de> for Wanted<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Wanted<'_> {
+impl<'de> Visitor<'de> for TransactionSeed<'_> {
     type Value = Transaction;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -82,11 +82,11 @@ struct Queue {
     /// Each row's index in `changes`. Built only when a second update must be merged.
     indexes: HashMap<(Arc<str>, Uuid), usize>,
     /// New conditions are in force, so the consumer gets a batch even if it is empty.
-    due: bool,
+    conditions_changed: bool,
     /// The consumer has yet to get `Synced` for the latest connection.
     synced: bool,
     /// The consumer has got `Synced` at least once.
-    primed: bool,
+    has_synced_once: bool,
     /// `changes` holds part of a failed snapshot, and is withheld until the next `Synced`.
     partial: bool,
     disconnected: Option<Arc<SessionError>>,
@@ -127,13 +127,16 @@ impl Queue {
     fn take(&mut self) -> Option<Event> {
         if self.synced {
             self.synced = false;
-            self.primed = true;
+            self.has_synced_once = true;
             return Some(Event::Synced(self.take_batch()));
         }
-        if self.primed && !self.partial && (self.due || !self.changes.is_empty()) {
-            let due = self.due;
+        if self.has_synced_once
+            && !self.partial
+            && (self.conditions_changed || !self.changes.is_empty())
+        {
+            let conditions_changed = self.conditions_changed;
             let batch = self.take_batch();
-            if due || !batch.changes.is_empty() {
+            if conditions_changed || !batch.changes.is_empty() {
                 return Some(Event::Changes(batch));
             }
         }
@@ -143,7 +146,7 @@ impl Queue {
     }
 
     fn take_batch(&mut self) -> Batch {
-        self.due = false;
+        self.conditions_changed = false;
         self.indexes = HashMap::new();
         let mut changes = std::mem::take(&mut self.changes);
         // A row that has changed back to what the consumer knows is no change.
@@ -218,7 +221,7 @@ impl Shared {
     pub(crate) fn conditions_in_force(&self, conditions: u64) {
         let mut state = self.lock();
         state.queue.conditions = conditions;
-        state.queue.due = true;
+        state.queue.conditions_changed = true;
         drop(state);
         self.consumer.notify_one();
     }
@@ -226,12 +229,12 @@ impl Shared {
     /// Queues `Disconnected`, and resets all locks to `Unknown`.
     pub(crate) fn disconnected(&self, error: Arc<SessionError>) {
         let mut state = self.lock();
-        if !state.queue.primed {
+        if !state.queue.has_synced_once {
             // Withdraw an unread first `Synced`: its changes go out with the next connection's.
             state.queue.synced = false;
         }
         state.queue.disconnected = Some(error);
-        state.locks.forget();
+        state.locks.reset_states();
         drop(state);
         self.consumer.notify_one();
     }
@@ -248,13 +251,13 @@ impl Shared {
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
-        state.locks.forget();
+        state.locks.reset_states();
         drop(state);
         self.consumer.notify_one();
     }
 
     /// Records that the `Monitor` was dropped, and discards the queued events.
-    pub(crate) fn leave(&self) {
+    pub(crate) fn detach_monitor(&self) {
         let mut state = self.lock();
         state.monitor_dropped = true;
         state.queue = Queue::default();
@@ -309,7 +312,7 @@ impl Shared {
 
     /// Records that one handle of the OVSDB lock `name` was dropped, and wakes the driver. The driver gives up the lock
     /// once no handle is left.
-    pub(crate) fn unwant_lock(&self, name: &str) {
+    pub(crate) fn release_lock(&self, name: &str) {
         self.lock().locks.remove(name);
         self.driver.notify_one();
     }
@@ -334,7 +337,7 @@ impl Shared {
     }
 
     /// Waits until the wanted servers differ from `present`.
-    pub(crate) async fn other_remotes(&self, present: &[Remote]) {
+    pub(crate) async fn remotes_changed(&self, present: &[Remote]) {
         while *self.wanted_remotes() == *present {
             self.wanted_changed().await;
         }

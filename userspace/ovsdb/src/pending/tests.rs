@@ -51,7 +51,7 @@ fn changes_of_one_row_become_one() {
 }
 
 #[test]
-fn row_that_is_what_it_was_is_no_change() {
+fn a_reverted_change_is_not_reported() {
     let shared = synced();
     shared.changed(vec![change(1, None, Some(1))]);
     shared.changed(vec![change(1, Some(1), None)]);
@@ -100,7 +100,7 @@ fn changes_before_a_loss_are_reported_before_it() {
 }
 
 #[test]
-fn loss_that_is_over_is_not_reported() {
+fn an_unread_disconnect_is_dropped_after_a_reconnect() {
     let shared = synced();
     shared.disconnected(lost());
     shared.synced(Vec::new(), 0);
@@ -134,9 +134,9 @@ fn conditions_are_confirmed_without_a_change() {
 }
 
 #[test]
-fn nothing_piles_up_for_a_consumer_that_has_gone() {
+fn nothing_is_queued_after_the_monitor_is_dropped() {
     let shared = synced();
-    shared.leave();
+    shared.detach_monitor();
     for number in 0..1000 {
         shared.changed(vec![change(number, None, Some(1))]);
     }

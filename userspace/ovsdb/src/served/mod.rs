@@ -23,7 +23,7 @@ const MONITOR: &str = "server";
 
 /// The highest Raft log index that any member of a cluster has reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Newest {
+pub(crate) struct LogPosition {
     /// The cluster's ID. A recreated database has a new ID and starts a new log.
     cluster: Option<Uuid>,
     index: i64,
@@ -32,15 +32,15 @@ pub(crate) struct Newest {
 /// Monitors our database's row in `_Server`, to detect a server that is cut off from its cluster or relay source, is
 /// behind, or is not the required leader.
 #[derive(Debug)]
-pub(crate) struct Served {
+pub(crate) struct ServerHealth {
     remote: Remote,
     database: Arc<str>,
     leader_only: bool,
     cache: Cache,
-    newest: Newest,
+    newest: LogPosition,
 }
 
-impl Served {
+impl ServerHealth {
     /// Prepares the monitor from the schema of `_Server`. If `newest` is given, the server's log
     /// index is monitored too, at the cost of an update per transaction, and a server behind
     /// `newest` is unfit.
@@ -51,7 +51,7 @@ impl Served {
         schema: &[u8],
         remote: &Remote,
         options: &Options,
-        newest: Option<Newest>,
+        newest: Option<LogPosition>,
     ) -> Result<Self, SessionError> {
         let mut table = TableRequest::new("Database", ["name", "model", "connected", "leader"])
             .optional_column("cid");
@@ -88,7 +88,7 @@ impl Served {
         Ok(self.check()?)
     }
 
-    /// Applies the params of an `update3` for which [`concerns_server`] holds.
+    /// Applies the params of an `update3` for which [`is_server_update`] holds.
     ///
     /// # Errors
     /// If the update is malformed, or the server has become unfit.
@@ -99,7 +99,7 @@ impl Served {
     }
 
     /// The highest log index seen so far.
-    pub(crate) const fn newest(&self) -> Newest {
+    pub(crate) const fn newest(&self) -> LogPosition {
         self.newest
     }
 
@@ -114,12 +114,11 @@ impl Served {
             // A standalone database cannot be disconnected or behind.
             _ => return Ok(()),
         };
-        let named = || (self.remote.clone(), Arc::clone(&self.database));
+
         if row.boolean("connected") == Ok(false) {
-            let (remote, database) = named();
             return Err(UnfitServer::Disconnected {
-                remote,
-                database,
+                remote: self.remote.clone(),
+                database: Arc::clone(&self.database),
                 model,
             });
         }
@@ -127,29 +126,30 @@ impl Served {
             (row.uuids("cid").as_deref(), row.optional_integer("index"))
         {
             if self.newest.cluster == Some(cluster) && index < self.newest.index {
-                let (remote, database) = named();
                 return Err(UnfitServer::Behind {
-                    remote,
-                    database,
+                    remote: self.remote.clone(),
+                    database: Arc::clone(&self.database),
                     index,
                     newest: self.newest.index,
                 });
             }
-            self.newest = Newest {
+            self.newest = LogPosition {
                 cluster: Some(cluster),
                 index,
             };
         }
         if self.leader_only && row.boolean("leader") == Ok(false) {
-            let (remote, database) = named();
-            return Err(UnfitServer::NotLeader { remote, database });
+            return Err(UnfitServer::NotLeader {
+                remote: self.remote.clone(),
+                database: Arc::clone(&self.database),
+            });
         }
         Ok(())
     }
 }
 
 /// Whether the params of an `update3` belong to the `_Server` monitor. Does not parse the rows.
-pub(crate) fn concerns_server(params: &[u8]) -> bool {
+pub(crate) fn is_server_update(params: &[u8]) -> bool {
     params
         .trim_ascii_start()
         .strip_prefix(b"[")

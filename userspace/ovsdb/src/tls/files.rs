@@ -32,12 +32,12 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// The error for a file that is readable but has invalid content.
-fn unfit(path: &Path, problem: &str, source: Option<Cause>) -> TlsError {
+fn invalid_content(path: &Path, problem: &str, source: Option<Cause>) -> TlsError {
     TlsError::unusable(format!("{} {problem}", path.display()), source)
 }
 
 fn malformed(path: &Path) -> impl FnOnce(pem::Error) -> TlsError {
-    |source| unfit(path, "is not well-formed PEM", Some(source.into()))
+    |source| invalid_content(path, "is not well-formed PEM", Some(source.into()))
 }
 
 /// The certificates in a PEM file, in order. Fails if there is none.
@@ -46,7 +46,7 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
         .collect::<Result<_, _>>()
         .map_err(malformed(path))?;
     if certificates.is_empty() {
-        return Err(unfit(path, "holds no certificate", None));
+        return Err(invalid_content(path, "holds no certificate", None));
     }
     Ok(certificates)
 }
@@ -54,7 +54,9 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 /// The first private key in a PEM file.
 pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|error| match error {
-        pem::Error::NoItemsFound => unfit(path, "holds no private key, or an encrypted one", None),
+        pem::Error::NoItemsFound => {
+            invalid_content(path, "holds no private key, or an encrypted one", None)
+        }
         error => malformed(path)(error),
     })
 }
@@ -65,7 +67,7 @@ pub(super) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     for certificate in certificates(path)? {
         roots.add(certificate).map_err(|source| {
             let problem = "holds a certificate that cannot be a CA";
-            unfit(path, problem, Some(source.into()))
+            invalid_content(path, problem, Some(source.into()))
         })?;
     }
     Ok(roots)

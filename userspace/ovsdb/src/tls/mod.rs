@@ -39,9 +39,9 @@ pub(crate) async fn connect(
         TlsError::unusable(problem, None)
     })?;
     let paths = files.clone();
-    let thread = READERS.acquire().await;
+    let permit = READERS.acquire().await;
     let read = move || {
-        let _thread = thread;
+        let _permit = permit;
         config(&paths)
     };
     let config = tokio::task::spawn_blocking(read)

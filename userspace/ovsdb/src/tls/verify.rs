@@ -40,8 +40,8 @@ impl ServerCertVerifier for AuthorityVerifier {
                 expected,
                 ..
             })) => {
-                let presented = conflicting_names(end_entity, server_name);
-                let presented = presented.ok_or(CertificateError::BadEncoding)?;
+                let presented = conflicting_names(end_entity, server_name)
+                    .ok_or(CertificateError::BadEncoding)?;
                 if presented.is_empty() {
                     return Ok(ServerCertVerified::assertion());
                 }
@@ -90,8 +90,10 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
     let fields = children(*children(AnyRef::from_der(certificate).ok()?)?.first()?)?;
     // webpki has accepted the certificate, so it has version 3 and no unique identifiers.
     let subject = *fields.get(5)?;
-    let extensions = fields.get(7).copied();
-    let names = extensions.map_or(Some(Vec::new()), alternative_names)?;
+    let names = match fields.get(7) {
+        Some(extensions) => alternative_names(*extensions)?,
+        None => Vec::new(),
+    };
     if names.is_empty() {
         let name =
             common_name(subject).filter(|name| names_a_host(name) && !is_named(server_name, name));

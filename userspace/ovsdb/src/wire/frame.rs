@@ -118,7 +118,9 @@ impl Framer {
                 _ => {}
             }
         }
-        (self.depth, self.in_string, self.escaped) = (depth, in_string, escaped);
+        self.depth = depth;
+        self.in_string = in_string;
+        self.escaped = escaped;
         None
     }
 }

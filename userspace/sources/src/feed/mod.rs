@@ -123,13 +123,13 @@ impl Drop for NodeFeed {
 
 /// Creates a feed named `source`. `spawn` starts the task that publishes to it.
 pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<()>) -> NodeFeed {
-    let (inventory, inventories) = watch::channel(None);
-    let (status, statuses) = watch::channel(SourceStatus {
+    let (inventory, inventory_receiver) = watch::channel(None);
+    let (status, status_receiver) = watch::channel(SourceStatus {
         source,
         ..SourceStatus::default()
     });
     let warnings = watch::Sender::default();
-    let subscribed = warnings.subscribe();
+    let warnings_receiver = warnings.subscribe();
     let publisher = Publisher {
         inventory,
         status,
@@ -137,9 +137,9 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
         draft: Mutex::default(),
     };
     NodeFeed {
-        inventory: inventories,
-        status: statuses,
-        warnings: subscribed,
+        inventory: inventory_receiver,
+        status: status_receiver,
+        warnings: warnings_receiver,
         task: spawn(publisher),
     }
 }
@@ -283,7 +283,8 @@ impl Publisher {
             }
         }
         let mut all = [skipped, refused].concat();
-        if let more @ 2.. = all.len().saturating_sub(MAX_WARNINGS) {
+        let more = all.len().saturating_sub(MAX_WARNINGS);
+        if more >= 2 {
             all.truncate(MAX_WARNINGS);
             all.push(format!("{more} more files or objects are skipped"));
         }
@@ -313,8 +314,10 @@ impl Publisher {
             kind.absent.clone_from(&absent);
             differs
         });
+        if !is_new {
+            return;
+        }
         match absent {
-            _ if !is_new => {}
             Some(why) => tracing::info!(%kind, why, "the source does not have this kind"),
             None => tracing::info!(%kind, known, "watching objects"),
         }

@@ -35,12 +35,12 @@ fn uplinks() -> BTreeMap<Arc<str>, UplinkState> {
     [("u".into(), state)].into()
 }
 
-/// A feed of what a test publishes.
-fn tested() -> (NodeFeed, Arc<Publisher>) {
+/// Creates a feed, and returns it with its publisher.
+fn test_feed() -> (NodeFeed, Arc<Publisher>) {
     let mut publisher = None;
-    let feed = feed("a test".to_owned(), |made| {
-        let made = Arc::new(made);
-        publisher = Some(Arc::clone(&made));
+    let feed = feed("a test".to_owned(), |created| {
+        let created = Arc::new(created);
+        publisher = Some(Arc::clone(&created));
         tokio::spawn(std::future::pending())
     });
     (feed, publisher.unwrap())
@@ -48,7 +48,7 @@ fn tested() -> (NodeFeed, Arc<Publisher>) {
 
 #[tokio::test]
 async fn nothing_is_published_before_both_kinds_are_known() {
-    let (mut feed, publisher) = tested();
+    let (mut feed, publisher) = test_feed();
     publisher
         .set(&"early".into(), Some(node("10.0.0.9")))
         .unwrap();
@@ -64,7 +64,7 @@ async fn nothing_is_published_before_both_kinds_are_known() {
 
 #[tokio::test]
 async fn an_inventory_without_nodes_is_never_published() {
-    let (feed, publisher) = tested();
+    let (feed, publisher) = test_feed();
     publisher.replace(uplinks()).unwrap();
     assert_eq!(publisher.replace::<Node>(BTreeMap::new()), Err(NoNodes));
     assert_eq!(publisher.replace_both(Inventory::default()), Err(NoNodes));
@@ -80,8 +80,8 @@ async fn an_inventory_without_nodes_is_never_published() {
 }
 
 #[tokio::test]
-async fn what_makes_no_difference_wakes_nobody() {
-    let (mut feed, publisher) = tested();
+async fn an_update_without_changes_does_not_wake_the_reader() {
+    let (mut feed, publisher) = test_feed();
     let both = Inventory {
         nodes: nodes(&["a", "b"]),
         uplinks: uplinks(),
@@ -103,7 +103,7 @@ async fn the_end_of_a_source_is_noticed() {
         let mut feed = feed("a test".to_owned(), |publisher| {
             tokio::spawn(async move {
                 publisher.replace_both(Inventory::default()).unwrap_err();
-                assert!(!panics, "the source's own fault");
+                assert!(!panics, "a deliberate panic in the source");
             })
         });
         assert_eq!(feed.changed().await, Err(SourceEnded));
@@ -111,8 +111,8 @@ async fn the_end_of_a_source_is_noticed() {
 }
 
 #[tokio::test]
-async fn an_error_that_is_over_is_still_logged() {
-    let (feed, publisher) = tested();
+async fn the_last_error_is_kept_after_recovery() {
+    let (feed, publisher) = test_feed();
     publisher.current(Kind::Node, None);
     publisher.failed(&[Kind::Node], "away".to_owned());
     assert!(!feed.status().nodes.current);

@@ -19,7 +19,7 @@ use super::{
 use scan::{KINDS, Scanner};
 
 /// A file is read only after it has been unchanged this long, since its writer may not be done.
-const SETTLE: Duration = Duration::from_millis(100);
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// The time between scans while no file changes.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many consecutive scans that find changes, the objects are published without waiting
@@ -56,8 +56,8 @@ impl Files {
 
     async fn run(self, publisher: Publisher) {
         let mut scanner = Scanner::new(self.path.clone());
-        let mut unsettled = 0;
-        let mut differs = true;
+        let mut unsettled_scans = 0;
+        let mut needs_publish = true;
         loop {
             let scanned = spawn_blocking(move || {
                 let scan = scanner.scan();
@@ -68,13 +68,15 @@ impl Files {
                 return;
             };
             scanner = returned;
-            differs |= !matches!(scan, Ok(false));
-            if matches!(scan, Ok(true)) && unsettled < MAX_UNSETTLED_SCANS {
-                unsettled += 1;
-                sleep(SETTLE).await;
+
+            needs_publish |= !matches!(scan, Ok(false));
+            if matches!(scan, Ok(true)) && unsettled_scans < MAX_UNSETTLED_SCANS {
+                unsettled_scans += 1;
+                sleep(SETTLE_TIME).await;
                 continue;
             }
-            unsettled = 0;
+            unsettled_scans = 0;
+
             match scan {
                 Err(error) => {
                     let path = self.path.display();
@@ -85,7 +87,7 @@ impl Files {
                     };
                     publisher.failed(&KINDS, error);
                 }
-                Ok(_) if std::mem::take(&mut differs) => scanner.publish(&publisher),
+                Ok(_) if std::mem::take(&mut needs_publish) => scanner.publish(&publisher),
                 Ok(_) => {}
             }
             sleep(self.scan_interval).await;

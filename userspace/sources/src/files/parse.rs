@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_manifests_that_the_documentation_shows_say_everything() {
+    fn the_documented_example_manifests_are_complete() {
         let example = include_str!("../../../../docs/reference/node-manifests.yaml");
         let manifest = parse(example.as_bytes()).unwrap();
         let [(name, node)] = &manifest.nodes[..] else {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_whole_has_no_objects() {
+    fn an_incomplete_or_malformed_file_is_refused() {
         let whole = "{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":\"a\"}}";
         assert!(parse(whole.as_bytes()).is_ok());
         for end in 1..whole.len() {

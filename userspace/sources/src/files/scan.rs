@@ -6,6 +6,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use super::parse::parse;
@@ -36,11 +37,11 @@ pub(super) struct Scanner {
     present: BTreeMap<PathBuf, Fingerprint>,
     /// Entries of the directory that are not manifests.
     skipped: BTreeSet<PathBuf>,
-    files: BTreeMap<PathBuf, Known>,
+    files: BTreeMap<PathBuf, FileState>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct FileState {
     /// The file's fingerprint when it was last read.
     read: Option<Fingerprint>,
     /// The file's objects from the last successful parse.
@@ -71,13 +72,15 @@ impl Scanner {
         let mut has_changed = former != self.present || skipped != self.skipped;
         self.skipped = skipped;
         // Keep a missing file for one more scan: it may be in the middle of being replaced.
-        let is_there =
+        let was_seen_recently =
             |path: &PathBuf| self.present.contains_key(path) || former.contains_key(path);
-        self.files.retain(|path, _| is_there(path));
-        for (path, now) in &self.present {
+        self.files.retain(|path, _| was_seen_recently(path));
+        for (path, current_fingerprint) in &self.present {
             let file = self.files.entry(path.clone()).or_default();
-            if former.get(path) == Some(now) && file.read != Some(*now) {
-                file.reread(path, *now);
+            if former.get(path) == Some(current_fingerprint)
+                && file.read != Some(*current_fingerprint)
+            {
+                file.reread(path, *current_fingerprint);
                 has_changed = true;
             }
         }
@@ -90,6 +93,7 @@ impl Scanner {
         for kind in KINDS {
             publisher.count(kind, |status| status.lists += 1);
         }
+
         let mut all = Inventory::default();
         let mut owners = BTreeMap::new();
         let mut refused = Vec::new();
@@ -98,6 +102,7 @@ impl Scanner {
             format!("{path} is skipped: only regular files named *.yaml, *.yml or *.json are read")
         });
         let mut skipped: Vec<_> = skipped.collect();
+
         for (path, file) in &self.files {
             let path = path.display();
             let mut is_first = |kind, name| match owners.entry((kind, name)) {
@@ -116,12 +121,17 @@ impl Scanner {
             let Some(manifest) = &file.manifest else {
                 continue;
             };
-            let nodes = manifest.nodes.iter();
-            let nodes = nodes.filter(|&(name, _)| is_first(Kind::Node, name));
-            all.nodes.extend(nodes.cloned());
-            let uplinks = manifest.uplinks.iter();
-            let uplinks = uplinks.filter(|&(name, _)| is_first(Kind::UplinkState, name));
-            all.uplinks.extend(uplinks.cloned());
+            for (name, node) in &manifest.nodes {
+                if is_first(Kind::Node, name) {
+                    all.nodes.insert(Arc::clone(name), node.clone());
+                }
+            }
+            for (name, uplink) in &manifest.uplinks {
+                if is_first(Kind::UplinkState, name) {
+                    all.uplinks.insert(Arc::clone(name), uplink.clone());
+                }
+            }
+
             for (kind, error) in &manifest.bad {
                 refused.push((*kind, format!("{path}: one {kind} is left out: {error}")));
             }
@@ -132,6 +142,7 @@ impl Scanner {
             };
             skipped.push(format!("{path}: {others} neither Node nor UplinkState"));
         }
+
         // If no Node is left, the first warning is the likely reason.
         let first = refused.first().map(|(_, error)| error).or(skipped.first());
         let reason = first
@@ -144,6 +155,7 @@ impl Scanner {
             skipped,
             refused.into_iter().map(|(_, error)| error).collect(),
         );
+
         let errors = self.files.values().filter_map(|file| file.error.clone());
         let mut errors: Vec<String> = errors.collect();
         let is_complete = self.files.values().all(|file| file.manifest.is_some());
@@ -153,7 +165,11 @@ impl Scanner {
             errors.push(format!("{}: {error}{reason}", self.path.display()));
         }
         match errors.as_slice() {
-            [] => KINDS.iter().for_each(|kind| publisher.current(*kind, None)),
+            [] => {
+                for kind in KINDS {
+                    publisher.current(kind, None);
+                }
+            }
             [error] => publisher.failed(&KINDS, error.clone()),
             [error, more @ ..] => {
                 publisher.failed(&KINDS, format!("{error} (and {} more)", more.len()));
@@ -162,19 +178,22 @@ impl Scanner {
     }
 }
 
-impl Known {
+impl FileState {
     /// Reads and parses the file. If that fails, its previous objects stay.
-    fn reread(&mut self, path: &Path, now: Fingerprint) {
+    fn reread(&mut self, path: &Path, current_fingerprint: Fingerprint) {
         let parsed = plain_file::read(path, MAX_FILE_SIZE)
             .map_err(|error| with_causes(&error))
             .and_then(|bytes| parse(&bytes));
-        if fs::metadata(path).is_ok_and(|after| fingerprint(&after) != now) {
+        if fs::metadata(path).is_ok_and(|after| fingerprint(&after) != current_fingerprint) {
             // The file changed while it was read; a later scan reads it again.
             return;
         }
-        self.read = Some(now);
+        self.read = Some(current_fingerprint);
         match parsed {
-            Ok(manifest) => (self.manifest, self.error) = (Some(manifest), None),
+            Ok(manifest) => {
+                self.manifest = Some(manifest);
+                self.error = None;
+            }
             Err(error) => {
                 let kept = match self.manifest {
                     Some(_) => " (its former objects are kept)",
@@ -186,8 +205,14 @@ impl Known {
     }
 }
 
-fn fingerprint(of: &Metadata) -> Fingerprint {
-    (of.dev(), of.ino(), of.size(), of.ctime(), of.ctime_nsec())
+fn fingerprint(metadata: &Metadata) -> Fingerprint {
+    (
+        metadata.dev(),
+        metadata.ino(),
+        metadata.size(),
+        metadata.ctime(),
+        metadata.ctime_nsec(),
+    )
 }
 
 /// Lists the manifest files at `path` and, separately, the directory's other entries, without hidden ones. If `path` is
@@ -211,7 +236,9 @@ fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<Pa
             Ok(metadata) if metadata.is_file() && is_manifest(&path) => {
                 files.insert(path, fingerprint(&metadata));
             }
-            _ => drop(skipped.insert(path)),
+            _ => {
+                skipped.insert(path);
+            }
         }
     }
     Ok((files, skipped))

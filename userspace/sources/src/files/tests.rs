@@ -34,7 +34,7 @@ fn follow(path: &Path) -> NodeFeed {
     files.follow()
 }
 
-/// As `name=address` by the name.
+/// Formats each node as `name=address`.
 fn addresses(inventory: &Inventory) -> BTreeSet<String> {
     let nodes = inventory.nodes.iter();
     nodes
@@ -45,7 +45,7 @@ fn addresses(inventory: &Inventory) -> BTreeSet<String> {
         .collect()
 }
 
-async fn becomes(feed: &mut NodeFeed, wanted: &[&str]) {
+async fn wait_for_nodes(feed: &mut NodeFeed, wanted: &[&str]) {
     let wanted: BTreeSet<String> = wanted.iter().map(|&text| text.to_owned()).collect();
     let mut last = None;
     let reached = async {
@@ -62,20 +62,23 @@ async fn becomes(feed: &mut NodeFeed, wanted: &[&str]) {
     }
 }
 
-async fn says(feed: &NodeFeed, what: impl Fn(&SourceStatus) -> bool) -> SourceStatus {
-    let said = async {
-        while !what(&feed.status()) {
+async fn wait_for_status(
+    feed: &NodeFeed,
+    condition: impl Fn(&SourceStatus) -> bool,
+) -> SourceStatus {
+    let reached = async {
+        while !condition(&feed.status()) {
             sleep(Duration::from_millis(10)).await;
         }
         feed.status()
     };
-    let Ok(status) = timeout(DEADLINE, said).await else {
+    let Ok(status) = timeout(DEADLINE, reached).await else {
         panic!("{:?}", feed.status());
     };
     status
 }
 
-/// As editors and configuration managers do it.
+/// Replaces a file by a rename, as editors and configuration managers do.
 fn replace(path: &Path, text: &str) {
     let new = path.with_extension("new");
     fs::write(&new, text).unwrap();
@@ -85,26 +88,30 @@ fn replace(path: &Path, text: &str) {
 #[tokio::test]
 async fn a_directory_is_followed_file_by_file() {
     let directory = TempDir::new().unwrap();
-    let at = |name: &str| directory.path().join(name);
-    fs::write(at("a.json"), list(&[("a", "10.0.0.1"), ("b", "10.0.0.2")])).unwrap();
-    fs::write(at("notes.txt"), "no manifest").unwrap();
-    fs::write(at(".hidden.yaml"), "no: [manifest").unwrap();
-    let mut feed = follow(directory.path());
-    becomes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+    let path_of = |name: &str| directory.path().join(name);
     fs::write(
-        at("c.yaml"),
+        path_of("a.json"),
+        list(&[("a", "10.0.0.1"), ("b", "10.0.0.2")]),
+    )
+    .unwrap();
+    fs::write(path_of("notes.txt"), "no manifest").unwrap();
+    fs::write(path_of(".hidden.yaml"), "no: [manifest").unwrap();
+    let mut feed = follow(directory.path());
+    wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+    fs::write(
+        path_of("c.yaml"),
         "apiVersion: v1\nkind: Node\nmetadata: {name: c}\nstatus:\n  addresses:\n  \
          - type: InternalIP\n    address: fd00::3\n---\napiVersion: k8s.ovn.org/v1alpha1\n\
          kind: UplinkState\nmetadata: {name: u}\nspec: {uplinkName: blue, nodeName: c}\n",
     )
     .unwrap();
-    becomes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2", "c=fd00::3"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2", "c=fd00::3"]).await;
     assert_eq!(&*feed.inventory().unwrap().uplinks["u"].uplink, "blue");
-    replace(&at("a.json"), &list(&[("a", "10.0.0.9")]));
-    becomes(&mut feed, &["a=10.0.0.9", "c=fd00::3"]).await;
-    fs::remove_file(at("c.yaml")).unwrap();
-    becomes(&mut feed, &["a=10.0.0.9"]).await;
-    let status = says(&feed, |status| status.nodes.current).await;
+    replace(&path_of("a.json"), &list(&[("a", "10.0.0.9")]));
+    wait_for_nodes(&mut feed, &["a=10.0.0.9", "c=fd00::3"]).await;
+    fs::remove_file(path_of("c.yaml")).unwrap();
+    wait_for_nodes(&mut feed, &["a=10.0.0.9"]).await;
+    let status = wait_for_status(&feed, |status| status.nodes.current).await;
     assert!(status.synced);
     assert_eq!(status.last_error, None);
 }
@@ -114,7 +121,7 @@ async fn a_file_that_comes_later_is_waited_for() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("nodes");
     let mut feed = follow(&path);
-    let status = says(&feed, |status| status.last_error.is_some()).await;
+    let status = wait_for_status(&feed, |status| status.last_error.is_some()).await;
     assert!(
         status
             .last_error
@@ -122,101 +129,101 @@ async fn a_file_that_comes_later_is_waited_for() {
             .starts_with(path.to_str().unwrap())
     );
     assert!(!status.synced);
-    // A file that is named counts whatever its name ends with.
+    // A file given by its path is read whatever its extension.
     fs::write(&path, list(&[("a", "10.0.0.1")])).unwrap();
-    becomes(&mut feed, &["a=10.0.0.1"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
     replace(&path, &list(&[("a", "10.0.0.2")]));
-    becomes(&mut feed, &["a=10.0.0.2"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.2"]).await;
 }
 
 #[tokio::test]
 async fn a_file_that_cannot_be_parsed_keeps_its_former_content() {
     let directory = TempDir::new().unwrap();
-    let at = |name: &str| directory.path().join(name);
-    fs::write(at("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
-    fs::write(at("b.yaml"), list(&[("b", "10.0.0.2")])).unwrap();
+    let path_of = |name: &str| directory.path().join(name);
+    fs::write(path_of("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
+    fs::write(path_of("b.yaml"), list(&[("b", "10.0.0.2")])).unwrap();
     let mut feed = follow(directory.path());
-    becomes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
     for broken in [
         "",
         "kind: [",
         "{\"kind\": \"List\", \"items\": [{\"kind\"",
         "7",
     ] {
-        fs::write(at("a.yaml"), broken).unwrap();
-        let path = at("a.yaml").display().to_string();
+        fs::write(path_of("a.yaml"), broken).unwrap();
+        let path = path_of("a.yaml").display().to_string();
         let warned = |status: &SourceStatus| {
             !status.nodes.current && status.last_error.as_ref().unwrap().contains(&path)
         };
         let failures = feed.status().nodes.failures;
-        says(&feed, warned).await;
-        // What others hold goes on.
+        wait_for_status(&feed, warned).await;
+        // Changes in other files are still published.
         let address = format!("10.0.1.{failures}");
-        replace(&at("b.yaml"), &list(&[("b", &address)]));
-        becomes(&mut feed, &["a=10.0.0.1", &format!("b={address}")]).await;
+        replace(&path_of("b.yaml"), &list(&[("b", &address)]));
+        wait_for_nodes(&mut feed, &["a=10.0.0.1", &format!("b={address}")]).await;
     }
 }
 
 #[tokio::test]
 async fn nothing_is_known_until_every_file_could_be_read_once() {
     let directory = TempDir::new().unwrap();
-    let at = |name: &str| directory.path().join(name);
-    fs::write(at("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
-    fs::write(at("b.yaml"), "kind: [").unwrap();
+    let path_of = |name: &str| directory.path().join(name);
+    fs::write(path_of("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
+    fs::write(path_of("b.yaml"), "kind: [").unwrap();
     let mut feed = follow(directory.path());
-    let status = says(&feed, |status| status.last_error.is_some()).await;
+    let status = wait_for_status(&feed, |status| status.last_error.is_some()).await;
     assert!(!status.synced);
     assert_eq!(feed.inventory(), None);
-    replace(&at("b.yaml"), &list(&[("b", "10.0.0.2")]));
-    becomes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
-    // Later ones only add nothing.
-    fs::write(at("c.yaml"), "kind: [").unwrap();
-    says(&feed, |status| !status.nodes.current).await;
-    replace(&at("a.yaml"), &list(&[("a", "10.0.0.9")]));
-    becomes(&mut feed, &["a=10.0.0.9", "b=10.0.0.2"]).await;
+    replace(&path_of("b.yaml"), &list(&[("b", "10.0.0.2")]));
+    wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+    // After the first sync, a broken file does not block updates.
+    fs::write(path_of("c.yaml"), "kind: [").unwrap();
+    wait_for_status(&feed, |status| !status.nodes.current).await;
+    replace(&path_of("a.yaml"), &list(&[("a", "10.0.0.9")]));
+    wait_for_nodes(&mut feed, &["a=10.0.0.9", "b=10.0.0.2"]).await;
 }
 
 #[tokio::test]
-async fn no_file_left_is_no_cluster_without_nodes() {
+async fn the_nodes_are_kept_if_all_files_are_removed() {
     let directory = TempDir::new().unwrap();
     let manifests = directory.path().join("manifests");
     fs::create_dir(&manifests).unwrap();
     fs::write(manifests.join("a.json"), list(&[("a", "10.0.0.1")])).unwrap();
     let mut feed = follow(&manifests);
-    becomes(&mut feed, &["a=10.0.0.1"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
     fs::remove_file(manifests.join("a.json")).unwrap();
-    let status = says(&feed, |status| !status.nodes.current).await;
+    let status = wait_for_status(&feed, |status| !status.nodes.current).await;
     assert!(status.last_error.unwrap().contains("no Node was found"));
-    becomes(&mut feed, &["a=10.0.0.1"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
     fs::remove_dir(&manifests).unwrap();
     let failures = feed.status().nodes.failures;
-    says(&feed, |status| status.nodes.failures > failures).await;
-    becomes(&mut feed, &["a=10.0.0.1"]).await;
+    wait_for_status(&feed, |status| status.nodes.failures > failures).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
     fs::create_dir(&manifests).unwrap();
     fs::write(manifests.join("b.json"), list(&[("b", "10.0.0.2")])).unwrap();
-    becomes(&mut feed, &["b=10.0.0.2"]).await;
-    says(&feed, |status| status.nodes.current).await;
+    wait_for_nodes(&mut feed, &["b=10.0.0.2"]).await;
+    wait_for_status(&feed, |status| status.nodes.current).await;
 }
 
 #[tokio::test]
 async fn files_that_change_by_a_link_are_taken_together() {
     let directory = TempDir::new().unwrap();
-    let at = |name: &str| directory.path().join(name);
-    // As kubelet lays out what a pod mounts.
+    let path_of = |name: &str| directory.path().join(name);
+    // This is kubelet's layout of a mounted ConfigMap.
     for (version, address) in [("..1", "10.0.0.1"), ("..2", "10.0.0.2")] {
-        fs::create_dir(at(version)).unwrap();
+        fs::create_dir(path_of(version)).unwrap();
         for file in ["a", "b"] {
-            let path = at(version).join(format!("{file}.json"));
+            let path = path_of(version).join(format!("{file}.json"));
             fs::write(path, list(&[(file, address)])).unwrap();
         }
     }
-    symlink("..1", at("..data")).unwrap();
-    symlink("..data/a.json", at("a.json")).unwrap();
-    symlink("..data/b.json", at("b.json")).unwrap();
+    symlink("..1", path_of("..data")).unwrap();
+    symlink("..data/a.json", path_of("a.json")).unwrap();
+    symlink("..data/b.json", path_of("b.json")).unwrap();
     let mut feed = follow(directory.path());
-    becomes(&mut feed, &["a=10.0.0.1", "b=10.0.0.1"]).await;
-    symlink("..2", at("..data_tmp")).unwrap();
-    fs::rename(at("..data_tmp"), at("..data")).unwrap();
+    wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.1"]).await;
+    symlink("..2", path_of("..data_tmp")).unwrap();
+    fs::rename(path_of("..data_tmp"), path_of("..data")).unwrap();
     let next = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
     let wanted = ["a=10.0.0.2", "b=10.0.0.2"].map(str::to_owned);
     assert_eq!(addresses(&next), BTreeSet::from(wanted));
@@ -230,27 +237,39 @@ async fn a_change_behind_a_link_is_seen() {
     fs::write(&target, list(&[("a", "10.0.0.1")])).unwrap();
     symlink(&target, directory.path().join("nodes.json")).unwrap();
     let mut feed = follow(directory.path());
-    becomes(&mut feed, &["a=10.0.0.1"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
     replace(&target, &list(&[("a", "10.0.0.2")]));
-    becomes(&mut feed, &["a=10.0.0.2"]).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.2"]).await;
 }
 
 #[tokio::test]
-async fn an_object_that_has_no_name_of_its_own_costs_itself_only() {
+async fn only_the_unnamed_or_duplicate_object_is_skipped() {
     let directory = TempDir::new().unwrap();
-    let at = |name: &str| directory.path().join(name);
-    fs::write(at("a.json"), list(&[("a", "10.0.0.1"), ("", "10.0.0.7")])).unwrap();
-    fs::write(at("b.json"), list(&[("b", "10.0.0.2"), ("a", "10.0.0.3")])).unwrap();
+    let path_of = |name: &str| directory.path().join(name);
+    fs::write(
+        path_of("a.json"),
+        list(&[("a", "10.0.0.1"), ("", "10.0.0.7")]),
+    )
+    .unwrap();
+    fs::write(
+        path_of("b.json"),
+        list(&[("b", "10.0.0.2"), ("a", "10.0.0.3")]),
+    )
+    .unwrap();
     let mut feed = follow(directory.path());
-    becomes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
-    let status = says(&feed, |status| status.nodes.bad_objects == 2).await;
+    wait_for_nodes(&mut feed, &["a=10.0.0.1", "b=10.0.0.2"]).await;
+    let status = wait_for_status(&feed, |status| status.nodes.bad_objects == 2).await;
     let error = status.last_error.unwrap();
     assert!(error.contains("Node a is left out"), "{error}");
-    assert!(says(&feed, |status| status.nodes.current).await.synced);
+    assert!(
+        wait_for_status(&feed, |status| status.nodes.current)
+            .await
+            .synced
+    );
 }
 
 #[test]
-fn what_can_hold_no_manifests_is_refused() {
+fn a_special_file_is_refused() {
     let path = PathBuf::from("/dev/null");
     let error = start(SourceConfig::Files(path)).unwrap_err();
     assert!(error.to_string().starts_with("/dev/null is neither"));
@@ -285,7 +304,8 @@ async fn a_misspelled_kind_and_objects_of_other_kinds_are_named() {
         warnings,
         [
             ": 1 object is skipped, since it is neither Node nor UplinkState",
-            ": one Node is left out: worker-2 has no `apiVersion: v1` and `kind: Node` in this exact spelling"
+            ": one Node is left out: worker-2 has no `apiVersion: v1` and `kind: Node` in this \
+             exact spelling"
         ]
     );
 }

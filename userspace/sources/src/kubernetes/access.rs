@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kubeconfig_that_is_no_file_holds_nobody_up() {
+    fn a_kubeconfig_that_is_a_special_file_fails_without_blocking() {
         let directory = tempfile::tempdir().unwrap();
         let fifo = directory.path().join("kubeconfig");
         mkfifo(&fifo, Mode::S_IRWXU).unwrap();

@@ -1,4 +1,4 @@
-//! Follows all objects of one kind: a list, then watches, and a list again if a watch cannot go on.
+//! Follows all objects of one kind: a list, then watches, and a list again if a watch cannot resume.
 //!
 //! `kube::runtime::watcher` (5.0) does the same, but does not fit. It restarts a watch at once, without a pause or an
 //! event, so a server or proxy that ends each watch gets endless requests from every node. It also reads lists and
@@ -56,7 +56,7 @@ struct Outage {
     since: Instant,
     warned: bool,
     /// When a watch succeeded again. The outage is over once the watch has lasted for the longest backoff.
-    followed: Option<Instant>,
+    recovered_at: Option<Instant>,
 }
 
 /// A list response with its items unparsed, so that a malformed object does not fail the whole list.
@@ -130,9 +130,9 @@ impl<'a, T: Object> Follower<'a, T> {
         // The server returns 403 for an unknown kind too.
         let is_absence = matches!(failure.status(), Some(403 | 404));
         if Self::IS_OPTIONAL && self.version.is_none() && is_absence {
-            self.absent(failure)
+            self.handle_absence(failure)
         } else {
-            self.failed(failure)
+            self.handle_failure(failure)
         }
     }
 
@@ -147,9 +147,9 @@ impl<'a, T: Object> Follower<'a, T> {
         };
         match self.version.clone() {
             None => {
-                let after = self.timeouts.whole;
-                let listed = timeout(after, self.list(&server)).await;
-                listed.map_err(|_| Failure::slow("the API server's list", after))?
+                let list_timeout = self.timeouts.whole;
+                let listed = timeout(list_timeout, self.list(&server)).await;
+                listed.map_err(|_| Failure::slow("the API server's list", list_timeout))?
             }
             Some(version) => self.watch(&server, version).await,
         }
@@ -167,14 +167,13 @@ impl<'a, T: Object> Follower<'a, T> {
         let version = loop {
             self.publisher.count(T::KIND, |status| status.lists += 1);
             let bytes = server.list(path(T::KIND), &params).await?;
-            // 5,000 nodes come as one page, and take seconds to read: other tasks go on meanwhile.
+            // 5,000 nodes come as one page, and take seconds to read: let other tasks run meanwhile.
             let page = spawn_blocking(move || List::split(&bytes)).await;
             let (metadata, items) = page.map_err(Failure::unusable)??;
             let version = metadata
                 .resource_version
-                .filter(|version| !version.is_empty());
-            let version =
-                version.ok_or_else(|| Failure::unusable("a list without resourceVersion"))?;
+                .filter(|version| !version.is_empty())
+                .ok_or_else(|| Failure::unusable("a list without resourceVersion"))?;
             for item in items {
                 let object = serde_json::from_slice(&item).unwrap_or_default();
                 all.extend(self.read(&object));
@@ -186,6 +185,7 @@ impl<'a, T: Object> Follower<'a, T> {
             }
             params.resource_version = None;
         };
+
         let known = self.publisher.known::<T>();
         if Self::IS_OPTIONAL && all.is_empty() && known > 0 {
             self.denials += 1;
@@ -205,18 +205,20 @@ impl<'a, T: Object> Follower<'a, T> {
 
     async fn watch(&mut self, server: &Server, version: String) -> Result<(), Failure> {
         self.publisher.count(T::KIND, |status| status.watches += 1);
+        // 290 s is the documented maximum of `Timeouts::watch`.
         let longest = self.timeouts.watch.as_secs().clamp(1, 290);
-        // Watches that began together do not end together.
+        // Add jitter, so that the watches of all nodes do not end together.
         let seconds = longest - fastrand::u64(0..=longest / 5);
         let seconds = u32::try_from(seconds).unwrap_or(290);
         let since = Instant::now();
-        let mut answer = server.watch(path(T::KIND), &version, seconds).await?;
+        let mut response = server.watch(path(T::KIND), &version, seconds).await?;
         self.publisher.current(T::KIND, None);
         if let Some(outage) = &mut self.outage {
-            outage.followed = Some(since);
+            outage.recovered_at = Some(since);
         }
-        while let Some(line) = answer.line().await? {
-            self.take(serde_json::from_slice(&line)?)?;
+
+        while let Some(line) = response.line().await? {
+            self.apply_event(serde_json::from_slice(&line)?)?;
         }
         // The server may end a watch at any time, but watches that end at once must not be repeated without a pause.
         if since.elapsed() < SHORTEST_WATCH {
@@ -226,7 +228,7 @@ impl<'a, T: Object> Follower<'a, T> {
         Ok(())
     }
 
-    fn take(&mut self, Event { r#type, object }: Event) -> Result<(), Failure> {
+    fn apply_event(&mut self, Event { r#type, object }: Event) -> Result<(), Failure> {
         if r#type == "ERROR" {
             let Status { code, message, .. } = serde_json::from_value(object)?;
             return Err(Failure::Refused {
@@ -235,6 +237,7 @@ impl<'a, T: Object> Follower<'a, T> {
                 retry_after: None,
             });
         }
+
         let text = |pointer| object.pointer(pointer).and_then(Value::as_str);
         let version = text("/metadata/resourceVersion")
             .filter(|version| !version.is_empty())
@@ -271,7 +274,7 @@ impl<'a, T: Object> Follower<'a, T> {
 
     /// Counts a 403 or 404 for the list of an optional kind, and returns the delay before the next request. Publishes
     /// the kind as empty if no objects are known, or after [`CONFIRMATIONS`] such responses.
-    fn absent(&mut self, failure: &Failure) -> Duration {
+    fn handle_absence(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
         let known = self.publisher.known::<T>();
@@ -289,7 +292,7 @@ impl<'a, T: Object> Follower<'a, T> {
 
     /// Records a failure, and returns the delay before the next attempt. After a 410, or `RELIST_AFTER_FAILURES`
     /// failures in a row, that attempt is a list.
-    fn failed(&mut self, failure: &Failure) -> Duration {
+    fn handle_failure(&mut self, failure: &Failure) -> Duration {
         self.failures = self.failures.saturating_add(1);
         // The server has forgotten the changes since that version.
         let is_expired = failure.status() == Some(410);
@@ -298,11 +301,12 @@ impl<'a, T: Object> Follower<'a, T> {
         }
         if is_expired {
             self.publisher.count(T::KIND, |status| status.expired += 1);
-            // This happens now and then: a list follows.
+            // An occasional 410 is normal, so list again at once.
             if self.failures == 1 {
                 return Duration::ZERO;
             }
         }
+
         self.log_failure(failure);
         let wait = self.timeouts.backoff.wait(self.failures, fastrand::f64());
         match failure {
@@ -320,16 +324,15 @@ impl<'a, T: Object> Follower<'a, T> {
         let kind = T::KIND;
         let mut error = failure.to_string();
         let lasted = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;
-        self.outage = self
-            .outage
-            .take()
-            .filter(|outage| !outage.followed.is_some_and(lasted));
+        self.outage
+            .take_if(|outage| outage.recovered_at.is_some_and(lasted));
         let outage = self.outage.get_or_insert_with(|| Outage {
             since: Instant::now(),
             warned: false,
-            followed: None,
+            recovered_at: None,
         });
-        outage.followed = None;
+        outage.recovered_at = None;
+
         let mut is_quiet = outage.warned;
         if matches!(failure.status(), Some(429 | 503)) {
             error = format!("waiting for it: {error}");

@@ -60,12 +60,12 @@ pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
         let unreadable = |error| SourceError::new("cannot read the token file", error);
         let bytes = plain_file::read(Path::new(path), MAX_TOKEN).map_err(unreadable)?;
         let text = text::decode(&bytes).map_err(|error| unreadable(error.into()))?;
-        // kube reads a clean file again each minute. Another one is read again after a 401.
+        // kube reads a clean file again each minute. A file that needs trimming is only read again after a 401.
         if text.trim().as_bytes() != bytes {
             user.token = Some(text.trim().into());
         }
     }
-    // kube panics at such a token.
+    // kube panics if the token is not a valid header value.
     match &user.token {
         Some(token) if http::HeaderValue::from_str(token.expose_secret()).is_err() => {
             let cause = "it has a character that an HTTP header cannot hold";

@@ -1,4 +1,4 @@
-//! Requests to an API server, and their answers as they arrive.
+//! Requests to an API server, and their streamed responses.
 
 use std::time::Duration;
 
@@ -35,34 +35,34 @@ pub(super) struct Server {
 }
 
 /// The body of a response, read as it arrives.
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     body: Body,
     buffer: BytesMut,
     /// How many of the buffer's bytes are known to hold no end of a line.
     searched: usize,
-    pause: Duration,
+    read_timeout: Duration,
 }
 
 impl Server {
     /// Creates a client from the current content of the kubeconfig or service account.
     pub(super) async fn connect(access: &Access, timeouts: Timeouts) -> Result<Self, Failure> {
         let access = access.clone();
-        let make = async {
-            let thread = CLIENT_THREADS.acquire().await;
-            let make = move || {
-                let _thread = thread;
+        let create_client = async {
+            let permit = CLIENT_THREADS.acquire().await;
+            spawn_blocking(move || {
+                let _permit = permit;
                 access.client()
-            };
-            spawn_blocking(make).await
+            })
+            .await
         };
-        let made = timeout(timeouts.whole, make).await;
-        let made =
-            made.map_err(|_| Failure::slow("the kubeconfig's credential plugin", timeouts.whole))?;
         let lost = |error: &(dyn std::error::Error + 'static)| {
             Failure::lost("cannot create an API client", error)
         };
-        let client = made.map_err(|error| lost(&error))?;
-        let client = client.map_err(|error| lost(&error))?;
+        let client = timeout(timeouts.whole, create_client)
+            .await
+            .map_err(|_| Failure::slow("the kubeconfig's credential plugin", timeouts.whole))?
+            .map_err(|error| lost(&error))?
+            .map_err(|error| lost(&error))?;
         Ok(Self { client, timeouts })
     }
 
@@ -70,14 +70,14 @@ impl Server {
     pub(super) async fn create(&self, path: &str, object: &Value) -> Result<(), Failure> {
         let request = http::Request::post(path).header("content-type", "application/json");
         let request = request.body(object.to_string().into_bytes());
-        let answer = self.send(request.map_err(Failure::unusable)?).await?;
-        answer.whole(MAX_EVENT_LEN).await.map(drop)
+        let body = self.send(request.map_err(Failure::unusable)?).await?;
+        body.read_to_end(MAX_EVENT_LEN).await.map(drop)
     }
 
     /// Fetches a list, or one page of a list.
     pub(super) async fn list(&self, path: &str, list: &ListParams) -> Result<Bytes, Failure> {
         let request = Request::new(path).list(list).map_err(Failure::unusable)?;
-        self.send(request).await?.whole(MAX_LIST_LEN).await
+        self.send(request).await?.read_to_end(MAX_LIST_LEN).await
     }
 
     /// Starts a watch from the `resourceVersion` `version`. The server ends it after `seconds`.
@@ -86,46 +86,52 @@ impl Server {
         path: &str,
         version: &str,
         seconds: u32,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ResponseBody, Failure> {
         let watch = WatchParams::default().timeout(seconds);
         let request = Request::new(path).watch(&watch, version);
-        let mut answer = self.send(request.map_err(Failure::unusable)?).await?;
-        // It ends by itself before that.
-        answer.pause += Duration::from_secs(seconds.into());
-        Ok(answer)
+        let mut body = self.send(request.map_err(Failure::unusable)?).await?;
+        // A watch may be idle until the server ends it, so extend the read timeout.
+        body.read_timeout += Duration::from_secs(seconds.into());
+        Ok(body)
     }
 
-    async fn send(&self, request: http::Request<Vec<u8>>) -> Result<Answer, Failure> {
-        let after = self.timeouts.answer;
-        let response = timeout(after, self.client.send(request.map(Body::from)))
+    async fn send(&self, request: http::Request<Vec<u8>>) -> Result<ResponseBody, Failure> {
+        let response_timeout = self.timeouts.answer;
+        let response = timeout(response_timeout, self.client.send(request.map(Body::from)))
             .await
-            .map_err(|_| Failure::silent(after))?
+            .map_err(|_| Failure::silent(response_timeout))?
             .map_err(|error| Failure::lost("the API server does not answer", &error))?;
+
         let status = response.status();
-        let retry_after = response.headers().get("retry-after");
-        let retry_after = retry_after.and_then(|seconds| seconds.to_str().ok()?.parse().ok());
-        let answer = Answer {
+        let retry_after = response
+            .headers()
+            .get("retry-after")
+            .and_then(|seconds| seconds.to_str().ok()?.parse().ok());
+        let body = ResponseBody {
             body: response.into_body(),
             buffer: BytesMut::new(),
             searched: 0,
-            pause: self.timeouts.pause,
+            read_timeout: self.timeouts.pause,
         };
         if status.is_success() {
-            return Ok(answer);
+            return Ok(body);
         }
+
         // The server's message is optional: a failure to read it is ignored.
-        let body = answer.whole(MAX_STATUS_LEN).await.unwrap_or_default();
-        let body = serde_json::from_slice(&body).map(|body: Status| body.message);
-        let reason = || status.canonical_reason().unwrap_or_default().to_owned();
+        let bytes = body.read_to_end(MAX_STATUS_LEN).await.unwrap_or_default();
+        let message = match serde_json::from_slice::<Status>(&bytes) {
+            Ok(details) => details.message,
+            Err(_) => status.canonical_reason().unwrap_or_default().to_owned(),
+        };
         Err(Failure::Refused {
             status: status.as_u16(),
-            message: body.unwrap_or_else(|_| reason()),
+            message,
             retry_after: retry_after.map(Duration::from_secs),
         })
     }
 }
 
-impl Answer {
+impl ResponseBody {
     /// The next line, without its end; `None` after the last one.
     pub(super) async fn line(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
@@ -147,16 +153,16 @@ impl Answer {
         }
     }
 
-    async fn whole(mut self, max: usize) -> Result<Bytes, Failure> {
+    async fn read_to_end(mut self, max: usize) -> Result<Bytes, Failure> {
         while self.read(max).await? {}
         Ok(self.buffer.freeze())
     }
 
     /// Appends the next chunk to the buffer, which may hold `max` bytes. Returns `false` at the end of the body.
     async fn read(&mut self, max: usize) -> Result<bool, Failure> {
-        let frame = timeout(self.pause, self.body.frame())
+        let frame = timeout(self.read_timeout, self.body.frame())
             .await
-            .map_err(|_| Failure::silent(self.pause))?;
+            .map_err(|_| Failure::silent(self.read_timeout))?;
         let Some(frame) = frame else {
             return Ok(false);
         };

@@ -15,7 +15,7 @@ fn kubeconfig(directory: &Path, text: &str) -> SourceConfig {
 }
 
 #[test]
-fn a_configuration_that_leads_nowhere_is_refused() {
+fn a_configuration_without_a_server_is_refused() {
     let directory = TempDir::new().unwrap();
     let missing = SourceConfig::Kubernetes {
         kubeconfig: Some(directory.path().join("none")),
@@ -53,16 +53,16 @@ fn a_context_is_looked_for_in_the_kubeconfig() {
     };
     let error = with_causes(&start(other).unwrap_err());
     assert!(error.contains('b'), "{error}");
-    let of_nothing = SourceConfig::Kubernetes {
+    let without_kubeconfig = SourceConfig::Kubernetes {
         kubeconfig: None,
         context: Some("b".to_owned()),
     };
-    let error = start(of_nothing).unwrap_err().to_string();
+    let error = start(without_kubeconfig).unwrap_err().to_string();
     assert_eq!(error, "context \"b\" was given without a kubeconfig");
 }
 
 #[test]
-fn what_is_no_pod_needs_a_kubeconfig() {
+fn a_kubeconfig_is_required_outside_a_pod() {
     let config = SourceConfig::Kubernetes {
         kubeconfig: None,
         context: None,
@@ -75,7 +75,7 @@ fn what_is_no_pod_needs_a_kubeconfig() {
     assert!(error.contains("not a pod"), "{error}");
 }
 
-/// A kubeconfig that no test connects by.
+/// Returns the text of a kubeconfig. No test connects to its server.
 fn text(cluster: &str, user: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\n\

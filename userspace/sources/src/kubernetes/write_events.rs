@@ -11,7 +11,7 @@ use super::{access::Access, server::Server, timeouts::Timeouts};
 const QUEUE_LEN: usize = 64;
 /// The API path for events about nodes. Nodes have no namespace, so their events go to `default`.
 const EVENTS: &str = "/api/v1/namespaces/default/events";
-/// The longest message that the API takes, bytes.
+/// The longest message that the API accepts, in bytes.
 const MAX_MESSAGE_LEN: usize = 1024;
 
 /// An event about a node.
@@ -21,7 +21,7 @@ pub struct NodeEvent {
     pub node: String,
     /// The event's reason, in one word, such as `AddressDisputed`.
     pub reason: String,
-    /// The event's text, for people.
+    /// The human-readable message.
     pub message: String,
     /// Whether the event's type is `Warning`, not `Normal`.
     pub is_warning: bool,
@@ -67,7 +67,8 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
             Ok(()) => warned = false,
             Err(error) => {
                 server = None;
-                if !std::mem::replace(&mut warned, true) {
+                if !warned {
+                    warned = true;
                     tracing::warn!(%error, "events about this node are not written: may the agent `create` events in the namespace default?");
                 }
             }
@@ -79,7 +80,7 @@ async fn send_all(access: Access, mut events: mpsc::Receiver<NodeEvent>) {
 fn object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
     let NodeEvent { node, reason, .. } = event;
     let end = event.message.floor_char_boundary(MAX_MESSAGE_LEN);
-    let at = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let timestamp = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     json!({
         "apiVersion": "v1",
         "kind": "Event",
@@ -87,7 +88,7 @@ fn object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
             "name": format!("{node}.{:x}", now.as_nanosecond()),
             "namespace": "default",
         },
-        // kubelet's events have the name for a UID, too, and kubectl looks for them by it.
+        // Like kubelet, use the node's name as its UID: kubectl looks up the events by that UID.
         "involvedObject": { "apiVersion": "v1", "kind": "Node", "name": node, "uid": node },
         "reason": reason,
         "message": event.message.get(..end),
@@ -95,8 +96,8 @@ fn object(event: &NodeEvent, now: Timestamp) -> serde_json::Value {
         "source": { "component": "neighsteer", "host": node },
         "reportingComponent": "neighsteer",
         "reportingInstance": node,
-        "firstTimestamp": at,
-        "lastTimestamp": at,
+        "firstTimestamp": timestamp,
+        "lastTimestamp": timestamp,
         "count": 1,
     })
 }

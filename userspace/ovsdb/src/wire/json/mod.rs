@@ -75,8 +75,7 @@ impl<'de> Visitor<'de> for DatumVisitor {
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<Datum, E> {
-        let value = i64::try_from(value);
-        value
+        i64::try_from(value)
             .map(Datum::from)
             .map_err(|_| E::custom("an integer beyond 63 bits"))
     }

@@ -33,7 +33,7 @@ fn values_are_read_as_the_rfc_writes_them() {
 }
 
 #[test]
-fn what_is_no_value_is_refused() {
+fn invalid_values_are_refused() {
     for json in [
         "",
         "null",
@@ -60,7 +60,7 @@ fn atom() -> impl Strategy<Value = Atom> {
     prop_oneof![
         any::<i64>().prop_map(Atom::Integer),
         any::<f64>()
-            .prop_filter("JSON has no others", |real| real.is_finite())
+            .prop_filter("JSON has only finite numbers", |real| real.is_finite())
             .prop_map(Atom::Real),
         any::<bool>().prop_map(Atom::Boolean),
         ".*".prop_map(Atom::from),
@@ -90,7 +90,7 @@ proptest! {
 
     #[test]
     fn order_of_atoms_is_total(mut atoms in proptest::collection::vec(atom(), 0..20)) {
-        // The standard library panics, or leaves it unsorted, if it is not.
+        // Without a total order, `sort` panics or leaves the atoms unsorted.
         atoms.sort();
         prop_assert!(atoms.is_sorted());
     }

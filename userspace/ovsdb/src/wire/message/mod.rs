@@ -129,7 +129,9 @@ pub fn write_refusal(output: &mut BytesMut, id: &[u8]) {
 }
 
 fn write_parts(output: &mut BytesMut, parts: &[&[u8]]) {
-    parts.iter().for_each(|part| output.extend_from_slice(part));
+    for part in parts {
+        output.extend_from_slice(part);
+    }
 }
 
 /// Serialises the params of a request. NaN and infinite reals become `null`, which the server refuses.

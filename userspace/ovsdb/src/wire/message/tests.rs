@@ -70,7 +70,7 @@ fn errors_of_every_shape_are_kept() {
 }
 
 #[test]
-fn what_is_no_message_is_refused() {
+fn invalid_messages_are_refused() {
     for text in [
         "{}",
         "{",
@@ -86,7 +86,7 @@ fn what_is_no_message_is_refused() {
 }
 
 #[test]
-fn what_is_written_is_a_message() {
+fn written_messages_are_valid_json_rpc() {
     let mut output = BytesMut::new();
     write_request(&mut output, 3, "transact", b"[\"D\"]");
     write_reply(&mut output, b"\"echo\"", b"[1]");

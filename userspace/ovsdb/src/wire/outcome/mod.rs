@@ -161,11 +161,13 @@ pub fn parse_outcome(
         .iter()
         .any(|outcome| !matches!(outcome, Outcome::Undone(_)));
     // An element after the operations' results is the commit's error.
-    let commit = outcomes.drain(operations.min(outcomes.len())..);
-    let commit = { commit }.find_map(|outcome| match outcome {
-        Outcome::Failed(error) => Some(error),
-        Outcome::Undone(_) | Outcome::Skipped => None,
-    });
+    let commit =
+        outcomes
+            .drain(operations.min(outcomes.len())..)
+            .find_map(|outcome| match outcome {
+                Outcome::Failed(error) => Some(error),
+                Outcome::Undone(_) | Outcome::Skipped => None,
+            });
     if outcomes.len() < operations {
         failed = true;
         outcomes.resize(operations, Outcome::Skipped);

@@ -111,23 +111,23 @@ impl AtomicType {
     /// Checks that `atom` has this type, and converts an integer to a real if needed. The error
     /// names the expected type.
     fn conform(self, atom: Atom) -> Result<Atom, &'static str> {
-        Err(match (self, atom) {
+        match (self, atom) {
             #[expect(
                 clippy::cast_precision_loss,
                 reason = "a real that JSON wrote without a fraction was a double before"
             )]
-            (Self::Real, Atom::Integer(number)) => return Ok(Atom::Real(number as f64)),
+            (Self::Real, Atom::Integer(number)) => Ok(Atom::Real(number as f64)),
             (Self::Integer, atom @ Atom::Integer(_))
             | (Self::Real, atom @ Atom::Real(_))
             | (Self::Boolean, atom @ Atom::Boolean(_))
             | (Self::String, atom @ Atom::String(_))
-            | (Self::Uuid, atom @ Atom::Uuid(_)) => return Ok(atom),
-            (Self::Integer, _) => "an integer",
-            (Self::Real, _) => "a real",
-            (Self::Boolean, _) => "a boolean",
-            (Self::String, _) => "a string",
-            (Self::Uuid, _) => "a uuid",
-        })
+            | (Self::Uuid, atom @ Atom::Uuid(_)) => Ok(atom),
+            (Self::Integer, _) => Err("an integer"),
+            (Self::Real, _) => Err("a real"),
+            (Self::Boolean, _) => Err("a boolean"),
+            (Self::String, _) => Err("a string"),
+            (Self::Uuid, _) => Err("a uuid"),
+        }
     }
 }
 
@@ -308,11 +308,12 @@ pub fn layouts(
                     "table {name} (schema {version}) has no column {column}: is the database too old?"
                 )));
             };
-            let kind = serde_json::from_str::<WrittenType>(written.kind.get());
-            let kind = kind.map_err(|_| SchemaError::UnknownType {
-                table: wanted.table.to_string(),
-                column: column.to_string(),
-                kind: written.kind.get().to_owned(),
+            let kind = serde_json::from_str::<WrittenType>(written.kind.get()).map_err(|_| {
+                SchemaError::UnknownType {
+                    table: wanted.table.to_string(),
+                    column: column.to_string(),
+                    kind: written.kind.get().to_owned(),
+                }
             })?;
             types.push(kind.into());
             columns.push(Arc::clone(column));

@@ -106,7 +106,7 @@ fn optional_column_is_left_out_where_the_schema_lacks_it() {
 }
 
 #[test]
-fn what_is_no_schema_is_malformed() {
+fn an_invalid_schema_is_reported_as_malformed() {
     for text in ["", "[]", "{}", "{\"tables\":[]}", "{\"tables\":{\"T\":1}}"] {
         let request = MonitorRequest::new().table(TableRequest::new("T", []));
         let error = layouts(text.as_bytes(), "D", &request).unwrap_err();
