@@ -385,7 +385,8 @@ pub const fn answered_slot(id: u64) -> u32 {
     (id >> (64 - ANSWERED_SLOTS.ilog2())) as u32
 }
 
-/// The index of an address in [`ATTEMPTS`] and `EXPECTED`: a hash of its last four bytes, so addresses can collide.
+/// The index of an address in [`ATTEMPTS`] and `EXPECTED`: a hash of its prefix and its last four bytes, so
+/// addresses can collide.
 #[inline(always)]
 #[must_use]
 pub const fn attempts_slot(address: [u8; 16]) -> u32 {

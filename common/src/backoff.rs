@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_takes_at_most_half_of_a_wait_away() {
+    fn jitter_shortens_a_wait_by_at_most_half() {
         let backoff = Backoff::default();
         assert_eq!(backoff.wait(1, 1.0), backoff.first / 2);
         assert!(backoff.wait(3, 0.5) < backoff.wait(3, 0.4));

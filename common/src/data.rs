@@ -52,7 +52,7 @@ pub fn is_bulk<F: Frame>(frame: &F) -> bool {
         return false;
     };
     let [_, _, _, _, _, _, _, _, _, _, _, _, high, low, ..] = bytes;
-    // In the frame's byte order, which takes no swap.
+    // Compare in the frame's byte order, to avoid a swap at run time.
     let is_of = |ethertype: u16| u16::from_le_bytes([high, low]) == ethertype.swap_bytes();
     if is_of(wire::ETHERTYPE_IPV4) {
         let protocol = bytes[wire::ETHERNET_HEADER + IPV4_PROTOCOL];
@@ -103,7 +103,9 @@ pub fn attempt<F: Frame>(frame: &F) -> Option<[u8; 16]> {
 pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
     let packet = Transport::of(frame)?;
     let port = if packet.protocol == PROTOCOL_TCP {
-        (packet.tcp_flags(frame)? & (TCP_SYN | TCP_ACK) == TCP_SYN).then_some(())?;
+        if packet.tcp_flags(frame)? & (TCP_SYN | TCP_ACK) != TCP_SYN {
+            return None;
+        }
         Some(frame.load(packet.offset + 2)?)
     } else {
         packet.expect_icmp(frame, ICMP_ECHO_REQUEST, ICMPV6_ECHO_REQUEST)?;
@@ -119,7 +121,9 @@ pub fn answer<F: Frame>(frame: &F) -> Option<Service> {
     let packet = Transport::of(frame)?;
     let port = if packet.protocol == PROTOCOL_TCP {
         let flags = packet.tcp_flags(frame)?;
-        (flags & TCP_ACK != 0 && flags & (TCP_SYN | TCP_RST) != 0).then_some(())?;
+        if flags & TCP_ACK == 0 || flags & (TCP_SYN | TCP_RST) == 0 {
+            return None;
+        }
         Some(frame.load(packet.offset)?)
     } else {
         packet.expect_icmp(frame, ICMP_ECHO_REPLY, ICMPV6_ECHO_REPLY)?;
@@ -144,7 +148,9 @@ impl Transport {
             (wire::ETHERTYPE_IPV4, ip) => {
                 let [version, _, _, _, _, _, high, low, _, protocol] = frame.load(ip)?;
                 let is_first = u16::from_be_bytes([high, low]) & IPV4_FRAGMENT_OFFSET == 0;
-                (version == IPV4_PLAIN && is_first).then_some(())?;
+                if version != IPV4_PLAIN || !is_first {
+                    return None;
+                }
                 Some(Self {
                     source: mapped(frame.load(ip + IPV4_SOURCE)?),
                     destination: mapped(frame.load(ip + IPV4_DESTINATION)?),
@@ -169,7 +175,7 @@ impl Transport {
 
     #[inline(always)]
     fn tcp_flags<F: Frame>(&self, frame: &F) -> Option<u8> {
-        // Two bytes, since the verifier of Linux 6.1 cannot follow the check of one.
+        // Load two bytes: the verifier of Linux 6.1 cannot follow a one-byte bounds check.
         let [flags, _] = frame.load(self.offset + TCP_FLAGS)?;
         Some(flags)
     }

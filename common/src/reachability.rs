@@ -220,7 +220,7 @@ impl Report {
     pub const UNANSWERED_SOURCE: u64 = 1;
     /// An ARP reply or a unicast NA names `mac` for an address in [`PROBED`].
     pub const REPLY: u64 = 2;
-    /// A gratuitous ARP or a multicast NA does so.
+    /// A gratuitous ARP or a multicast NA names `mac` for an address in [`PROBED`].
     pub const ANNOUNCEMENT: u64 = 3;
 }
 

@@ -250,7 +250,8 @@ impl Notes {
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::ALL
             .into_iter()
-            .filter_map(move |(note, name)| self.contains(note).then_some(name))
+            .filter(move |(note, _)| self.contains(*note))
+            .map(|(_, name)| name)
     }
 
     /// The note with this name in [`Self::ALL`].
@@ -258,7 +259,8 @@ impl Notes {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .find_map(|(note, known)| (known == name).then_some(note))
+            .find(|(_, known)| *known == name)
+            .map(|(note, _)| note)
     }
 
     /// Whether every bit of `other` is set.

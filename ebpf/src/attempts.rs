@@ -131,7 +131,9 @@ fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
 pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let [destination, _, _, _, _, _, mac @ ..]: [u8; 12] = frame.load(0)?;
     // A switch that forwards nothing may still send LLDP, and multicast for VRRP or OSPF.
-    (destination & 1 == 0).then_some(())?;
+    if destination & 1 != 0 {
+        return None;
+    }
     let address = data::source(frame)?;
     // SAFETY: as in `is_awaited`.
     unsafe {
@@ -147,7 +149,9 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
     }
     // SAFETY: as in `sent`.
     let slot = unsafe { &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))? };
-    is_same(slot.address, address).then_some(())?;
+    if !is_same(slot.address, address) {
+        return None;
+    }
     // SAFETY: as in `sent`.
     let expected = unsafe { &mut *EXPECTED.get_ptr_mut(attempts_slot(address))? };
     if slot.count > 0 {
@@ -159,7 +163,9 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
     // SAFETY: as in `sent`.
     let answered = unsafe { &mut *ANSWERED.get_ptr_mut(answered_slot(id))? };
     // Unsolicited answers of one host must not displace the services of others.
-    (expected.awaited > 0 || answered.id == id).then_some(())?;
+    if expected.awaited == 0 && answered.id != id {
+        return None;
+    }
     expected.awaited = expected.awaited.saturating_sub(1);
     (answered.id, answered.unanswered_ns) = (id, 0);
     Some(())

@@ -36,14 +36,15 @@ const _: () = assert!(ANNOUNCED == 1 << (8 * mem::offset_of!(LastMac, announced)
 #[btf_map]
 static LAST_MACS: LruHashMap<AddressKey, LastMac, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
 
-// Without a size of values, as `EVENTS`.
+// The value type is empty, because libbpf refuses a ring buffer whose values have a size.
 #[btf_map]
 static MAC_CHANGES: RingBuf<[u8; 0], MAC_CHANGES_BYTES> = RingBuf::new();
 
 #[btf_map]
 static MAC_LOSSES: Array<u64, 2> = Array::new();
 
-/// A request may not move rows by itself, so it must not hide the announcement that follows.
+/// Marks a MAC that was announced. A request alone may not update rows, so it must not hide the
+/// announcement that follows.
 const ANNOUNCED: u64 = 1 << 48;
 
 /// How far one report advances the ring buffer.

@@ -50,7 +50,7 @@ pub fn tc_ingress(context: TcContext) -> i32 {
 
 /// What [`tc_inspect`] returns in place of a tc action if the frame is neither ARP nor NDP.
 const IS_DATA: i32 = -2;
-/// The same for a TCP SYN or an echo request, or the answer to one.
+/// Like [`IS_DATA`], for a TCP SYN or an echo request, or the answer to one.
 const IS_ATTEMPT: i32 = -3;
 
 /// Passes a data packet to [`reachability`]. It is no part of [`tc_inspect`], because both together need too much stack.
@@ -121,7 +121,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     let mut verdict = recognised.judge(&frame, settings.policy().as_ref());
     let is_leaving = context.is_leaving();
     if is_leaving {
-        // The flows are for what comes in.
+        // The steering flows apply only to incoming frames.
         verdict.decision = Decision::Undecided;
     }
     let (verdict, is_leaving) = forget_reasons(verdict, is_leaving)?;
@@ -134,7 +134,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
         account::count(interface_index, direction, verdict, context.length(), now);
     }
     let mut is_of_note = is_odd;
-    // Frames that leave by other ports than the uplink have come in by one: they are of no interest again.
+    // A frame that leaves by a port other than the uplink was already seen at its ingress port.
     let is_new = u8::from(!is_leaving) | settings.policy_set != 0;
     // No router learns from invalid frames or from those to other hosts.
     if is_new
@@ -188,9 +188,13 @@ fn note_data(context: &TcContext) -> Option<()> {
     if !context.is_leaving() {
         return attempts::received(&frame);
     }
-    (mac_number(frame.load(6)?) == mac_number(settings.bridge_mac)).then_some(())?;
+    if mac_number(frame.load(6)?) != mac_number(settings.bridge_mac) {
+        return None;
+    }
     // The host's VLAN interfaces on the uplink have that MAC too, and their packets bypass the bridge.
-    data::is_on_vlan(&frame, settings.gateway_vlan).then_some(())?;
+    if !data::is_on_vlan(&frame, settings.gateway_vlan) {
+        return None;
+    }
     attempts::sent(&frame)
 }
 

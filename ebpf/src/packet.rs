@@ -46,11 +46,11 @@ pub trait Context {
 /// `field` must be valid.
 #[inline(always)]
 unsafe fn reread(field: *const u32) -> usize {
-    // SAFETY: as the caller says.
+    // SAFETY: the caller guarantees that `field` is valid.
     unsafe { field.read_volatile() as usize }
 }
 
-/// The kernel took the outer tag off.
+/// On tc, the kernel has already stripped the outer VLAN tag.
 impl Context for TcContext {
     #[inline(always)]
     fn linear(&self) -> (usize, usize) {
@@ -66,7 +66,7 @@ impl Context for TcContext {
 
     #[inline(always)]
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64 {
-        // SAFETY: the context is the kernel's; the caller gives the room.
+        // SAFETY: the context is the kernel's; the caller guarantees that `to` is large enough.
         unsafe { bpf_skb_load_bytes(self.as_ptr(), offset, to, length) }
     }
 
@@ -121,7 +121,7 @@ impl Context for XdpContext {
 
     #[inline(always)]
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64 {
-        // SAFETY: the context is the kernel's; the caller gives the room.
+        // SAFETY: the context is the kernel's; the caller guarantees that `to` is large enough.
         unsafe { bpf_xdp_load_bytes(self.ctx, offset, to, length) }
     }
 

@@ -27,7 +27,7 @@ static PATHS: Array<PathSet, PATH_SETS> = Array::new();
 #[btf_map]
 static PROBED: HashMap<[u8; 16], u64, PROBED_MAX_ENTRIES> = HashMap::new();
 
-// Without a size of values, as `EVENTS`.
+// The value type is empty, because libbpf refuses a ring buffer whose values have a size.
 #[btf_map]
 static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
 

@@ -27,7 +27,7 @@ pub fn forget_reasons(verdict: Verdict, is_leaving: bool) -> Option<(Verdict, bo
 fn forget(number: u64) -> Option<u64> {
     let scratch = SCRATCH.get_ptr_mut(0)?;
     // SAFETY: the pointer is this CPU's value, and no other program runs here meanwhile. Volatile,
-    // because the compiler would see through it.
+    // because the compiler would otherwise remove the write and the read.
     unsafe {
         scratch.write_volatile(number);
         Some(scratch.read_volatile())

@@ -1,6 +1,6 @@
 //! Reads small files whole, with a size limit and without blocking.
 
-// The plugin of kubectl uses `text`, also on Windows.
+// The kubectl plugin uses `text`, also on Windows.
 pub mod text;
 
 #[cfg(unix)]

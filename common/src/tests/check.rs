@@ -9,7 +9,7 @@ fn ndp(packet: &[u8]) -> Verdict {
 }
 
 /// Neighbor Advertisement or Solicitation with a target and options.
-fn about(kind: u8, target: [u8; 16], options: &[u8]) -> Vec<u8> {
+fn ndp_message(kind: u8, target: [u8; 16], options: &[u8]) -> Vec<u8> {
     join(&[&[kind, 0, 0, 0, 0x60, 0, 0, 0], &target, options])
 }
 
@@ -56,18 +56,18 @@ fn a_multicast_target_is_invalid_in_a_solicitation_and_an_advertisement() {
     let mut group = NODE_IPV6;
     group[0] = 0xff;
     for kind in [135, 136] {
-        let verdict = ndp(&ipv6_packet(58, &about(kind, group, &[])));
+        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, group, &[])));
         assert_eq!(verdict.notes, Notes::MULTICAST_TARGET, "{kind}");
         assert!(verdict.is_invalid());
-        let verdict = ndp(&ipv6_packet(58, &about(kind, NODE_IPV6, &[])));
+        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, NODE_IPV6, &[])));
         assert!(verdict.notes.is_empty(), "{kind}");
-        // Of a message that is too short the target is not looked at.
-        let verdict = ndp(&ipv6_packet(58, &about(kind, group, &[])[..23]));
+        // The target of a message that is too short is not checked.
+        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, group, &[])[..23]));
         assert_eq!(verdict.notes, Notes::TOO_SHORT, "{kind}");
     }
-    // These have other fields there: reachable time, and a target by another rule.
+    // At that offset, an RA has its reachable time, and a Redirect has a target with other rules.
     for kind in [134, 137] {
-        let verdict = ndp(&ipv6_packet(58, &about(kind, group, &[0; 16])));
+        let verdict = ndp(&ipv6_packet(58, &ndp_message(kind, group, &[0; 16])));
         assert!(verdict.notes.is_empty(), "{kind}");
     }
 }
@@ -84,7 +84,7 @@ fn first_and_atomic_fragments_with_an_ndp_type_are_invalid_and_later_ones_are_no
         for offset_and_flags in [0, 1, 6] {
             let verdict = fragment(58, offset_and_flags, &icmpv6(kind, 24));
             assert_eq!(verdict.notes, ndp_inside, "{kind} {offset_and_flags:#x}");
-            assert_eq!(verdict.kind, Kind::NotNeighbour, "to the flows");
+            assert_eq!(verdict.kind, Kind::NotNeighbour, "not NDP for the flows");
             assert!(verdict.is_invalid());
         }
         assert_eq!(fragment(58, 0, &[kind]).notes, ndp_inside, "one byte");
@@ -108,14 +108,14 @@ fn first_and_atomic_fragments_with_an_ndp_type_are_invalid_and_later_ones_are_no
 }
 
 #[test]
-fn what_padding_looks_like_is_not_fragmented_ndp() {
+fn padding_is_not_mistaken_for_fragmented_ndp() {
     let mut packet = ipv6_packet(wire::NEXT_FRAGMENT, &[58, 0, 0, 0, 0, 0, 0, 7]);
     packet.extend([136; 24]);
     assert_eq!(ndp(&packet).notes, Notes::FRAGMENTED);
 }
 
 /// A policy that knows addresses of the node.
-fn knowing(gateway_vlan: Option<u16>) -> Policy {
+fn policy_with_addresses(gateway_vlan: Option<u16>) -> Policy {
     Policy {
         node_addresses: NodeAddresses::new(NODE_IPV4.into(), [[0xfd; 16].into(), NODE_IPV6.into()]),
         ..policy(gateway_vlan)
@@ -131,7 +131,7 @@ fn is_announced(frame: &[u8], policy: &Policy) -> bool {
 #[test]
 fn arp_that_claims_a_node_address_for_another_mac_is_noted() {
     let other = [172, 18, 0, 1];
-    let known = knowing(None);
+    let known = policy_with_addresses(None);
     for destination in [BRIDGE, BROADCAST] {
         let arp = |operation, sender, target| {
             let body = arp_body(operation, sender, target);
@@ -160,9 +160,9 @@ fn arp_that_claims_a_node_address_for_another_mac_is_noted() {
 
 #[test]
 fn advertisements_of_a_node_address_from_another_mac_are_noted() {
-    let known = knowing(None);
+    let known = policy_with_addresses(None);
     let advertisement = |source: [u8; 6], target, options: &[u8]| {
-        let packet = ipv6_packet(58, &about(136, target, options));
+        let packet = ipv6_packet(58, &ndp_message(136, target, options));
         join(&[&ALL_NODES, &source, IPV6_TYPE, &packet])
     };
     let option = |mac: [u8; 6]| join(&[&[2, 1], &mac]);
@@ -180,22 +180,25 @@ fn advertisements_of_a_node_address_from_another_mac_are_noted() {
         assert!(!is_announced(&frame, &policy(None)));
     }
     for kind in [133, 134, 135, 137] {
-        let packet = ipv6_packet(58, &about(kind, NODE_IPV6, &[0; 16]));
+        let packet = ipv6_packet(58, &ndp_message(kind, NODE_IPV6, &[0; 16]));
         let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &packet]);
         assert!(!is_announced(&frame, &known), "{kind} announces no address");
     }
-    let behind = ipv6_packet(
+    let after_options = ipv6_packet(
         wire::NEXT_DESTINATION,
-        &join(&[&[58, 0, 1, 4, 0, 0, 0, 0], &about(136, NODE_IPV6, &[])]),
+        &join(&[
+            &[58, 0, 1, 4, 0, 0, 0, 0],
+            &ndp_message(136, NODE_IPV6, &[]),
+        ]),
     );
-    let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &behind]);
+    let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &after_options]);
     assert!(is_announced(&frame, &known), "behind options");
 }
 
 #[test]
 fn node_addresses_are_those_of_the_gateway_vlan_alone() {
     let body = arp_body(2, NODE_IPV4, [172, 18, 0, 1]);
-    for (tags, without, with) in [
+    for (tags, without_vlan, with_vlan) in [
         (&[][..], true, false),
         (&[0x81, 0, 0, 0], true, false),
         (&[0x81, 0, 0xe0, 5], false, true),
@@ -203,7 +206,15 @@ fn node_addresses_are_those_of_the_gateway_vlan_alone() {
         (&[0x81, 0, 0, 7], false, false),
     ] {
         let frame = join(&[&BRIDGE, &SENDER, tags, ARP_TYPE, &body]);
-        assert_eq!(is_announced(&frame, &knowing(None)), without, "{tags:?}");
-        assert_eq!(is_announced(&frame, &knowing(Some(5))), with, "{tags:?}");
+        assert_eq!(
+            is_announced(&frame, &policy_with_addresses(None)),
+            without_vlan,
+            "{tags:?}"
+        );
+        assert_eq!(
+            is_announced(&frame, &policy_with_addresses(Some(5))),
+            with_vlan,
+            "{tags:?}"
+        );
     }
 }

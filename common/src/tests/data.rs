@@ -38,7 +38,11 @@ fn only_a_syn_and_an_echo_request_are_attempts_and_every_packet_has_a_source() {
             let bytes = Bytes::from(frame.as_slice());
             let host =
                 |address: Option<[u8; 16]>| address.map(|bytes| (bytes[11] == 0xff, bytes[15]));
-            let expected = is_attempt.then_some((!is_ipv6, 2));
+            let expected = if is_attempt {
+                Some((!is_ipv6, 2))
+            } else {
+                None
+            };
             assert_eq!(host(data::attempt(&bytes)), expected, "{frame:02x?}");
             assert_eq!(host(data::source(&bytes)), Some((!is_ipv6, 1)));
         }
@@ -52,7 +56,7 @@ fn a_later_fragment_is_no_attempt() {
     assert_eq!(data::attempt(&Bytes::from(frame.as_slice())), None);
 }
 
-/// The same packet from host 2 to host 1.
+/// Swaps a packet's addresses, so that it goes from host 2 to host 1.
 fn reversed(is_ipv6: bool, mut frame: Vec<u8>) -> Vec<u8> {
     let addresses = if is_ipv6 { 22..54 } else { 26..34 };
     frame[addresses].reverse();
@@ -75,7 +79,8 @@ fn an_answer_has_the_service_of_its_attempt_and_no_other() {
         ] {
             let attempt = packet(is_ipv6, false, protocol, &attempt);
             let answer = reversed(is_ipv6, packet(is_ipv6, false, protocol, &answer));
-            let [attempt, answer] = [&attempt, &answer].map(|frame| Bytes::from(&frame[..]));
+            let attempt = Bytes::from(&attempt[..]);
+            let answer = Bytes::from(&answer[..]);
             let (_, service) = data::attempted(&attempt).unwrap();
             assert_eq!(data::answer(&answer), Some(service));
             assert_eq!(
@@ -118,10 +123,7 @@ fn the_first_hosts_of_different_ipv6_networks_rarely_share_a_slot() {
             address[segment] = network;
             crate::abi::attempts_slot(std::net::Ipv6Addr::from(address).octets())
         });
-        let slots = slots
-            .into_iter()
-            .collect::<std::collections::BTreeSet<_>>()
-            .len();
+        let slots = slots.collect::<std::collections::BTreeSet<_>>().len();
         assert!(slots >= 56, "{slots} slots for segment {segment}");
     }
 }

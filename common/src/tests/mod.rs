@@ -101,7 +101,7 @@ fn a_frame_that_is_neither_arp_nor_ndp_is_normal() {
 }
 
 #[test]
-fn without_a_policy_kinds_are_told_and_nothing_is_decided() {
+fn without_a_policy_a_frame_has_a_kind_but_no_decision() {
     let frame = join(&[&BRIDGE, &SENDER, ARP_TYPE, &arp_reply()]);
     let verdict = classify(&Bytes::from(&frame[..]), None);
     assert_eq!(verdict.kind, Kind::ArpReply);
@@ -167,6 +167,6 @@ fn settings_hold_the_policy_that_they_were_made_of() {
         assert_eq!(settings.validate, Validate::Drop as u8);
     }
     assert_eq!(Settings::default().policy(), None);
-    // What plain bpftool and tc load.
+    // Plain bpftool and tc load the program with all-zero settings.
     assert_eq!(Settings::default().validate, Validate::default() as u8);
 }

@@ -5,7 +5,7 @@ fn ndp(destination: [u8; 6], packet: &[u8]) -> Verdict {
 }
 
 /// ICMPv6 behind `count` extension headers of one type.
-fn behind(next: u8, header: &[u8], count: usize) -> Vec<u8> {
+fn with_extension_headers(next: u8, header: &[u8], count: usize) -> Vec<u8> {
     let mut payload = Vec::new();
     for index in 0..count {
         let following = if index + 1 == count { 58 } else { next };
@@ -34,7 +34,7 @@ fn type_makes_kind_and_decision() {
         assert_eq!(ndp(BRIDGE, &packet), expected);
         assert_eq!(ndp(ALL_NODES, &packet).decision, Decision::Flood);
         assert_eq!(ndp(SENDER, &packet).decision, Decision::Normal);
-        // RS has no byte to lose: its fixed part is the least that OVS takes.
+        // An RS cannot be shortened: its fixed part is the minimum that OVS accepts.
         if length > wire::ICMPV6_MIN {
             let packet = ipv6_packet(58, &icmpv6(number, length - 1));
             let verdict = ndp(BRIDGE, &packet);
@@ -66,7 +66,7 @@ fn hop_limit_and_code_are_noted_and_change_nothing() {
 }
 
 #[test]
-fn the_payload_length_hides_nothing() {
+fn a_wrong_payload_length_does_not_change_the_decision() {
     for length in [0u16, 4, 9000] {
         let mut packet = advertisement();
         packet[4..6].copy_from_slice(&length.to_be_bytes());
@@ -97,13 +97,13 @@ fn extension_headers_are_walked_up_to_the_bound() {
         (wire::NEXT_AUTHENTICATION, &authentication[..]),
     ] {
         for count in [0, 1, 2, wire::MAX_EXTENSION_HEADERS] {
-            let verdict = ndp(BRIDGE, &behind(next, header, count));
+            let verdict = ndp(BRIDGE, &with_extension_headers(next, header, count));
             assert_eq!(verdict.decision, Decision::SteerNa, "{next} × {count}");
             assert!(verdict.notes.is_empty(), "{next} × {count}");
         }
         let verdict = ndp(
             BRIDGE,
-            &behind(next, header, wire::MAX_EXTENSION_HEADERS + 1),
+            &with_extension_headers(next, header, wire::MAX_EXTENSION_HEADERS + 1),
         );
         assert_eq!(verdict.kind, Kind::NotNeighbour);
         assert_eq!(verdict.notes, Notes::TOO_MANY_EXTENSION_HEADERS);
@@ -114,7 +114,10 @@ fn extension_headers_are_walked_up_to_the_bound() {
 fn a_fragment_is_not_ndp_even_an_atomic_one() {
     for offset_and_flags in [[0, 0], [0, 1], [0, 8], [0, 9]] {
         let header = [&[0, 0][..], &offset_and_flags, &[0, 0, 0, 7]].concat();
-        let verdict = ndp(BRIDGE, &behind(wire::NEXT_FRAGMENT, &header, 1));
+        let verdict = ndp(
+            BRIDGE,
+            &with_extension_headers(wire::NEXT_FRAGMENT, &header, 1),
+        );
         assert_eq!(verdict.kind, Kind::NotNeighbour);
         assert_eq!(verdict.decision, Decision::Normal);
         let later = offset_and_flags[1] >= 8;
@@ -131,7 +134,7 @@ fn a_fragment_is_not_ndp_even_an_atomic_one() {
 fn unknown_extension_headers_end_the_walk() {
     // No next header, mobility, HIP, shim6, ESP.
     for next in [59, 135, 139, 140, 50] {
-        let verdict = ndp(BRIDGE, &behind(next, &[0; 8], 1));
+        let verdict = ndp(BRIDGE, &with_extension_headers(next, &[0; 8], 1));
         assert_eq!(verdict.kind, Kind::NotNeighbour, "{next}");
         assert!(verdict.notes.is_empty());
     }

@@ -40,11 +40,11 @@ fn a_request_names_its_target() {
 
 #[test]
 fn a_sender_is_the_address_and_mac_that_a_receiver_learns() {
-    let of = |frame: &[u8]| {
+    let sender_of = |frame: &[u8]| {
         let bytes = Bytes::from(frame);
         Recognised::in_frame(&bytes).sender(&bytes)
     };
-    let reply = of(&frame(&[], ARP_TYPE, &arp_reply())).unwrap();
+    let reply = sender_of(&frame(&[], ARP_TYPE, &arp_reply())).unwrap();
     assert_eq!((reply.mac, reply.act), (SENDER, Act::Answers));
     assert_eq!(reply.address[10..], [0xff, 0xff, 172, 18, 0, 1]);
     let other = [2, 0, 0, 0, 0, 9];
@@ -63,16 +63,16 @@ fn a_sender_is_the_address_and_mac_that_a_receiver_learns() {
         (135, 24, 1, 0xfd),
         (136, 24, 2, 0xfe),
     ] {
-        let sender = of(&frame(&[], IPV6_TYPE, &with_option(kind, length, option))).unwrap();
+        let sender = sender_of(&frame(&[], IPV6_TYPE, &with_option(kind, length, option))).unwrap();
         assert_eq!((sender.address[0], sender.mac), (address, other), "{kind}");
-        let sender = of(&frame(&[], IPV6_TYPE, &with_option(kind, length, 9))).unwrap();
+        let sender = sender_of(&frame(&[], IPV6_TYPE, &with_option(kind, length, 9))).unwrap();
         assert_eq!(sender.mac, SENDER, "{kind}");
     }
     let mut mapped = icmpv6(136, 24);
     mapped[18] = 0xff;
     mapped[19] = 0xff;
     assert_eq!(
-        of(&frame(
+        sender_of(&frame(
             &[],
             IPV6_TYPE,
             &ipv6_packet(wire::NEXT_ICMPV6, &mapped)
@@ -80,7 +80,7 @@ fn a_sender_is_the_address_and_mac_that_a_receiver_learns() {
         None
     );
     assert_eq!(
-        of(&frame(
+        sender_of(&frame(
             &[],
             IPV6_TYPE,
             &ipv6_packet(wire::NEXT_ICMPV6, &icmpv6(137, 40))

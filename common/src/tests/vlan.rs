@@ -12,11 +12,11 @@ fn tagged(tags: &[(u16, u16)]) -> Vec<u8> {
     frame
 }
 
-/// The same frame as XDP and as tc see it: the outer tag in the frame, or beside it.
-fn decisions(tags: &[(u16, u16)], gateway_vlan: Option<u16>) -> (Verdict, Verdict) {
+/// Classifies a frame as XDP sees it (outer tag in the frame) and as tc does (outer tag stripped).
+fn verdicts(tags: &[(u16, u16)], gateway_vlan: Option<u16>) -> (Verdict, Verdict) {
     let policy = policy(gateway_vlan);
     let in_frame = classify(&Bytes::from(&tagged(tags)[..]), Some(&policy));
-    let beside = match tags {
+    let stripped = match tags {
         [] => in_frame,
         [(tpid, tci), inner @ ..] => classify(
             &Bytes {
@@ -29,17 +29,17 @@ fn decisions(tags: &[(u16, u16)], gateway_vlan: Option<u16>) -> (Verdict, Verdic
             Some(&policy),
         ),
     };
-    (in_frame, beside)
+    (in_frame, stripped)
 }
 
 #[test]
-fn a_tag_beside_the_frame_counts_like_one_in_it() {
+fn a_stripped_tag_counts_like_a_tag_in_the_frame() {
     const PRIORITY: u16 = 0xe000;
     let customer = 0x8100;
     let service = 0x88a8;
     let steered = Decision::SteerArp;
     let normal = Decision::Normal;
-    for (tags, any, five) in [
+    for (tags, without_vlan, with_vlan_5) in [
         (&[][..], steered, normal),
         (&[(customer, 0)], steered, normal),
         (&[(customer, PRIORITY)], steered, normal),
@@ -57,12 +57,12 @@ fn a_tag_beside_the_frame_counts_like_one_in_it() {
         (&[(0x9100, 5)], normal, normal),
         (&[(customer, 5), (0x9100, 5)], normal, normal),
     ] {
-        for (gateway_vlan, expected) in [(None, any), (Some(5), five)] {
+        for (gateway_vlan, expected) in [(None, without_vlan), (Some(5), with_vlan_5)] {
             // The kernel takes only 0x8100 and 0x88a8 off.
-            let (in_frame, beside) = decisions(tags, gateway_vlan);
+            let (in_frame, stripped) = verdicts(tags, gateway_vlan);
             assert_eq!(in_frame.decision, expected, "{tags:x?} {gateway_vlan:?}");
             if tags.first().is_none_or(|(tpid, _)| *tpid != 0x9100) {
-                assert_eq!(beside, in_frame, "{tags:x?} {gateway_vlan:?}");
+                assert_eq!(stripped, in_frame, "{tags:x?} {gateway_vlan:?}");
             }
         }
     }
