@@ -1,6 +1,6 @@
 //! Other clients write and delete rows while the mirror runs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use neighsteer::{
     agent::databases::MAC_BINDING,
@@ -42,9 +42,14 @@ async fn a_datapath_deleted_between_plan_and_commit_fails_only_its_own_rows() {
         .run_until("refusal of the bad rows", has_refusals)
         .await;
 
+    let deadline = Instant::now() + Duration::from_secs(120);
     let mut rows = mirror.rows().await;
     for ip in ["10.0.0.1", "10.0.0.2"] {
         while follower_rows(&rows, FOLLOWERS, ip).len() < FOLLOWERS - 1 {
+            assert!(
+                Instant::now() < deadline,
+                "the remaining followers did not all get a row for {ip}"
+            );
             mirror.run_for(Duration::from_millis(50)).await;
             rows = mirror.rows().await;
         }
