@@ -33,7 +33,7 @@ const PACKAGES: [&str; 3] = [
 /// Arguments of `arm64`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Build for use, and not for tests
+    /// Make a release build instead of a test build
     #[arg(long)]
     pub(crate) release: bool,
 }
@@ -72,10 +72,10 @@ pub(crate) fn build_for_tests(workspace: &Workspace) -> anyhow::Result<()> {
     let origin = &compiler.origin;
     let step = progress::step(format!("checking what is arm64's own with {origin}"));
     let mut check = cargo(workspace, &compiler, "check");
-    exec::watched(check.arg("--package=neighsteer-datapath"), &step)?;
+    exec::with_progress(check.arg("--package=neighsteer-datapath"), &step)?;
     let mut build = cargo(workspace, &compiler, "build");
     build.args(["--package=neighsteer-common", "--example", "judge"]);
-    exec::watched(&mut build, &step)?;
+    exec::with_progress(&mut build, &step)?;
     step.done();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `bench`: builds the benchmark suite of the tests crate, and hands over to it.
+//! `bench`: builds and runs the benchmark suite of the tests crate.
 
 use std::{
     ffi::OsString,
@@ -24,37 +24,40 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Whether this flag is given, alone or as `flag=value`.
+    /// Checks whether this flag is given, alone or as `flag=value`.
     fn has(&self, flag: &str) -> bool {
-        let mut words = self
-            .arguments
+        self.arguments
             .iter()
-            .filter_map(|argument| argument.to_str());
-        words.any(|word| word.split('=').next() == Some(flag))
+            .filter_map(|argument| argument.to_str())
+            .any(|word| word.split('=').next() == Some(flag))
     }
 }
 
-/// Runs the suite in this process's place, so that the terminal's signals reach it. Returns only with an error.
+/// Replaces this process with the suite, so that the terminal's signals reach the suite.
+/// Returns only on an error.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     let binary = workspace.target.join(PROFILE).join(BINARY);
-    let is_help = args.has("--help") || args.has("-h");
-    if is_help && !binary.exists() {
+    let wants_help = args.has("--help") || args.has("-h");
+    if wants_help && !binary.exists() {
         eprintln!("the suite prints its own help, so it is built first");
     }
-    if !(is_help && binary.exists()) {
+    if !(wants_help && binary.exists()) {
         build(workspace)?;
     }
-    if !is_help && !args.has("--from") {
+
+    // `--from` reads a saved run, which needs neither OVN nor clang.
+    if !wants_help && !args.has("--from") {
         if args.has("--ovn") {
-            lab::fetch_chosen(workspace, &args.arguments)?;
+            lab::fetch_selected_ovn(workspace, &args.arguments)?;
         } else {
             trees::ensure_ovn(workspace, "newest")?;
         }
         trees::CLANG.ensure(workspace)?;
     }
+
     let mut bench = Command::new(binary);
     bench.current_dir(&workspace.root).args(&args.arguments);
-    Err(anyhow!(bench.exec()).context(format!("cannot run {}", exec::shown(&bench))))
+    Err(anyhow!(bench.exec()).context(format!("cannot run {}", exec::command_line(&bench))))
 }
 
 /// Builds the agent and the benchmark suite.

@@ -28,7 +28,7 @@ pub(crate) struct Compiler {
 
 impl Compiler {
     /// Checks whether this compiler comes from the distribution's packages.
-    pub(crate) fn is_distributions(&self) -> bool {
+    pub(crate) fn is_from_distribution(&self) -> bool {
         self.rustc == Path::new(DISTRIBUTION)
     }
 

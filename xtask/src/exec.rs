@@ -33,21 +33,25 @@ pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("cannot run {}", shown(command)))?;
+        .with_context(|| format!("cannot run {}", command_line(command)))?;
     if !output.status.success() {
         let status = output.status;
         let stderr = String::from_utf8_lossy(&output.stderr);
-        bail!("{} failed ({status}): {}", shown(command), stderr.trim());
+        bail!(
+            "{} failed ({status}): {}",
+            command_line(command),
+            stderr.trim()
+        );
     }
     String::from_utf8(output.stdout)
-        .with_context(|| format!("{} printed text that is not UTF-8", shown(command)))
+        .with_context(|| format!("{} printed text that is not UTF-8", command_line(command)))
 }
 
 /// Runs a program with inherited stdin, stdout and stderr.
 pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
     let status = command
         .status()
-        .with_context(|| format!("cannot run {}", shown(command)))?;
+        .with_context(|| format!("cannot run {}", command_line(command)))?;
     check(command, status, "")
 }
 
@@ -55,7 +59,7 @@ pub(crate) fn inherit(command: &mut Command) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If it cannot be started or fails; the message holds the last lines that it printed.
-pub(crate) fn watched(command: &mut Command, step: &Step) -> anyhow::Result<()> {
+pub(crate) fn with_progress(command: &mut Command, step: &Step) -> anyhow::Result<()> {
     let mut output = String::new();
     let status = each_line(command, |line| {
         step.detail(line);
@@ -64,10 +68,10 @@ pub(crate) fn watched(command: &mut Command, step: &Step) -> anyhow::Result<()> 
     check(command, status, &output)
 }
 
-/// Runs a program with [`watched`], as a progress step of its own.
+/// Runs a program with [`with_progress`], as a progress step of its own.
 pub(crate) fn step(text: impl Into<String>, command: &mut Command) -> anyhow::Result<()> {
     let step = progress::step(text);
-    watched(command, &step)?;
+    with_progress(command, &step)?;
     step.done();
     Ok(())
 }
@@ -88,16 +92,17 @@ pub(crate) fn each_line(
         .stdout(writer.try_clone().context("cannot copy a pipe's end")?)
         .stderr(writer)
         .spawn()
-        .with_context(|| format!("cannot run {}", shown(command)))?;
+        .with_context(|| format!("cannot run {}", command_line(command)))?;
     // Drop the command's copies of the write end, or the reader would never see EOF.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     for bytes in BufReader::new(reader).split(b'\n') {
-        let bytes = bytes.with_context(|| format!("cannot read what {} prints", shown(command)))?;
+        let bytes =
+            bytes.with_context(|| format!("cannot read what {} prints", command_line(command)))?;
         line(String::from_utf8_lossy(&bytes).trim_end());
     }
     child
         .wait()
-        .with_context(|| format!("cannot wait for {}", shown(command)))
+        .with_context(|| format!("cannot wait for {}", command_line(command)))
 }
 
 fn check(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<()> {
@@ -105,7 +110,7 @@ fn check(command: &Command, status: ExitStatus, output: &str) -> anyhow::Result<
     ensure!(
         status.success(),
         "{} failed ({status}){last}",
-        shown(command)
+        command_line(command)
     );
     Ok(())
 }
@@ -120,7 +125,7 @@ pub(crate) fn tail(text: &str, max_lines: usize) -> String {
 }
 
 /// Formats a command line for messages. Multi-line scripts are elided.
-pub(crate) fn shown(command: &Command) -> String {
+pub(crate) fn command_line(command: &Command) -> String {
     let mut text = command.get_program().to_string_lossy().into_owned();
     for argument in command.get_args() {
         let argument = argument.to_string_lossy();

@@ -15,7 +15,7 @@ const TOOLCHAIN: &str = "nightly";
 pub(crate) struct Args {
     /// Run only this target (a file of fuzz/fuzz_targets) [default: each in turn]
     target: Option<String>,
-    /// For how long, each
+    /// How long to run each target
     #[arg(long, default_value_t = 10, value_name = "MINUTES", value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
 }

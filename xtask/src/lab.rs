@@ -11,15 +11,15 @@ use anyhow::anyhow;
 
 use crate::{build_ebpf, exec, setup::trees, workspace::Workspace};
 
-/// The lab's binary, of the tests crate.
-pub(crate) const LAB: &str = "neighsteer-lab";
+/// The name of the lab's binary in the tests crate.
+pub(crate) const BINARY: &str = "neighsteer-lab";
 /// The environment variable with the default of `--ovn`.
 pub(crate) const VERSION_VARIABLE: &str = "NEIGHSTEER_LAB_OVN";
 
-/// Runs the lab's binary with these arguments; returns only with an error.
+/// Runs the lab's binary with these arguments. Returns only on an error.
 pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
-    let binary = workspace.target.join("debug").join(LAB);
-    // Help needs no set-up; without the binary nothing could print it yet.
+    let binary = workspace.target.join("debug").join(BINARY);
+    // Skip the build for `--help` if the binary that prints the help already exists.
     let wants_help = arguments
         .iter()
         .any(|argument| argument == "--help" || argument == "-h");
@@ -29,24 +29,33 @@ pub(crate) fn run(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Resu
         }
         build(workspace)?;
     }
-    fetch_chosen(workspace, arguments)?;
+    fetch_selected_ovn(workspace, arguments)?;
+
     let mut lab = Command::new(&binary);
     lab.args(arguments);
-    // In this process's place: the terminal's signals are for the lab, which cleans up after itself.
-    Err(anyhow!(lab.exec()).context(format!("cannot run {}", exec::shown(&lab))))
+    // Replace this process, so that the terminal's signals reach the lab and it can clean up.
+    Err(anyhow!(lab.exec()).context(format!("cannot run {}", exec::command_line(&lab))))
 }
 
-/// Fetches the trees of the releases that the arguments or the environment choose; benches take a list.
-pub(crate) fn fetch_chosen(workspace: &Workspace, arguments: &[OsString]) -> anyhow::Result<()> {
-    let releases = chosen(arguments).or_else(|| env::var(VERSION_VARIABLE).ok());
-    let mut releases = releases.iter().flat_map(|list| list.split(','));
-    releases.try_for_each(|release| trees::ensure_ovn(workspace, release))
+/// Downloads the OVN releases that `--ovn` or the environment selects, as a comma-separated list.
+pub(crate) fn fetch_selected_ovn(
+    workspace: &Workspace,
+    arguments: &[OsString],
+) -> anyhow::Result<()> {
+    let Some(releases) = ovn_option(arguments).or_else(|| env::var(VERSION_VARIABLE).ok()) else {
+        return Ok(());
+    };
+    for release in releases.split(',') {
+        trees::ensure_ovn(workspace, release)?;
+    }
+    Ok(())
 }
 
-/// What follows `--ovn` or `--ovn=`, but for a command after `--`.
-fn chosen(arguments: &[OsString]) -> Option<String> {
-    let words = arguments.iter().filter_map(|argument| argument.to_str());
-    let mut words = words
+/// Returns the value of `--ovn`. Arguments after `--` belong to another command and are ignored.
+fn ovn_option(arguments: &[OsString]) -> Option<String> {
+    let mut words = arguments
+        .iter()
+        .filter_map(|argument| argument.to_str())
         .take_while(|word| *word != "--")
         .flat_map(|word| word.splitn(2, '='));
     words.find(|word| *word == "--ovn")?;
@@ -75,10 +84,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_release_is_what_follows_the_flag_in_either_form() {
-        let of = |line: &str| chosen(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
-        assert_eq!(of("demo --ovn 26.03").as_deref(), Some("26.03"));
-        assert_eq!(of("up --ovn=newest --udns 2").as_deref(), Some("newest"));
-        assert_eq!(of("shell -- echo --ovn 26.03"), None);
+    fn the_ovn_option_is_parsed_with_a_space_or_an_equals_sign() {
+        let parse = |line: &str| {
+            let arguments: Vec<_> = line.split(' ').map(OsString::from).collect();
+            ovn_option(&arguments)
+        };
+        assert_eq!(parse("demo --ovn 26.03").as_deref(), Some("26.03"));
+        assert_eq!(parse("up --ovn=newest --udns 2").as_deref(), Some("newest"));
+        assert_eq!(parse("shell -- echo --ovn 26.03"), None);
     }
 }

@@ -27,7 +27,7 @@ mod workspace;
 
 use std::{ffi::OsString, process::ExitCode};
 
-use clap::{Parser, Subcommand};
+use clap::Parser;
 
 use crate::workspace::Workspace;
 
@@ -36,20 +36,20 @@ use crate::workspace::Workspace;
 #[command(bin_name = "cargo xtask", version, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: Subcommand,
 }
 
-#[derive(Subcommand)]
-enum Verb {
-    /// Fetch what the lab and the tests run
+#[derive(clap::Subcommand)]
+enum Subcommand {
+    /// Download the programs that the lab and the tests need
     Setup(setup::Args),
-    /// Run the demo on a plain Debian, made for it below the target folder
+    /// Run the demo on a minimal Debian system, created in the target folder
     Fresh(setup::fresh::Args),
-    /// Build the eBPF objects again, which are committed in ebpf/objects
+    /// Rebuild the eBPF objects that are committed in ebpf/objects
     BuildEbpf(build_ebpf::Args),
-    /// Build the agent for nodes and DPUs of arm64
+    /// Build the agent for arm64 nodes and DPUs
     Arm64(arm64::Args),
-    /// Bring up, look into and take down a lab: up, down, status, shell
+    /// Start, inspect and stop a lab: up, down, status, shell
     #[command(disable_help_flag = true)]
     Lab {
         /// up, down, status or shell, and their options; --help lists them
@@ -72,12 +72,12 @@ enum Verb {
     },
     /// Run a real Kubernetes cluster of lab nodes on this machine, and test the rollout on it
     #[command(subcommand)]
-    Cluster(cluster::Verb),
+    Cluster(cluster::Subcommand),
     /// Run the unit and kernel tests, and one lab test for each feature
     Test(test::Args),
-    /// Run the tests of the kernel in virtual machines with other kernels
+    /// Run the kernel tests in virtual machines with other kernels
     #[command(subcommand)]
-    Vm(vm::Verb),
+    Vm(vm::Subcommand),
     /// Check formatting, lints, docs, dependencies, paths and the released API
     Lint(lint::Args),
     /// Run the benchmark scenarios, and print tables or write a page with charts
@@ -88,39 +88,39 @@ enum Verb {
     Package(package::Args),
     /// Make all files of a release: packages, image, chart, plugin, krew manifest and checksums
     Release(release::Args),
-    /// Look for inputs at which a parser panics, with cargo-fuzz and a nightly compiler
+    /// Fuzz the parsers, with cargo-fuzz and a nightly compiler
     Fuzz(fuzz::Args),
 }
 
 fn main() -> ExitCode {
-    run(Cli::parse().verb).unwrap_or_else(|error| {
+    run(Cli::parse().subcommand).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         ExitCode::FAILURE
     })
 }
 
-fn run(verb: Verb) -> anyhow::Result<ExitCode> {
+fn run(subcommand: Subcommand) -> anyhow::Result<ExitCode> {
     let workspace = Workspace::discover()?;
-    match verb {
-        Verb::Setup(args) => setup::run(&workspace, &args),
-        Verb::Fresh(args) => setup::fresh::run(&workspace, &args),
-        Verb::BuildEbpf(args) => build_ebpf::run(&workspace, &args),
-        Verb::Arm64(args) => arm64::run(&workspace, &args),
-        Verb::Lab { arguments } => lab::run(&workspace, &arguments),
-        Verb::Demo { arguments } => {
+    match subcommand {
+        Subcommand::Setup(args) => setup::run(&workspace, &args),
+        Subcommand::Fresh(args) => setup::fresh::run(&workspace, &args),
+        Subcommand::BuildEbpf(args) => build_ebpf::run(&workspace, &args),
+        Subcommand::Arm64(args) => arm64::run(&workspace, &args),
+        Subcommand::Lab { arguments } => lab::run(&workspace, &arguments),
+        Subcommand::Demo { arguments } => {
             lab::run(&workspace, &[vec!["demo".into()], arguments].concat())
         }
-        Verb::Twins { arguments } => {
+        Subcommand::Twins { arguments } => {
             lab::run(&workspace, &[vec!["twins".into()], arguments].concat())
         }
-        Verb::Cluster(verb) => cluster::run(&workspace, &verb),
-        Verb::Test(args) => test::run(&workspace, &args),
-        Verb::Vm(args) => vm::run(&workspace, &args),
-        Verb::Lint(args) => lint::run(&workspace, &args),
-        Verb::Bench(args) => bench::run(&workspace, &args),
-        Verb::Chart(args) => chart::run(&workspace, &args),
-        Verb::Package(args) => package::run(&workspace, &args),
-        Verb::Release(args) => release::run(&workspace, &args),
-        Verb::Fuzz(args) => fuzz::run(&workspace, &args),
+        Subcommand::Cluster(subcommand) => cluster::run(&workspace, &subcommand),
+        Subcommand::Test(args) => test::run(&workspace, &args),
+        Subcommand::Vm(args) => vm::run(&workspace, &args),
+        Subcommand::Lint(args) => lint::run(&workspace, &args),
+        Subcommand::Bench(args) => bench::run(&workspace, &args),
+        Subcommand::Chart(args) => chart::run(&workspace, &args),
+        Subcommand::Package(args) => package::run(&workspace, &args),
+        Subcommand::Release(args) => release::run(&workspace, &args),
+        Subcommand::Fuzz(args) => fuzz::run(&workspace, &args),
     }
 }

@@ -65,7 +65,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// Returns whether the target is of this kind.
-    pub(crate) fn is(&self, kind: &str) -> bool {
+    pub(crate) fn has_kind(&self, kind: &str) -> bool {
         self.kind == [kind]
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn build(
     if let Some(feature) = feature {
         cargo.args(["--features", feature]);
     }
-    exec::watched(&mut cargo, &step)?;
+    exec::with_progress(&mut cargo, &step)?;
 
     let manifests = ["ebpf/Cargo.toml", "ebpf/Cargo.lock", "common/Cargo.toml"];
     let mut build = Build {

@@ -32,7 +32,7 @@ pub(crate) struct Args {
     /// Build neighsteer-log.bpf.o into target/bpf instead, which `--features log` embeds
     #[arg(long, value_parser = [LOG])]
     features: Option<String>,
-    /// Write nothing: fail if the sources give other objects than the committed ones
+    /// Only check that the sources compile to the committed objects
     #[arg(long, conflicts_with = "features")]
     check: bool,
 }

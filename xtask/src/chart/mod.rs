@@ -21,7 +21,7 @@ pub(crate) const PATH: &str = "deploy/helm/neighsteer";
 /// Arguments of `chart`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Write nothing: say whether the chart has the workspace's version, and the manifests are those of the chart
+    /// Only check that the chart's version and the rendered manifests are up to date
     #[arg(long)]
     check: bool,
 }

@@ -20,7 +20,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
 }
 
 /// Checks that the manifest has one warning, which contains `text`.
-pub(super) fn warns(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
+pub(super) fn expect_warning(chart: &Chart, values: &Value, text: &str) -> anyhow::Result<()> {
     let found = warnings(chart, values)?;
     ensure!(
         matches!(found.as_slice(), [warning] if warning.contains(text)),
@@ -29,7 +29,7 @@ pub(super) fn warns(chart: &Chart, values: &Value, text: &str) -> anyhow::Result
     Ok(())
 }
 
-pub(super) fn is_quiet(chart: &Chart, values: &Value) -> anyhow::Result<()> {
+pub(super) fn expect_no_warning(chart: &Chart, values: &Value) -> anyhow::Result<()> {
     let found = warnings(chart, values)?;
     ensure!(
         found.is_empty(),
@@ -55,14 +55,14 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
         ("readinessProbe/httpGet/path", json!("/readyz")),
     ];
     chart.expect(&created, CONTAINER, &paths)?;
-    is_quiet(chart, &created)?;
-    is_quiet(chart, &json!({ "readinessProbe": probe("/readyz") }))?;
-    warns(
+    expect_no_warning(chart, &created)?;
+    expect_no_warning(chart, &json!({ "readinessProbe": probe("/readyz") }))?;
+    expect_warning(
         chart,
         &json!({ "readinessProbe": probe("/healthz") }),
         "only /readyz",
     )?;
-    warns(
+    expect_warning(
         chart,
         &json!({ "livenessProbe": probe("/metrics") }),
         "only /healthz",
@@ -71,14 +71,14 @@ fn probes_keep_their_paths(chart: &Chart) -> anyhow::Result<()> {
 
 fn ignored_values_are_named(chart: &Chart) -> anyhow::Result<()> {
     let misspelt = json!({ "neighsteer-node": { "global": { "neighsteer": { "remov": true } } } });
-    warns(chart, &misspelt, "neighsteer-node.global.neighsteer.remov")?;
+    expect_warning(chart, &misspelt, "neighsteer-node.global.neighsteer.remov")?;
     let released = json!({ "neighsteer-node": { "global": { "imagePullSecretName": "pull" } } });
     let secret = [("imagePullSecrets/0/name", json!("pull"))];
     chart.expect(&released, "/spec/template/spec", &secret)?;
-    is_quiet(chart, &released)?;
+    expect_no_warning(chart, &released)?;
     let removed = json!({ "settings": { "nodes": null }, "hostPaths": null });
-    is_quiet(chart, &json!({ "global": { "neighsteer": removed } }))?;
-    warns(
+    expect_no_warning(chart, &json!({ "global": { "neighsteer": removed } }))?;
+    expect_warning(
         chart,
         &json!({ "tags": { "neighsteer-node": false } }),
         "no node gets an agent",
@@ -95,19 +95,19 @@ fn a_request_fits_its_limit(chart: &Chart) -> anyhow::Result<()> {
     ] {
         let values = request(memory);
         chart.expect(&values, CONTAINER, &[("resources/limits/memory", limit)])?;
-        is_quiet(chart, &values)?;
+        expect_no_warning(chart, &values)?;
     }
     let released = json!({ "neighsteer-node": request(json!("1Gi")) });
-    warns(chart, &released, "above its limit of 512Mi")?;
+    expect_warning(chart, &released, "above its limit of 512Mi")?;
     let low = json!({ "resources": { "limits": { "cpu": "5m" } } });
-    warns(chart, &low, "above its limit of 5m")
+    expect_warning(chart, &low, "above its limit of 5m")
 }
 
 fn the_agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
     for context in ["podSecurityContext", "securityContext"] {
         for profile in ["appArmorProfile", "seccompProfile"] {
             let values = json!({ context: { profile: { "type": "RuntimeDefault" } } });
-            warns(chart, &values, &format!("{profile}.type=RuntimeDefault"))?;
+            expect_warning(chart, &values, &format!("{profile}.type=RuntimeDefault"))?;
         }
         let level = json!({ context: { "seLinuxOptions": { "level": "s0" } } });
         let merged = json!({ "level": "s0", "type": "spc_t" });
@@ -116,7 +116,7 @@ fn the_agent_stays_unconfined(chart: &Chart) -> anyhow::Result<()> {
             CONTAINER,
             &[("securityContext/seLinuxOptions", merged)],
         )?;
-        is_quiet(chart, &level)?;
+        expect_no_warning(chart, &level)?;
     }
     Ok(())
 }
@@ -132,19 +132,19 @@ fn a_tag_names_the_image_that_was_meant(chart: &Chart) -> anyhow::Result<()> {
     ] {
         let values = tag(json!(given));
         chart.expect(&values, CONTAINER, &[("image", json!(image))])?;
-        is_quiet(chart, &values)?;
+        expect_no_warning(chart, &values)?;
     }
-    warns(
+    expect_warning(
         chart,
         &json!({ "global": tag(json!(digest)) }),
         "is a digest",
     )?;
-    warns(
+    expect_warning(
         chart,
         &tag(json!(1.0)),
         "image.tag is read as the number 1,",
     )?;
-    warns(
+    expect_warning(
         chart,
         &json!({ "global": tag(json!(1.1)) }),
         "global.image.tag is read as",
@@ -170,11 +170,11 @@ fn names_stay_strings(chart: &Chart) -> anyhow::Result<()> {
 
 fn the_agent_has_its_token_and_ports(chart: &Chart) -> anyhow::Result<()> {
     let shared = |values| json!({ "serviceAccount": { "automount": false }, "global": { "neighsteer": values } });
-    warns(chart, &shared(json!({})), "no token")?;
-    is_quiet(
+    expect_warning(chart, &shared(json!({})), "no token")?;
+    expect_no_warning(
         chart,
         &shared(json!({ "settings": { "kubeconfig": "/kube/config" } })),
     )?;
     let one_port = json!({ "global": { "neighsteer": { "metricsPort": 9477 } } });
-    warns(chart, &one_port, "equals localPort")
+    expect_warning(chart, &one_port, "equals localPort")
 }

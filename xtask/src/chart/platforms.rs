@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{
-    pitfalls::{is_quiet, warns},
+    pitfalls::{expect_no_warning, expect_warning},
     usual::Chart,
 };
 
@@ -17,7 +17,7 @@ pub(super) fn check(chart: &Chart) -> anyhow::Result<()> {
         "global": { "neighsteer": { "namespace": "openshift-ovn-kubernetes" } },
         "monitoring": { "enablePrometheusRule": true },
     });
-    warns(chart, &reserved, "a namespace of its own")
+    expect_warning(chart, &reserved, "a namespace of its own")
 }
 
 fn a_surge_pod_preempts_only_on_request(chart: &Chart) -> anyhow::Result<()> {
@@ -34,11 +34,11 @@ fn a_surge_pod_preempts_only_on_request(chart: &Chart) -> anyhow::Result<()> {
     ] {
         chart.expect(&values, POD, &[("priorityClassName", json!(class))])?;
     }
-    warns(chart, &json!({ "priorityClassName": critical }), "evicts")
+    expect_warning(chart, &json!({ "priorityClassName": critical }), "evicts")
 }
 
 fn dpf_gets_agents_for_dpus(chart: &Chart) -> anyhow::Result<()> {
-    warns(
+    expect_warning(
         chart,
         &json!({ "serviceDaemonSet": {} }),
         "dpuCluster.hostsSecret",
@@ -53,7 +53,7 @@ fn dpf_gets_agents_for_dpus(chart: &Chart) -> anyhow::Result<()> {
             "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 2 } },
         },
     });
-    is_quiet(chart, &values)?;
+    expect_no_warning(chart, &values)?;
     let no_host = json!({ "key": "k8s.ovn.org/dpu-host", "operator": "DoesNotExist" });
     let terms = "template/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let fields = [

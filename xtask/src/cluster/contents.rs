@@ -29,7 +29,7 @@ pub(super) fn write_programs(
     programs.push(HELM.ensure(workspace)?);
     CONTAINERS.ensure(workspace)?;
     for name in ["containerd", "containerd-shim-runc-v2", "ctr", "runc"] {
-        programs.push(CONTAINERS.unwrapped(workspace, name)?);
+        programs.push(CONTAINERS.binary_path(workspace, name)?);
     }
     let ours = [
         ("neighsteer", &shape.agent),
@@ -78,7 +78,7 @@ pub(super) fn write_images(
 
     files::remove(&scratch)?;
     files::make_folder(&scratch.join("root"))?;
-    let busybox = CONTAINERS.unwrapped(workspace, "busybox")?;
+    let busybox = CONTAINERS.binary_path(workspace, "busybox")?;
     files::copy(&busybox, &scratch.join("root/busybox"))?;
     let pause = ["/busybox", "sleep", "inf"];
     image::archive(

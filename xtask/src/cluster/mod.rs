@@ -1,7 +1,7 @@
-//! `cluster`: fetch and build what a Kubernetes cluster of lab nodes runs, and hand over to the lab's own binary.
+//! `cluster`: prepares the programs and images of a Kubernetes cluster, and runs the lab's binary.
 
 mod contents;
-mod former;
+mod releases;
 mod shape;
 
 use std::{
@@ -17,11 +17,11 @@ use self::shape::Shape;
 use crate::{exec, lab, setup::trees, workspace::Workspace};
 
 /// The file in which the lab's binary records a cluster that is up.
-const RECORD: &str = "cluster.json";
+const STATE_FILE: &str = "cluster.json";
 
-/// What `cluster` can do.
+/// The subcommands of `cluster`.
 #[derive(clap::Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Subcommand {
     /// Bring up a cluster that stays until `down`. Its nodes have the image; the chart is not installed
     Up(Shape),
     /// Bring up a cluster, run the manual's commands on it, and take it down
@@ -44,18 +44,19 @@ pub(crate) enum Verb {
         #[arg(last = true)]
         command: Vec<OsString>,
     },
-    /// End the cluster, and remove its namespaces and cgroups
+    /// Stop the cluster, and remove its namespaces and cgroups
     Down,
 }
 
-/// Runs the verb; returns only with an error, or if there is nothing to do.
-pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
+/// Runs the subcommand. Returns only on an error, or if there is nothing to do.
+pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Result<ExitCode> {
     let folder = workspace.target.join("cluster");
-    let is_up = folder.join(RECORD).exists();
-    let mut command = Command::new(workspace.target.join("debug").join(lab::LAB));
+    let is_up = folder.join(STATE_FILE).exists();
+    let mut command = Command::new(workspace.target.join("debug").join(lab::BINARY));
     command.arg("cluster").arg(&folder);
-    match verb {
-        Verb::Up(shape) | Verb::Test { shape, .. } => {
+
+    match subcommand {
+        Subcommand::Up(shape) | Subcommand::Test { shape, .. } => {
             ensure!(
                 !is_up,
                 "a cluster is up; `cargo xtask cluster down` ends it"
@@ -64,15 +65,19 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
             trees::ensure_ovn(workspace, &shape.ovn)?;
             lab::build(workspace)?;
             contents::write_images(workspace, shape, &folder)?;
-            if let Verb::Test {
+
+            if let Subcommand::Test {
                 released,
                 steps,
                 keep,
                 ..
-            } = verb
+            } = subcommand
             {
-                former::write(workspace, released.as_deref(), &folder)?;
-                command.arg("test").args(keep.then_some("--keep"));
+                releases::write(workspace, released.as_deref(), &folder)?;
+                command.arg("test");
+                if *keep {
+                    command.arg("--keep");
+                }
                 command.args(steps.iter().map(|step| format!("--step={step}")));
                 command.current_dir(&workspace.root);
             } else {
@@ -82,21 +87,22 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
             command.arg(format!("--udns={}", shape.udns));
             command.arg(format!("--ovn={}", shape.ovn));
         }
-        Verb::Shell { command: words } => {
+        Subcommand::Shell { command: words } => {
             ensure!(
                 is_up,
                 "no cluster is up; `cargo xtask cluster up` starts one"
             );
             command.args(["shell", "--"]).args(words);
         }
-        Verb::Down if is_up => {
+        Subcommand::Down if is_up => {
             command.arg("down");
         }
-        Verb::Down => {
+        Subcommand::Down => {
             eprintln!("no cluster is up");
             return Ok(ExitCode::SUCCESS);
         }
     }
-    // In this process's place: the terminal's signals are for the cluster, which cleans up after itself.
-    Err(anyhow!(command.exec()).context(format!("cannot run {}", exec::shown(&command))))
+
+    // Replace this process, so that the terminal's signals reach the lab and it can clean up.
+    Err(anyhow!(command.exec()).context(format!("cannot run {}", exec::command_line(&command))))
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::lab;
 
-/// What a cluster is made of.
+/// The size and the software of a cluster.
 #[derive(clap::Args)]
 pub(crate) struct Shape {
     /// Nodes on the segment
@@ -22,7 +22,7 @@ pub(crate) struct Shape {
     /// The agent's image, as `podman save` or `docker save` writes it [default: one is made of --agent]
     #[arg(long, value_name = "FILE")]
     pub(super) image: Option<PathBuf>,
-    /// The plugin of kubectl [default: a debug build]
+    /// The kubectl plugin [default: a debug build]
     #[arg(long, value_name = "FILE")]
     pub(super) plugin: Option<PathBuf>,
 }

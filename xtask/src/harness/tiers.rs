@@ -29,7 +29,7 @@ const LAB_PREFIXES: [&str; 2] = ["lab_", "released"];
 
 impl Tier {
     /// Returns the tier of an integration test's binary.
-    pub(crate) fn of(test: &str) -> Self {
+    pub(crate) fn for_binary(test: &str) -> Self {
         if test.starts_with("kernel_") {
             Self::Kernel
         } else if test.starts_with("vm_") {

@@ -74,7 +74,7 @@ pub(super) fn documents(
         copyright += &notices::section(&subject, &files::read(&clone.join("ebpf").join(name))?);
     }
     files::write(&docs.join("copyright"), copyright)?;
-    files::write(&docs.join(notices::NAME), notices::of_crates(crates)?)
+    files::write(&docs.join(notices::NAME), notices::for_crates(crates)?)
 }
 
 /// Writes the man pages, and each shell's completion into that shell's folder.

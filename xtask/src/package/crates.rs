@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Returns the crates of the agent and of the eBPF object that it embeds.
-pub(super) fn of_agent(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
+pub(super) fn agent_dependencies(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
     let own = linked(workspace, "", "neighsteer", None)?;
     let ebpf = linked(workspace, "ebpf", "neighsteer-ebpf", None)?;
     let unique: BTreeMap<_, _> = own
@@ -24,7 +24,7 @@ pub(super) fn of_agent(workspace: &Workspace) -> anyhow::Result<Vec<Package>> {
 }
 
 /// Returns the crates of the plugin for a Rust target, or for this machine.
-pub(super) fn of_plugin(
+pub(super) fn plugin_dependencies(
     workspace: &Workspace,
     target: Option<&str>,
 ) -> anyhow::Result<Vec<Package>> {
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_agent_has_the_crates_of_its_ebpf_object_and_no_macro_crates() {
-        let crates = of_agent(&Workspace::discover().unwrap()).unwrap();
+        let crates = agent_dependencies(&Workspace::discover().unwrap()).unwrap();
         let has = |name| crates.iter().any(|package| package.name == name);
         assert!(has("aya") && has("aya-ebpf"));
         assert!(!has("serde_derive") && !has("neighsteer-common"));

@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// The profile that the agent is built with
     #[arg(long, default_value = "release")]
     profile: String,
-    /// For nodes and DPUs of arm64, after `cargo xtask arm64 --release`
+    /// Package for arm64 nodes and DPUs, after `cargo xtask arm64 --release`
     #[arg(long)]
     arm64: bool,
     /// Then install the packages on this Debian with systemd beside a lab: steer, upgrade, kill, roll back, remove. Run the image, too
@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// The Debian package to upgrade from [default: this build under an older version]
     #[arg(long, value_name = "FILE", requires = "install")]
     former: Option<PathBuf>,
-    /// Only the plugin of kubectl
+    /// Package only the kubectl plugin
     #[arg(long, conflicts_with_all = ["arm64", "install"])]
     plugin: bool,
     /// Only the image
@@ -126,7 +126,7 @@ pub(crate) fn pack(
     let step = progress::step(format!("packing the agent for {}", agent.architecture));
     let folder = workspace.target.join("package");
     let root = root(workspace, agent);
-    let crates = crates::of_agent(workspace)?;
+    let crates = crates::agent_dependencies(workspace)?;
     if formats != [Format::Image] {
         files::remove(&root)?;
         contents::write(workspace, agent, host_agent, &root, &crates)?;

@@ -20,7 +20,7 @@ This program also contains the following crates.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
 /// Lists each crate with its licence and authors, and then each licence text once, under the crates that have it.
-pub(super) fn of_crates(crates: &[Package]) -> anyhow::Result<String> {
+pub(super) fn for_crates(crates: &[Package]) -> anyhow::Result<String> {
     let mut notices = INTRODUCTION.to_owned();
     let mut owners = BTreeMap::<String, Vec<String>>::new();
     for package in crates {
@@ -105,7 +105,7 @@ mod tests {
             });
             serde_json::from_value(package).unwrap()
         });
-        let notices = of_crates(&crates).unwrap();
+        let notices = for_crates(&crates).unwrap();
         assert!(notices.contains("c 1.0.0: MIT OR Apache-2.0, by the authors of c\n"));
         assert!(notices.contains("\na 1.0.0, b 1.0.0\n\nshared text\n"));
         assert!(notices.contains("\nb 1.0.0\n\nvendored text\n"));

@@ -115,8 +115,8 @@ pub(crate) fn write(
             exec::stdout(Command::new(content.join(PROGRAM)).arg("--version"))?;
         }
         files::copy(&workspace.root.join("LICENSE"), &content.join("LICENSE"))?;
-        let linked = crates::of_plugin(workspace, target)?;
-        files::write(&content.join(notices::NAME), notices::of_crates(&linked)?)?;
+        let linked = crates::plugin_dependencies(workspace, target)?;
+        files::write(&content.join(notices::NAME), notices::for_crates(&linked)?)?;
 
         let archive = folder.join(platform.archive());
         pack(&content, &platform.programs(), &archive)?;

@@ -130,7 +130,7 @@ impl Suite {
             .args(["install", "--yes", "--download-only"])
             .arg("--no-install-recommends")
             .args(packages);
-        exec::watched(&mut fetch, step)?;
+        exec::with_progress(&mut fetch, step)?;
         Ok(archives)
     }
 

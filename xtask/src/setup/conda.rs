@@ -64,7 +64,7 @@ impl Program {
         create.args(["create", "--yes", "--prefix"]).arg(&prefix);
         create.args(["--override-channels", "--channel", "conda-forge"]);
         create.arg(format!("{package}={version}"));
-        exec::watched(&mut create, &step).with_context(|| format!("cannot fetch {name}"))?;
+        exec::with_progress(&mut create, &step).with_context(|| format!("cannot fetch {name}"))?;
         // The program is moved last, so that an interrupted run leaves no part of it.
         files::rename(&prefix.join("bin").join(name), &program)?;
         files::remove(&prefix)?;

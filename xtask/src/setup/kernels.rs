@@ -12,7 +12,7 @@ use std::{
 use anyhow::bail;
 use clap::ValueEnum as _;
 
-use super::{archive::Suite, kept::Kept, trees};
+use super::{archive::Suite, cached_folder::CachedFolder, trees};
 use crate::{exec, files, progress::Step, workspace::Workspace};
 
 /// Increment this to invalidate the folders that an older xtask has cached.
@@ -59,7 +59,7 @@ pub(crate) enum Kernel {
 impl Kernel {
     /// Checks whether both this kernel and the host's attach programs with TCX. If so, tests of the
     /// eBPF programs alone give the same result on both.
-    pub(crate) fn is_like_ours(self) -> bool {
+    pub(crate) fn attaches_like_host(self) -> bool {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mut numbers = release
             .split(['.', '-'])
@@ -97,12 +97,12 @@ pub(crate) struct Unpacked {
 pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Unpacked> {
     // This tree provides depmod and QEMU.
     trees::MACHINES.ensure(workspace)?;
-    let kept = kept(workspace, kernel);
+    let cache = cache(workspace, kernel);
     let what = format!("a {kernel} kernel for virtual machines");
-    kept.ensure(workspace, &what, |folder, step| {
+    cache.ensure(workspace, &what, |folder, step| {
         make(workspace, kernel, folder, step)
     })?;
-    let folder = kept.folder;
+    let folder = cache.folder;
     let release = files::read(&folder.join("release"))?;
     Ok(Unpacked { folder, release })
 }
@@ -110,7 +110,7 @@ pub(crate) fn ensure(workspace: &Workspace, kernel: Kernel) -> anyhow::Result<Un
 /// Returns a description for `setup --check` if a kernel is missing.
 pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
     let mut all = Kernel::value_variants().iter();
-    let all_exist = all.all(|&kernel| kept(workspace, kernel).is_there());
+    let all_exist = all.all(|&kernel| cache(workspace, kernel).is_current());
     if !all_exist {
         Some("kernels for virtual machines")
     } else {
@@ -118,8 +118,8 @@ pub(super) fn missing(workspace: &Workspace) -> Option<&'static str> {
     }
 }
 
-fn kept(workspace: &Workspace, kernel: Kernel) -> Kept {
-    Kept {
+fn cache(workspace: &Workspace, kernel: Kernel) -> CachedFolder {
+    CachedFolder {
         folder: workspace.target.join("kernels").join(kernel.to_string()),
         recipe: format!("{RECIPE} {kernel}\n"),
     }
@@ -180,9 +180,9 @@ fn payload(image: &[u8]) -> Option<&[u8]> {
 /// Moves the modules that are kept, uncompressed, and indexes them.
 fn keep_modules(from: &Path, tree: &Path, release: &str) -> anyhow::Result<()> {
     let to = tree.join("lib/modules").join(release);
-    for kept in KEPT {
-        let from = from.join("kernel").join(kept);
-        let to = to.join("kernel").join(kept);
+    for module in KEPT {
+        let from = from.join("kernel").join(module);
+        let to = to.join("kernel").join(module);
         // Kernels differ in what is a module.
         if from.is_dir() {
             files::rename(&from, &to)?;

@@ -4,7 +4,7 @@ use std::{path::PathBuf, process::Command};
 
 use anyhow::ensure;
 
-use super::{kept::Kept, tools};
+use super::{cached_folder::CachedFolder, tools};
 use crate::{exec, workspace::Workspace};
 
 const VERSION: &str = "1.34";
@@ -24,20 +24,20 @@ pub(crate) fn ensure(workspace: &Workspace) -> anyhow::Result<Vec<PathBuf>> {
     packages
         .extend(["client", "node", "server"].map(|part| format!("kubernetes-{part}={VERSION}")));
     let recipe = packages.join(" ");
-    let kept = Kept { folder, recipe };
-    if !kept.is_there() {
+    let cache = CachedFolder { folder, recipe };
+    if !cache.is_current() {
         let Some(micromamba) = exec::find_program("micromamba") else {
             return find_installed(exec::find_program);
         };
-        kept.ensure(workspace, "etcd and Kubernetes", |folder, step| {
+        cache.ensure(workspace, "etcd and Kubernetes", |folder, step| {
             let mut create = Command::new(micromamba);
             create.args(["create", "--yes", "--prefix"]);
             create.arg(folder.join("prefix"));
             create.args(["--override-channels", "--channel", "conda-forge"]);
-            exec::watched(create.args(&packages), step)
+            exec::with_progress(create.args(&packages), step)
         })?;
     }
-    let programs = PROGRAMS.map(|name| kept.folder.join("prefix/bin").join(name));
+    let programs = PROGRAMS.map(|name| cache.folder.join("prefix/bin").join(name));
     Ok(programs.into())
 }
 

@@ -1,9 +1,9 @@
 //! `setup`: fetches what the lab and the tests run. Compilers are installed by the subcommands that need them.
 
 mod archive;
+mod cached_folder;
 pub(crate) mod conda;
 pub(crate) mod fresh;
-mod kept;
 pub(crate) mod kernels;
 pub(crate) mod kubernetes;
 pub(crate) mod packages;
@@ -27,7 +27,7 @@ pub(crate) use self::{
 /// Arguments of `setup`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Fetch nothing: name what is missing, and fail if anything is
+    /// List missing downloads without fetching them, and fail if there are any
     #[arg(long, visible_alias = "no-install")]
     check: bool,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Args {
 /// Runs the subcommand.
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode> {
     if args.check {
-        let trees = trees::ALL.iter().map(|tree| tree.missing(workspace));
+        let trees = trees::FOR_SETUP.iter().map(|tree| tree.missing(workspace));
         let missing: Vec<_> = trees
             .chain([kernels::missing(workspace)])
             .flatten()
@@ -46,7 +46,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> anyhow::Result<ExitCode
             missing.join("; ")
         );
     } else {
-        for tree in trees::ALL {
+        for tree in trees::FOR_SETUP {
             tree.ensure(workspace)?;
         }
         for &kernel in kernels::Kernel::value_variants() {

@@ -47,7 +47,7 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
     let update = ["-opkgCacheFile::Generate=false", "update"];
     if !*has_updated {
         *has_updated = true;
-        if let Err(error) = exec::watched(Command::new("apt-get").args(update), &step) {
+        if let Err(error) = exec::with_progress(Command::new("apt-get").args(update), &step) {
             eprintln!("warning: {error:#}");
         }
     }
@@ -59,7 +59,7 @@ pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
         .args(packages)
         .env("DEBIAN_FRONTEND", "noninteractive")
         .env("LC_ALL", "C.UTF-8");
-    exec::watched(&mut command, &step).with_context(|| format!("cannot install {names}"))?;
+    exec::with_progress(&mut command, &step).with_context(|| format!("cannot install {names}"))?;
     step.done();
     Ok(())
 }

@@ -54,7 +54,7 @@ fn find_installed() -> Option<(Compiler, PathBuf)> {
 fn install() -> anyhow::Result<(Compiler, PathBuf)> {
     packages::install(&packages::COMPILER)?;
     let mut compilers = compiler::find().into_iter();
-    let compiler = compilers.find(Compiler::is_distributions);
+    let compiler = compilers.find(Compiler::is_from_distribution);
     let major = compiler
         .context("bpf-linker cannot link what Debian's compiler makes")?
         .llvm;
@@ -66,7 +66,7 @@ fn install() -> anyhow::Result<(Compiler, PathBuf)> {
 /// Returns the `cargo clippy` that belongs to the eBPF crate's compiler.
 pub(crate) fn clippy(compiler: &Compiler) -> anyhow::Result<Command> {
     if !compiler.has("clippy-driver") {
-        let is_packaged = compiler.is_distributions();
+        let is_packaged = compiler.is_from_distribution();
         ensure!(is_packaged, "missing: the clippy of {}", compiler.origin);
         packages::install(&["rust-web-clippy"])?;
     }

@@ -90,7 +90,7 @@ pub(super) fn install(
             .args(["--no-default-features", "--features", feature])
             .env("LLVM_PREFIX", prefix);
     }
-    exec::watched(&mut cargo, &step)?;
+    exec::with_progress(&mut cargo, &step)?;
     // The build folder takes several hundred megabytes, and is not needed again.
     files::remove(&folder.join("build"))?;
     step.done();

@@ -1,17 +1,17 @@
-//! The programs that the lab, the tests and the virtual machines run, in trees below the target folder:
-//! what the machine has installed is neither used nor changed.
+//! Downloads the programs that the lab, the tests and the virtual machines run into `target/trees`.
+//! The host's installed packages are neither used nor changed.
 
 use std::{path::PathBuf, process::Command};
 
 use anyhow::Context as _;
 
-use super::{archive::Suite, kept::Kept, wrappers};
+use super::{archive::Suite, cached_folder::CachedFolder, wrappers};
 use crate::{exec, files, workspace::Workspace};
 
-/// To be raised when a tree made by an older xtask would not do.
-const RECIPE: u32 = 4;
-/// Half of a tree, and never read.
-const SUPERFLUOUS: [&str; 7] = [
+/// Part of the cache key. Increase it to rebuild the trees that an older xtask created.
+const RECIPE_VERSION: u32 = 4;
+/// Folders that are deleted after unpacking. They are half of a tree's size, and are never read.
+const UNUSED_FOLDERS: [&str; 7] = [
     "usr/lib/x86_64-linux-gnu/perl",
     "usr/share/doc",
     "usr/share/i18n",
@@ -21,22 +21,22 @@ const SUPERFLUOUS: [&str; 7] = [
     "usr/share/zoneinfo",
 ];
 
-/// Packages of a release of Debian, unpacked.
+/// A set of packages from one Debian release, unpacked into a folder.
 pub(crate) struct Tree {
-    /// Its folder in `target/trees`; `.cargo/run` and the lab know it too.
+    /// The folder's name in `target/trees`. `.cargo/run` and the lab use this name too.
     name: &'static str,
-    /// What it is, for people.
-    what: &'static str,
+    /// The description in progress and error messages.
+    description: &'static str,
     suite: &'static str,
     packages: &'static [&'static str],
-    /// The programs to be started from it; those whose names begin so, if a dash ends it.
+    /// The programs that get a wrapper script. A name that ends with a dash is a prefix.
     programs: &'static [&'static str],
 }
 
-/// The tools of the lab and the tests, and the oldest pair. Each virtual machine gets a copy.
+/// The network tools, and the oldest OVS and OVN. Each virtual machine gets a copy.
 pub(crate) const LAB: Tree = Tree {
     name: "bookworm",
-    what: "Open vSwitch 3.1 with OVN 23.03, and network tools",
+    description: "Open vSwitch 3.1 with OVN 23.03, and network tools",
     suite: "bookworm",
     packages: &[
         "openvswitch-switch",
@@ -55,27 +55,28 @@ pub(crate) const LAB: Tree = Tree {
     ],
 };
 
-/// The pair of versions of Debian 13.
+/// OVS and OVN from Debian 13.
 pub(crate) const NEWER: Tree = Tree {
     name: "trixie",
-    what: "Open vSwitch 3.5 with OVN 25.03",
+    description: "Open vSwitch 3.5 with OVN 25.03",
     suite: "trixie",
     packages: &["openvswitch-switch", "ovn-central", "ovn-host"],
     programs: &["ovs-", "ovsdb-", "ovn-"],
 };
 
-/// The newest pair of the tests, and that of the virtual machines' labs. The suite moves: the tree has what was there when it was fetched.
+/// The newest OVS and OVN that the tests use, also for labs in virtual machines. Sid is a rolling
+/// release, so the versions depend on the time of the download.
 pub(crate) const NEWEST: Tree = Tree {
     name: "sid",
-    what: "Open vSwitch and OVN of Debian's sid",
+    description: "Open vSwitch and OVN of Debian's sid",
     suite: "sid",
     ..NEWER
 };
 
-/// A pair that is fetched only if it is chosen by hand.
+/// OVS and OVN from Debian experimental, downloaded only if `--ovn` names a release newer than sid's.
 const EXPERIMENTAL: Tree = Tree {
     name: "experimental",
-    what: "Open vSwitch and OVN of Debian's experimental",
+    description: "Open vSwitch and OVN of Debian's experimental",
     suite: "experimental",
     ..NEWER
 };
@@ -83,7 +84,7 @@ const EXPERIMENTAL: Tree = Tree {
 /// Clients that check the plugin, the manifests and the alert rules.
 pub(crate) const CLIENTS: Tree = Tree {
     name: "clients",
-    what: "kubectl and promtool",
+    description: "kubectl and promtool",
     suite: "bookworm",
     packages: &["kubernetes-client", "promtool"],
     programs: &["kubectl", "promtool"],
@@ -92,7 +93,7 @@ pub(crate) const CLIENTS: Tree = Tree {
 /// Programs that some lab tests run, and the RPM tools.
 pub(crate) const OTHERS: Tree = Tree {
     name: "others",
-    what: "Prometheus, tshark, keepalived, busybox, jq and rpm",
+    description: "Prometheus, tshark, keepalived, busybox, jq and rpm",
     suite: "bookworm",
     packages: &["busybox", "jq", "keepalived", "prometheus", "rpm", "tshark"],
     programs: &[
@@ -106,49 +107,50 @@ pub(crate) const OTHERS: Tree = Tree {
     ],
 };
 
-/// Opens the agent's page in its test.
+/// The browser for the tests of the agent's web page.
 pub(crate) const BROWSER: Tree = Tree {
     name: "browser",
-    what: "headless Chromium",
+    description: "headless Chromium",
     suite: "trixie",
     packages: &["chromium-headless-shell", "fonts-dejavu-core"],
     programs: &[wrappers::CHROMIUM],
 };
 
-/// Compiles the eBPF program in C that the benches measure ours beside.
+/// The compiler for the eBPF program in C that the benchmarks use as a baseline.
 pub(crate) const CLANG: Tree = Tree {
     name: "clang",
-    what: "clang",
+    description: "clang",
     suite: "bookworm",
     packages: &["clang-16"],
     programs: &["clang-16"],
 };
 
-/// What runs virtual machines and makes their kernels ready.
+/// QEMU, and the tools that prepare kernel modules for the virtual machines.
 pub(crate) const MACHINES: Tree = Tree {
     name: "machines",
-    what: "QEMU for virtual machines",
+    description: "QEMU for virtual machines",
     // With `-icount` and two processors, Linux hangs at boot in bookworm's QEMU 7.2.
     suite: "trixie",
     packages: &["qemu-system-x86", "kmod", "xz-utils"],
     programs: &["depmod", "modprobe", "qemu-system-x86_64", "unxz"],
 };
 
-/// What runs programs of arm64.
+/// The emulator for arm64 programs.
 pub(crate) const ARM64: Tree = Tree {
     name: "arm64",
-    what: "QEMU for programs of arm64",
-    // What a newer cross compiler has linked needs a C library as new; older programs run with it too.
+    description: "QEMU for programs of arm64",
+    // Programs from a newer cross compiler need a recent C library. Older ones run with it too.
     suite: "trixie",
     packages: &["qemu-user", "libgcc-s1-arm64-cross"],
     programs: &["qemu-aarch64"],
 };
 
-/// What runs the pods of `cargo xtask cluster`. Of the oldest supported Debian: runc and the shim start themselves again
-/// by `/proc/self/exe`, so they run without wrappers, on the machine's C library.
+/// The container runtime for `cargo xtask cluster`. runc and the shim re-execute `/proc/self/exe`,
+/// so they run without wrappers, on the host's C library. They therefore come from the oldest
+/// supported Debian.
 pub(crate) const CONTAINERS: Tree = Tree {
     name: "containers",
-    what: "containerd, runc and a static busybox",
+    description: "containerd, runc and a static busybox",
     suite: "bookworm",
     packages: &["busybox-static", "containerd", "runc"],
     programs: &[
@@ -160,12 +162,12 @@ pub(crate) const CONTAINERS: Tree = Tree {
     ],
 };
 
-/// All of them.
-pub(super) const ALL: [Tree; 8] = [
+/// The trees that `cargo xtask setup` downloads.
+pub(super) const FOR_SETUP: [Tree; 8] = [
     LAB, NEWER, NEWEST, CLIENTS, OTHERS, BROWSER, MACHINES, ARM64,
 ];
 
-/// Fetches the tree that may have a release of OVN, as `--ovn` names it. The lab refuses a release that none has.
+/// Downloads the tree for a value of `--ovn`. An unknown release is left for the lab to reject.
 pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result<()> {
     match release {
         "23.03" => LAB.ensure(workspace),
@@ -182,56 +184,63 @@ pub(crate) fn ensure_ovn(workspace: &Workspace, release: &str) -> anyhow::Result
     }
 }
 
-/// Whether it is like `26.03`: such texts sort as their releases do.
+/// Checks for the format `26.03`, in which string order equals release order.
 fn is_release(text: &str) -> bool {
-    matches!(text.as_bytes(), [a, b, b'.', c, d] if [a, b, c, d].iter().all(|byte| byte.is_ascii_digit()))
+    let is_two_digits =
+        |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
+    text.split_once('.')
+        .is_some_and(|(year, month)| is_two_digits(year) && is_two_digits(month))
 }
 
 impl Tree {
-    /// The version of its OVN, such as `26.03.1`.
+    /// Returns the tree's OVN version, such as `26.03.1`.
     pub(crate) fn ovn_version(&self, workspace: &Workspace) -> anyhow::Result<String> {
-        let program = self.kept(workspace).folder.join("wrappers/ovn-controller");
+        let program = self.cache(workspace).folder.join("wrappers/ovn-controller");
         let output = exec::stdout(Command::new(program).arg("--version"))?;
         let version = output.split_whitespace().nth(1).map(str::to_owned);
         version.with_context(|| format!("ovn-controller names no version: {output}"))
     }
 
-    /// Fetches the tree if it is missing; says nothing when it is there.
+    /// Downloads the tree if it is missing or outdated. Prints nothing otherwise.
     pub(crate) fn ensure(&self, workspace: &Workspace) -> anyhow::Result<()> {
-        self.kept(workspace)
-            .ensure(workspace, self.what, |tree, step| {
+        self.cache(workspace)
+            .ensure(workspace, self.description, |tree, step| {
                 let suite = Suite::open(workspace, self.suite)?;
                 suite.unpack(self.packages, tree, step)?;
-                for superfluous in SUPERFLUOUS {
-                    files::remove(&tree.join(superfluous))?;
+                for folder in UNUSED_FOLDERS {
+                    files::remove(&tree.join(folder))?;
                 }
                 wrappers::write(tree, self.programs)
             })
     }
 
-    /// One of its programs, without the wrapper.
-    pub(crate) fn unwrapped(&self, workspace: &Workspace, name: &str) -> anyhow::Result<PathBuf> {
-        let tree = self.kept(workspace).folder;
-        let mut places = wrappers::FOLDERS
+    /// Returns the path of a program's binary, rather than of its wrapper script.
+    pub(crate) fn binary_path(&self, workspace: &Workspace, name: &str) -> anyhow::Result<PathBuf> {
+        let tree = self.cache(workspace).folder;
+        wrappers::FOLDERS
             .iter()
-            .map(|folder| tree.join(folder).join(name));
-        let found = places.find(|place| place.is_file());
-        found.with_context(|| format!("{} has no {name}", tree.display()))
+            .map(|folder| tree.join(folder).join(name))
+            .find(|path| path.is_file())
+            .with_context(|| format!("{} has no {name}", tree.display()))
     }
 
-    /// Its description, if it is missing.
+    /// Returns the tree's description if the tree is missing or outdated.
     pub(super) fn missing(&self, workspace: &Workspace) -> Option<&'static str> {
-        if !self.kept(workspace).is_there() {
-            Some(self.what)
-        } else {
+        if self.cache(workspace).is_current() {
             None
+        } else {
+            Some(self.description)
         }
     }
 
-    fn kept(&self, workspace: &Workspace) -> Kept {
-        Kept {
+    fn cache(&self, workspace: &Workspace) -> CachedFolder {
+        CachedFolder {
             folder: workspace.target.join("trees").join(self.name),
-            recipe: format!("{RECIPE} {} {}\n", self.suite, self.packages.join(" ")),
+            recipe: format!(
+                "{RECIPE_VERSION} {} {}\n",
+                self.suite,
+                self.packages.join(" ")
+            ),
         }
     }
 }

@@ -131,7 +131,8 @@ fn run_tiers(
 
 fn prepare_machines(workspace: &Workspace, args: &Args, seed: u64) -> anyhow::Result<Machines> {
     // The tier `kernel` already covers kernels like this machine's.
-    let is_needed = |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.is_like_ours();
+    let is_needed =
+        |kernel: Kernel, test: &str| test.starts_with("vm_") || !kernel.attaches_like_host();
     let kernels = Kernel::value_variants();
     Machines::prepare(
         workspace,

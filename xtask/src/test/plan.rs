@@ -69,7 +69,7 @@ fn selection(targets: &[Target], tier: Tier) -> Vec<String> {
         Tier::Unit => unit_tests(targets),
         Tier::Doc => vec!["--doc".to_owned()],
         Tier::Pure | Tier::Kernel | Tier::Lab => {
-            integration_tests(targets, |name| Tier::of(name) == tier)
+            integration_tests(targets, |name| Tier::for_binary(name) == tier)
         }
         Tier::Smoke => integration_tests(targets, |name| smoke::binaries().contains(name)),
         Tier::Newest => integration_tests(targets, |name| ON_NEWEST.contains(&name)),
@@ -82,7 +82,7 @@ fn selection(targets: &[Target], tier: Tier) -> Vec<String> {
 fn unit_tests(targets: &[Target]) -> Vec<String> {
     let programs = targets
         .iter()
-        .filter(|target| target.is("bin") && target.is_tested)
+        .filter(|target| target.has_kind("bin") && target.is_tested)
         .map(|target| format!("--bin={}", target.name));
     ["--lib".to_owned()].into_iter().chain(programs).collect()
 }
@@ -90,7 +90,7 @@ fn unit_tests(targets: &[Target]) -> Vec<String> {
 fn integration_tests(targets: &[Target], is_selected: impl Fn(&str) -> bool) -> Vec<String> {
     targets
         .iter()
-        .filter(|target| target.is("test") && is_selected(&target.name))
+        .filter(|target| target.has_kind("test") && is_selected(&target.name))
         .map(|target| test_flag(&target.name))
         .collect()
 }

@@ -54,7 +54,7 @@ impl Runner<'_> {
         if !status.success() && counts.failed == 0 {
             // A test binary that crashes prints no summary.
             counts.failed += 1;
-            let cargo = exec::shown(&cargo);
+            let cargo = exec::command_line(&cargo);
             println!("{cargo} ended with {status} and no test failure of its own");
         }
         Ok(Row {

@@ -45,7 +45,7 @@ pub(super) const TESTS: [(&str, &str); 11] = [
     ),
     (
         "lab_tools",
-        "demo::the_demo_keeps_its_promises_on_a_small_node_and_prints_data",
+        "demo::the_demo_succeeds_on_a_small_node_and_prints_json",
     ),
 ];
 

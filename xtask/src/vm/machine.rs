@@ -95,7 +95,7 @@ impl Job {
         let defaults = defaults.into_iter().filter(|argument| !is_given(argument));
         Self {
             name: "twins".to_owned(),
-            program: lab::LAB.to_owned(),
+            program: lab::BINARY.to_owned(),
             arguments: defaults.chain(arguments.iter().cloned()).collect(),
             has_agent: true,
         }

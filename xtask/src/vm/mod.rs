@@ -30,7 +30,7 @@ use crate::{
 };
 
 #[derive(clap::Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Subcommand {
     /// Run the tests of the kernel on other kernels, side by side if there is room
     Run {
         /// Run only these kernels
@@ -58,12 +58,12 @@ pub(crate) enum Verb {
 ///
 /// # Errors
 /// If the set-up or a build fails, or QEMU cannot be run; failed tests only affect the exit code.
-pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(workspace: &Workspace, subcommand: &Subcommand) -> anyhow::Result<ExitCode> {
     trees::LAB.ensure(workspace)?;
     build_ebpf::ensure(workspace)?;
     let seed = harness::seed::inherited()?;
-    match verb {
-        Verb::Run {
+    match subcommand {
+        Subcommand::Run {
             kernel,
             test,
             filter,
@@ -80,7 +80,7 @@ pub(crate) fn run(workspace: &Workspace, verb: &Verb) -> anyhow::Result<ExitCode
             ensure!(!machines.machines.is_empty(), "no test has such a name");
             Ok(harness::verdict(machines.run()?))
         }
-        Verb::Twins { kernel, options } => {
+        Subcommand::Twins { kernel, options } => {
             let (folder, _lock) = lock_folder(workspace)?;
             programs::lay_out_lab(workspace, &folder.join("share"))?;
             let counts =

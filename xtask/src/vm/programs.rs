@@ -78,8 +78,8 @@ pub(super) fn lay_out(
 /// Builds the lab's program and the agent, and copies them to `share` without symbols.
 pub(super) fn lay_out_lab(workspace: &Workspace, share: &Path) -> anyhow::Result<()> {
     lab::build(workspace)?;
-    let built = workspace.target.join("debug").join(lab::LAB);
-    files::copy_stripped("strip", &built, &share.join(lab::LAB))?;
+    let built = workspace.target.join("debug").join(lab::BINARY);
+    files::copy_stripped("strip", &built, &share.join(lab::BINARY))?;
     copy_agent(workspace, share)
 }
 
@@ -100,5 +100,5 @@ pub(super) fn has_test(share: &Path, name: &str, filter: &str) -> bool {
 
 /// Returns whether a test runs in the machines: those of the tiers `kernel` and `vm` do.
 fn runs_in_vm(target: &Target) -> bool {
-    target.is("test") && matches!(Tier::of(&target.name), Tier::Kernel | Tier::Vm)
+    target.has_kind("test") && matches!(Tier::for_binary(&target.name), Tier::Kernel | Tier::Vm)
 }

@@ -16,7 +16,7 @@ use anyhow::Context as _;
 
 use super::{
     archive::{self, Suite},
-    kept::Kept,
+    cached_folder::CachedFolder,
 };
 use crate::{exec, files, workspace::Workspace};
 
@@ -49,10 +49,10 @@ const NEWER: &str = include_str!("newer.sh");
 /// Arguments of `fresh`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// What the machine is
+    /// The Debian release to run on
     #[arg(long, value_enum, default_value_t = Release::Bookworm)]
     release: Release,
-    /// Install newer versions of QEMU and Open vSwitch there before (bookworm)
+    /// Install newer versions of QEMU and Open vSwitch first (bookworm)
     #[arg(long)]
     with_newer: bool,
     /// Keep what the last run has compiled in its clone, and fetch the rest again
@@ -167,18 +167,18 @@ fn debian(
     (kind, article): (&str, &str),
     packages: &[&str],
 ) -> anyhow::Result<PathBuf> {
-    let kept = Kept {
+    let cache = CachedFolder {
         folder: workspace.target.join(format!("fresh/{release}{kind}")),
         recipe: format!("{RECIPE} {}\n", packages.join(" ")),
     };
     let what = format!("{article} Debian ({release}{kind})");
-    kept.ensure(workspace, &what, |root, step| {
+    cache.ensure(workspace, &what, |root, step| {
         let suite = Suite::open(workspace, &release.to_string())?;
         let packages = suite.fetch(packages, &[], step)?;
         let mut install = Command::new("sh");
         install.args(["-c", INSTALL, "sh"]).args([root, &packages]);
-        exec::watched(&mut install, step)?;
+        exec::with_progress(&mut install, step)?;
         files::remove(&packages)
     })?;
-    Ok(kept.folder)
+    Ok(cache.folder)
 }

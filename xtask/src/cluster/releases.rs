@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::{exec, files, package::image, progress, workspace::Workspace};
 
-/// Each release's version as it prints it, and its commit.
+/// The version that each release reports, and its commit.
 const RELEASES: [(&str, &str); 5] = [
     ("0.1.0", "a98ed01"),
     ("0.1.0", "5ecc4e67"),
@@ -13,8 +13,8 @@ const RELEASES: [(&str, &str); 5] = [
     ("0.4.0", "ca3b8118"),
 ];
 
-/// Unpacks each release into the folder `VERSION-COMMIT`, and adds its agent to the images with that tag.
-/// `agents` has a built agent for each commit.
+/// Unpacks each release into the folder `VERSION-COMMIT`, and builds an image with the same tag.
+/// `agents` is a folder of prebuilt agents, named by commit. Without it, they are built from source.
 pub(super) fn write(
     workspace: &Workspace,
     agents: Option<&Path>,
@@ -24,6 +24,7 @@ pub(super) fn write(
         let tag = format!("{version}-{commit}");
         let source = folder.join(&tag);
         workspace.unpack(commit, &source)?;
+
         let agent = if let Some(agents) = agents {
             agents.join(commit)
         } else {
@@ -35,10 +36,11 @@ pub(super) fn write(
             exec::step(format!("building the agent of {commit}"), &mut cargo)?;
             target.join("debug/neighsteer")
         };
+
         let step = progress::step(format!("making the image of {commit}"));
         let scratch = folder.join("image");
-        let to = folder.join(format!("images/{tag}.tar"));
-        image::write_bare(&agent, &format!("neighsteer:{tag}"), &scratch, &to)?;
+        let archive = folder.join(format!("images/{tag}.tar"));
+        image::write_bare(&agent, &format!("neighsteer:{tag}"), &scratch, &archive)?;
         files::remove(&scratch)?;
         step.done();
     }

@@ -17,16 +17,16 @@ use crate::{
 const STAMP: &str = ".neighsteer";
 
 /// A cached folder and its cache key.
-pub(super) struct Kept {
+pub(super) struct CachedFolder {
     /// The folder's path.
     pub(super) folder: PathBuf,
     /// The cache key. A folder with a different recipe is rebuilt.
     pub(super) recipe: String,
 }
 
-impl Kept {
+impl CachedFolder {
     /// Checks whether the folder is complete and has the current recipe.
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn is_current(&self) -> bool {
         fs::read_to_string(self.folder.join(STAMP)).is_ok_and(|text| text == self.recipe)
     }
 
@@ -37,13 +37,13 @@ impl Kept {
         what: &str,
         make: impl FnOnce(&Path, &Step) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        if self.is_there() {
+        if self.is_current() {
             return Ok(());
         }
         let step = progress::step(format!("fetching {what}"));
         // Another xtask may be fetching the same folder. Wait for it, and reuse its result.
         let _lock = files::lock(&workspace.target.join("fetching.lock"))?;
-        if self.is_there() {
+        if self.is_current() {
             return Ok(());
         }
         let part = PathBuf::from(format!("{}.part", self.folder.display()));
@@ -63,11 +63,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_without_its_stamp_is_not_there() {
-        let kept = Kept {
+    fn a_folder_without_its_stamp_is_not_current() {
+        let cache = CachedFolder {
             folder: PathBuf::from("/"),
             recipe: "1".to_owned(),
         };
-        assert!(!kept.is_there());
+        assert!(!cache.is_current());
     }
 }
