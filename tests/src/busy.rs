@@ -14,7 +14,7 @@ use crate::{
     lab::{BRIDGE, Builder, Daemon, GATEWAY_MAC, Lab, MacBinding, Network, Release},
     rig::{Rig, STEER},
     southbound::now,
-    stream::beside,
+    stream::with_background_task,
 };
 
 /// The networks that need a pod: the default network, and the five UDNs that make first contacts.
@@ -31,7 +31,7 @@ const MAX_SECONDS: u32 = 60;
 
 /// What ovs-vswitchd has spent in one phase.
 #[derive(Clone, Copy, Debug)]
-pub struct Spent {
+pub struct PhaseCost {
     /// How often a changed flow table made ovs-vswitchd revalidate the whole datapath.
     pub revalidations: u32,
     /// The CPU time of all its threads.
@@ -42,9 +42,9 @@ pub struct Spent {
 #[derive(Clone, Copy, Debug)]
 pub struct Phases {
     /// Only the live flows have traffic.
-    pub steady: Spent,
+    pub steady: PhaseCost,
     /// Each of five UDNs also sends to one more known host a second.
-    pub contacts: Spent,
+    pub contacts: PhaseCost,
 }
 
 /// External hosts that the default network's pod keeps sending to. Each makes one datapath flow.
@@ -119,17 +119,17 @@ impl<'a> BusyNode<'a> {
     /// If a packet cannot be sent, or ovs-vswitchd does not answer.
     pub fn measure(&self, seconds: u32) -> Result<Phases> {
         ensure!(seconds <= MAX_SECONDS, "a phase may last {MAX_SECONDS} s");
-        let (sent, phases) = beside(
+        let (sent, phases) = with_background_task(
             |stop| self.keep_flows_alive(stop),
             || {
                 // The first round of packets creates the datapath flows, and is not measured.
                 thread::sleep(ROUND);
-                let steady = self.spent_during(|| {
+                let steady = self.cost_during(|| {
                     // The length of the measured phase is the input.
                     thread::sleep(Duration::from_secs(seconds.into()));
                     Ok(())
                 })?;
-                let contacts = self.spent_during(|| self.make_first_contacts(seconds))?;
+                let contacts = self.cost_during(|| self.make_first_contacts(seconds))?;
                 Ok(Phases { steady, contacts })
             },
         );
@@ -161,11 +161,11 @@ impl<'a> BusyNode<'a> {
         Ok(())
     }
 
-    fn spent_during(&self, phase: impl FnOnce() -> Result<()>) -> Result<Spent> {
+    fn cost_during(&self, phase: impl FnOnce() -> Result<()>) -> Result<PhaseCost> {
         let revalidations = self.lab.coverage("rev_flow_table")?;
         let cpu = self.lab.cpu(Daemon::Vswitchd)?;
         phase()?;
-        Ok(Spent {
+        Ok(PhaseCost {
             revalidations: (self.lab.coverage("rev_flow_table")? - revalidations).try_into()?,
             cpu: self.lab.cpu(Daemon::Vswitchd)?.saturating_sub(cpu),
         })

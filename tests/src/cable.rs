@@ -26,7 +26,7 @@ impl Cable {
     ///
     /// # Errors
     /// Without root, or if a tool fails.
-    pub fn lay() -> Result<Self, LabError> {
+    pub fn new() -> Result<Self, LabError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let named =
@@ -79,7 +79,7 @@ impl Cable {
     ///
     /// # Errors
     /// If a tool fails.
-    pub fn mend(&self) -> Result<(), LabError> {
+    pub fn reconnect(&self) -> Result<(), LabError> {
         self.middle
             .ip("link set client master bridge\nlink set server master bridge")
     }

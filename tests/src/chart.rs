@@ -13,7 +13,7 @@ pub struct Pod(Value);
 impl Pod {
     /// Returns the pod of a steering agent.
     #[must_use]
-    pub fn of_the_chart() -> Self {
+    pub fn steering() -> Self {
         Self::read(STEER)
     }
 
@@ -25,7 +25,7 @@ impl Pod {
 
     /// Returns the pod that removes neighsteer from its node.
     #[must_use]
-    pub fn that_removes() -> Self {
+    pub fn for_removal() -> Self {
         Self::read(REMOVE)
     }
 
@@ -50,7 +50,7 @@ impl Pod {
 
     /// The arguments of the first init container.
     #[must_use]
-    pub fn first_arguments(&self) -> Vec<&str> {
+    pub fn init_arguments(&self) -> Vec<&str> {
         list(&self.0["spec"]["initContainers"][0]["args"])
             .map(text)
             .collect()

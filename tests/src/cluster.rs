@@ -41,7 +41,7 @@ impl Cluster {
             let joining = DatabaseServer::builder(schema).joining(&cluster.members[0], database);
             cluster.members.push(joining.start()?);
             let last = cluster.members.len() - 1;
-            cluster.until(last, |status| status.contains("Status: cluster member"))?;
+            cluster.wait_for_status(last, |status| status.contains("Status: cluster member"))?;
         }
         Ok(cluster)
     }
@@ -50,7 +50,11 @@ impl Cluster {
     ///
     /// # Errors
     /// On a timeout.
-    pub fn until(&self, member: usize, wanted: impl Fn(&str) -> bool) -> Result<(), DatabaseError> {
+    pub fn wait_for_status(
+        &self,
+        member: usize,
+        wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), DatabaseError> {
         let what = format_args!("member {member} of the cluster");
         let waited = wait_until(TIMEOUT, what, || match self.status(member) {
             Ok(status) if wanted(&status) => Ok(()),
@@ -96,7 +100,7 @@ impl Cluster {
     pub fn transfer(&self) -> Result<(usize, usize), DatabaseError> {
         let former = self.leader()?;
         self.members[former].control(&["cluster/failure-test", "transfer-leadership"])?;
-        self.until(former, |status| !status.contains("Role: leader"))?;
+        self.wait_for_status(former, |status| !status.contains("Role: leader"))?;
         Ok((former, self.leader()?))
     }
 
@@ -104,7 +108,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If an election times out, or a server does not restart.
-    pub fn lead(&mut self, member: usize) -> Result<(), DatabaseError> {
+    pub fn make_leader(&mut self, member: usize) -> Result<(), DatabaseError> {
         loop {
             if self.leader()? == member || self.transfer()?.1 == member {
                 return Ok(());
@@ -114,7 +118,7 @@ impl Cluster {
             if leader != member {
                 self.members[leader].kill()?;
                 self.leader()?;
-                self.members[leader].resurrect()?;
+                self.members[leader].start_again()?;
             }
         }
     }

@@ -151,7 +151,7 @@ impl ServerBuilder {
             tls: self.tls,
             process: None,
         };
-        server.resurrect()?;
+        server.start_again()?;
         Ok(server)
     }
 }
@@ -237,7 +237,7 @@ impl DatabaseServer {
     ///
     /// # Errors
     /// If it does not listen in time.
-    pub fn resurrect(&mut self) -> Result<(), DatabaseError> {
+    pub fn start_again(&mut self) -> Result<(), DatabaseError> {
         let directory = self.directory.path();
         let log = fs::File::create(directory.join("log")).map_err(failed("make a log"))?;
         let mut command = match &self.namespace {

@@ -32,12 +32,8 @@ pub const OTHER_MAC: Mac = Mac([2, 0xaa, 0, 0, 0, 0x99]);
 /// Starts an agent, and waits until healing is active. `flags` must include `--steer` or `--heal`.
 pub fn healing_agent(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(flags);
-    rig.wait_for_status("healing", |status| {
-        if status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("healing", |status| {
+        status["healing"][BRIDGE]["state"] == "active" && status["settled"] == true
     });
     if flags.contains(&"--steer") && rig.status()["mirror"][BRIDGE].is_object() {
         rig.wait_for_lookup(BRIDGE, "active");
@@ -52,7 +48,7 @@ pub fn status(rig: &Rig) -> Value {
 
 /// Asserts that all streams recover in time.
 #[track_caller]
-pub fn assert_back(rig: &Rig, streams: &[Stream], fault: Instant) {
+pub fn assert_recovered(rig: &Rig, streams: &[Stream], fault: Instant) {
     let outages: Vec<_> = streams
         .iter()
         .map(|stream| stream.outage(fault, MAX_OUTAGE))
@@ -98,7 +94,7 @@ pub fn set_gateway_mac(rig: &Rig, mac: Mac) -> Instant {
 pub fn move_gateway(rig: &Rig, network: Network) {
     let streams = routed_streams(rig, network);
     let mac = Mac([2, 0xaa, 0, 0, 0, 1]);
-    assert_back(rig, &streams, set_gateway_mac(rig, mac));
+    assert_recovered(rig, &streams, set_gateway_mac(rig, mac));
     eventually("all routers to have the new MAC", || {
         let rows = rig.lab.mac_bindings(GATEWAY_IPV4.into()).unwrap();
         if rows.iter().all(|row| row.mac == mac.to_string()) {
@@ -149,5 +145,5 @@ pub fn heal_each_fault(rig: &Rig) {
     move_host(rig, Network(1));
     move_gateway(rig, Network(1));
     let streams = routed_streams(rig, Network::DEFAULT);
-    assert_back(rig, &streams, misdirect_egress_ips(rig));
+    assert_recovered(rig, &streams, misdirect_egress_ips(rig));
 }

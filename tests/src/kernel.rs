@@ -58,7 +58,7 @@ pub fn object(name: &str) -> PathBuf {
 
 /// Returns why the programs cannot run on this machine, or `None` if they can.
 #[must_use]
-pub fn missing() -> Option<String> {
+pub fn unsupported_reason() -> Option<String> {
     (!nix::unistd::geteuid().is_root()).then(|| "loading eBPF programs needs root".to_owned())
 }
 
@@ -151,7 +151,7 @@ impl Programs {
     ///
     /// # Errors
     /// If it is not loaded, or the kernel refuses the run: see [`can_run`].
-    pub fn run_tc(&self, name: &str, frame: &[u8]) -> anyhow::Result<Ran> {
+    pub fn run_tc(&self, name: &str, frame: &[u8]) -> anyhow::Result<RunResult> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &SchedClassifier = program.try_into()?;
         let mut frame_out = vec![0; frame.len()];
@@ -173,7 +173,7 @@ impl Programs {
             "{name} changed the frame to {}",
             hex(&frame_out)
         );
-        Ok(Ran {
+        Ok(RunResult {
             returned: result.return_value,
             mark: context[MARK].try_into().map_or(0, u32::from_ne_bytes),
         })
@@ -183,7 +183,7 @@ impl Programs {
     ///
     /// # Errors
     /// If it is not loaded, or the kernel refuses the run: see [`can_run`].
-    pub fn run_xdp(&self, name: &str, frame: &[u8]) -> anyhow::Result<Ran> {
+    pub fn run_xdp(&self, name: &str, frame: &[u8]) -> anyhow::Result<RunResult> {
         let program = self.0.program(name).with_context(|| no_program(name))?;
         let program: &Xdp = program.try_into()?;
         let mut frame_out = vec![0; frame.len()];
@@ -199,7 +199,7 @@ impl Programs {
             "{name} changed the frame to {}",
             hex(&frame_out)
         );
-        Ok(Ran {
+        Ok(RunResult {
             returned: result.return_value,
             mark: 0,
         })
@@ -258,14 +258,14 @@ impl Programs {
 
 /// What a program did with a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ran {
+pub struct RunResult {
     /// Its return value.
     pub returned: u32,
     /// `skb->mark` afterwards; 0 for XDP, which has none.
     pub mark: u32,
 }
 
-impl Ran {
+impl RunResult {
     /// The verdict that a program of [`BENCH`] packed into its return value, if it is one.
     #[must_use]
     pub fn verdict(self) -> Option<Verdict> {

@@ -25,7 +25,7 @@ pub struct Plugin {
 
 /// The exit code and output of the plugin.
 #[derive(Debug)]
-pub struct Ended {
+pub struct PluginOutput {
     /// The exit code; `None` after a signal.
     pub code: Option<i32>,
     /// The standard output.
@@ -68,7 +68,7 @@ impl Plugin {
     }
 
     /// Runs the plugin with arguments that are separated by spaces.
-    pub fn run(&self, arguments: &str) -> Ended {
+    pub fn run(&self, arguments: &str) -> PluginOutput {
         let mut command = self.command(binary());
         command.args(arguments.split(' ')).output().unwrap().into()
     }
@@ -83,7 +83,7 @@ impl Drop for Plugin {
     }
 }
 
-impl From<Output> for Ended {
+impl From<Output> for PluginOutput {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code(),
@@ -93,9 +93,9 @@ impl From<Output> for Ended {
     }
 }
 
-impl Ended {
+impl PluginOutput {
     /// Checks the exit code, and that the output contains these texts. Runs of spaces count as one.
-    pub fn fits(&self, code: i32, texts: &[&str]) -> Result<(), String> {
+    pub fn check(&self, code: i32, texts: &[&str]) -> Result<(), String> {
         let all = format!("{}{}", self.stdout, self.stderr);
         let words = all
             .split(' ')
@@ -111,10 +111,10 @@ impl Ended {
         }
     }
 
-    /// Panics unless [`Ended::fits`].
+    /// Panics if [`PluginOutput::check`] fails.
     #[track_caller]
     pub fn expect(self, code: i32, texts: &[&str]) -> Self {
-        if let Err(error) = self.fits(code, texts) {
+        if let Err(error) = self.check(code, texts) {
             panic!("{error}");
         }
         println!("{}{}", self.stdout, self.stderr);

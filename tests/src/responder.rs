@@ -18,7 +18,7 @@ use crate::{
     frames::{Mac, arp_reply, neighbor_advertisement},
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, Lab, NODE_IPV4, NODE_IPV6, packet_socket},
     rig::is_request,
-    stream::beside,
+    stream::with_background_task,
 };
 
 /// A host's unicast ARP reply or NA to the node.
@@ -60,6 +60,6 @@ pub fn with_responders<T>(
         }
         anyhow::Ok(())
     };
-    let (served, result) = beside(serve, work);
+    let (served, result) = with_background_task(serve, work);
     served.map(|()| result)
 }

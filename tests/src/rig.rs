@@ -198,12 +198,14 @@ impl Rig {
         })
     }
 
+    /// Waits until the status meets a condition.
+    pub fn wait_until_status(&self, what: &str, holds: impl Fn(&Value) -> bool) {
+        self.wait_for_status(what, |status| if holds(status) { Some(()) } else { None });
+    }
+
     /// Waits until br-ex's part of the status meets a condition.
     pub fn wait_for_bridge(&self, what: &str, holds: impl Fn(&Value) -> bool) {
-        self.wait_for_status(what, |status| {
-            let bridge = bridge(status, BRIDGE)?;
-            if holds(bridge) { Some(()) } else { None }
-        });
+        self.wait_until_status(what, |status| bridge(status, BRIDGE).is_some_and(&holds));
     }
 
     /// Asserts that a ping of a network's pod is answered.
@@ -386,13 +388,12 @@ impl Rig {
             few => Err(few),
         });
         println!("{} replacements", churn.stop().unwrap());
-        self.wait_for_status("flows that have lasted", |status| {
-            let has_lost_none = bridge(status, BRIDGE)?["flows_lost"] == 0;
-            if has_lost_none && status["lasting_flows"][BRIDGE] == "yes" {
-                Some(())
-            } else {
-                None
-            }
+        self.wait_until_status("flows that have lasted", |status| {
+            let Some(bridge) = bridge(status, BRIDGE) else {
+                return false;
+            };
+            let has_lost_none = bridge["flows_lost"] == 0;
+            has_lost_none && status["lasting_flows"][BRIDGE] == "yes"
         });
     }
 
@@ -405,15 +406,15 @@ impl Rig {
 
 /// Another client that holds the mirror's lock.
 #[derive(Debug)]
-pub struct Holder(Child);
+pub struct LockHolder(Child);
 
-impl Holder {
+impl LockHolder {
     /// Takes the lock. `method` is `lock`, which waits for it, or `steal`.
     pub fn start(rig: &Rig, method: &str) -> Self {
         Self::on(&rig.lab, method)
     }
 
-    /// [`Holder::start`] without a rig.
+    /// [`LockHolder::start`] without a rig.
     pub fn on(lab: &Lab, method: &str) -> Self {
         let child = lab
             .tool("ovsdb-client")
@@ -428,7 +429,7 @@ impl Holder {
     }
 }
 
-impl Drop for Holder {
+impl Drop for LockHolder {
     fn drop(&mut self) {
         let _already_gone = self.0.kill();
         let _already_gone = self.0.wait();

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Panics
 /// If either closure panics.
-pub fn beside<S: Send, T>(
+pub fn with_background_task<S: Send, T>(
     stream: impl FnOnce(&AtomicBool) -> S + Send,
     action: impl FnOnce() -> T,
 ) -> (S, T) {
@@ -47,7 +47,7 @@ pub fn beside<S: Send, T>(
 ///
 /// # Panics
 /// If a frame cannot be sent, or `action` panics.
-pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> (u64, T) {
+pub fn during_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> (u64, T) {
     let sent = AtomicU64::new(0);
     let wait_for_frames = |frames: u64| {
         wait_until(TIMEOUT, "more frames to be sent", || {
@@ -69,7 +69,7 @@ pub fn in_a_stream<T>(lab: &Lab, frame: &[u8], action: impl FnOnce() -> T) -> (u
             }
         })
     };
-    let (stream_result, result) = beside(stream, || {
+    let (stream_result, result) = with_background_task(stream, || {
         let before = wait_for_frames(MARGIN_FRAMES);
         let result = action();
         let now = wait_for_frames(before + MARGIN_FRAMES);

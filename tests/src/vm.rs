@@ -17,7 +17,7 @@ pub fn kernel() -> Option<String> {
 
 /// Returns `true` outside a VM, and then reports the calling test as skipped.
 #[must_use]
-pub fn is_elsewhere() -> bool {
+pub fn skip_outside_vm() -> bool {
     let elsewhere = kernel().is_none();
     if elsewhere {
         crate::skip("it takes a kernel with Open vSwitch: cargo xtask vm run");

@@ -104,7 +104,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         } else {
             match fault {
                 Some(Fault::Status(status)) => status,
-                Some(Fault::Later(_)) => 503,
+                Some(Fault::RetryAfter(_)) => 503,
                 // Status 0 records that no response was sent.
                 Some(Fault::Close | Fault::Silence) => 0,
                 _ => 200,
@@ -124,7 +124,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         (0, _) => Ok(false),
         (200, fault) if verb == Verb::Watch => watch(request, stream, shared, fault).await,
         (200, fault) => list(request, stream, shared, fault).await,
-        (_, Some(Fault::Later(seconds))) => {
+        (_, Some(Fault::RetryAfter(seconds))) => {
             let head = "HTTP/1.1 503 x\r\ncontent-length: 0\r\nretry-after:";
             let response = format!("{head} {seconds}\r\n\r\n");
             stream.write_all(response.as_bytes()).await?;
@@ -162,7 +162,7 @@ async fn list<S: AsyncRead + AsyncWrite + Unpin>(
     }
 
     let body = match &fault {
-        Some(Fault::Say(body)) => body.clone(),
+        Some(Fault::Body(body)) => body.clone(),
         _ => body.to_string(),
     };
     let body = body.as_bytes();
@@ -207,10 +207,10 @@ async fn watch<S: AsyncRead + AsyncWrite + Unpin>(
 
     head(stream, 200, None).await?;
     let _guard = CounterGuard::new(shared, |state| &mut state.watches);
-    if fault == Some(Fault::Mute) {
+    if fault == Some(Fault::SilentWatch) {
         return wait_for_disconnect(stream).await;
     }
-    if let Some(Fault::Say(line)) = &fault {
+    if let Some(Fault::Body(line)) = &fault {
         chunk(stream, format!("{line}\n").as_bytes()).await?;
     }
     loop {

@@ -22,7 +22,7 @@ const CHUNK: usize = 32 << 10;
 #[derive(Clone, Debug)]
 pub enum Exec {
     /// The command prints this stdout and stderr, and exits with this code.
-    Ends(Vec<u8>, String, i32),
+    Exits(Vec<u8>, String, i32),
     /// The inner outcome happens after a delay.
     After(Duration, Box<Self>),
     /// The server does not reach the kubelet, and sends nothing until the client disconnects.
@@ -30,7 +30,7 @@ pub enum Exec {
     /// The server answers with this HTTP status and message.
     Refused(u16, String),
     /// The command prints this, and the connection ends without an exit code.
-    BreaksOff(Vec<u8>),
+    Disconnects(Vec<u8>),
     /// The command prints spaces until the client disconnects.
     Endless,
 }
@@ -39,7 +39,7 @@ impl From<Output> for Exec {
     fn from(output: Output) -> Self {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         // 137 is the exit code of a container that SIGKILL has stopped.
-        Self::Ends(output.stdout, stderr, output.status.code().unwrap_or(137))
+        Self::Exits(output.stdout, stderr, output.status.code().unwrap_or(137))
     }
 }
 
@@ -71,13 +71,13 @@ impl Exec {
 
         // The real server begins with an empty message.
         send(1, &[]).await?;
-        if let Self::Ends(stdout, ..) | Self::BreaksOff(stdout) = &self {
+        if let Self::Exits(stdout, ..) | Self::Disconnects(stdout) = &self {
             for chunk in stdout.chunks(CHUNK) {
                 send(1, chunk).await?;
             }
         }
         match self {
-            Self::Ends(_, stderr, code) => {
+            Self::Exits(_, stderr, code) => {
                 send(2, stderr.as_bytes()).await?;
                 let status = match code {
                     0 => json!({"metadata": {}, "status": "Success"}),

@@ -26,7 +26,7 @@ pub enum Fault {
     /// Responds with this HTTP status.
     Status(u16),
     /// Responds with 503, and a `Retry-After` of this many seconds.
-    Later(u64),
+    RetryAfter(u64),
     /// Closes the connection without a response.
     Close,
     /// Closes the connection halfway through the response.
@@ -38,9 +38,9 @@ pub enum Fault {
     /// Sends nothing until the client disconnects.
     Silence,
     /// Accepts a watch, but sends no events.
-    Mute,
+    SilentWatch,
     /// Sends this text as the body of a list, or as one line of a watch.
-    Say(String),
+    Body(String),
 }
 
 /// Which requests a fault is for.

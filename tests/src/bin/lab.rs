@@ -9,8 +9,8 @@ use clap::{Args, Parser, Subcommand};
 use neighsteer_tests::demo::{self, Progress};
 use neighsteer_tests::installed;
 use neighsteer_tests::lab::{
-    self, FlowSet, Lab, LabError, OvnVersion, Release, VERSION_VARIABLE, end_labs_on_signals, labs,
-    remove_labs,
+    self, FlowSet, Lab, LabError, OvnVersion, Release, VERSION_VARIABLE, labs, remove_labs,
+    remove_labs_on_signals,
 };
 use neighsteer_tests::report::Output;
 use neighsteer_tests::soak;
@@ -123,7 +123,7 @@ struct Shell {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Err(error) = end_labs_on_signals() {
+    if let Err(error) = remove_labs_on_signals() {
         eprintln!("neighsteer-lab: cannot handle signals: {error}");
         return ExitCode::FAILURE;
     }
@@ -211,7 +211,7 @@ fn run_demo(demo: &Demo) -> Result<ExitCode, LabError> {
             println!("{}", text.unwrap_or_else(|error| error.to_string()));
         }
     }
-    let broken = report.broken_promises();
+    let broken = report.unmet_expectations();
     for promise in &broken {
         eprintln!("neighsteer-lab: not as promised: {promise}");
     }
@@ -252,12 +252,12 @@ fn choose(id: Option<&str>) -> Result<String, LabError> {
         .collect();
     match (id, candidates.as_slice()) {
         (Some(id), _) if candidates.iter().any(|candidate| candidate == id) => Ok(id.to_owned()),
-        (Some(id), _) => Err(LabError::Choice(format!(
+        (Some(id), _) => Err(LabError::Other(format!(
             "no lab {id} that could be taken; `cargo xtask lab status` lists them"
         ))),
         (None, [only]) => Ok(only.clone()),
-        (None, []) => Err(LabError::Choice("no lab is up".to_owned())),
-        (None, several) => Err(LabError::Choice(format!(
+        (None, []) => Err(LabError::Other("no lab is up".to_owned())),
+        (None, several) => Err(LabError::Other(format!(
             "which lab? {} are up: name one, as in `lab shell --id ID` or `lab down ID`",
             several.join(", ")
         ))),

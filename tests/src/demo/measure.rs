@@ -38,7 +38,7 @@ pub struct Addresses {
 impl Addresses {
     /// Returns the addresses of a run. Each run number has different ones.
     #[must_use]
-    pub fn of_run(run: u8) -> Self {
+    pub fn for_run(run: u8) -> Self {
         Self {
             run,
             host_ipv4: Ipv4Addr::new(172, 18, 100, run),

@@ -16,7 +16,7 @@ pub use self::measure::Translation;
 pub use self::measure::{
     Addresses, FRAMES, Neighbours, arp_reply, known_neighbours, new_neighbours, wait_until_idle,
 };
-pub use self::progress::{Progress, say};
+pub use self::progress::{Progress, report_activity};
 pub use self::report::{FirstPing, Mode, Report};
 
 /// How long the agent may take to end.
@@ -28,7 +28,7 @@ const STEPS: u64 = 13;
 ///
 /// # Errors
 /// If the lab or the agent does not start or respond. Bad figures are not an error:
-/// [`Report::broken_promises`] checks them.
+/// [`Report::unmet_expectations`] checks them.
 pub fn run(
     udns: u16,
     version: OvnVersion,
@@ -36,7 +36,7 @@ pub fn run(
     progress: &mut Progress,
 ) -> Result<Report> {
     if udns == 0 {
-        return Err(LabError::Choice(
+        return Err(LabError::Other(
             "the demo needs at least one UDN".to_owned(),
         ));
     }
@@ -56,7 +56,7 @@ pub fn run(
         .shuffle(false)
         .start()?;
     let versions = lab.versions()?;
-    let legacy = measure_mode(&lab, last, Addresses::of_run(1), progress, "legacy", false)?;
+    let legacy = measure_mode(&lab, last, Addresses::for_run(1), progress, "legacy", false)?;
 
     progress.step("starting the agent");
     lab.clear_mac_bindings()?;
@@ -67,7 +67,7 @@ pub fn run(
     ])?;
     agent::wait_until_steered(&lab, &mut agent)?;
     agent::wait_for_shared_lookup(&lab)?;
-    let steered = measure_mode(&lab, last, Addresses::of_run(2), progress, "steered", true)?;
+    let steered = measure_mode(&lab, last, Addresses::for_run(2), progress, "steered", true)?;
     let agent_resident_bytes = agent.resident_bytes()?;
 
     progress.step("taking the lab down");

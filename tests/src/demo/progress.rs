@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 static CURRENT_BAR: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
 /// Reports the current activity within a step, next to the bar if there is one.
-pub fn say(what: impl Display) {
+pub fn report_activity(what: impl Display) {
     match &*CURRENT_BAR.lock().unwrap_or_else(PoisonError::into_inner) {
         Some(bar) => bar.set_message(what.to_string()),
         None => eprintln!("{what}"),

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use serde::Serialize;
 
 use super::measure::{FRAMES, Translation};
-use super::together::{self, EACH, Together};
+use super::together::{self, CONNECTIONS_PER_POD, Together};
 use crate::lab::Versions;
 
 /// How many lookups Open vSwitch makes for one frame before it gives up.
@@ -63,7 +63,7 @@ pub struct Report {
 impl Report {
     /// Lists the expected improvements that this run did not show.
     #[must_use]
-    pub fn broken_promises(&self) -> Vec<String> {
+    pub fn unmet_expectations(&self) -> Vec<String> {
         let steered = &self.steered;
         let mut broken = Vec::new();
         let mut promise = |kept: bool, text: String| {
@@ -126,7 +126,7 @@ impl Report {
 
     /// One sentence that says what the agent has gained in this run.
     fn verdict(&self) -> String {
-        if !self.broken_promises().is_empty() {
+        if !self.unmet_expectations().is_empty() {
             return "This run does not show all the gains that the agent should bring.".to_owned();
         }
         let before = self.legacy.arp_reply;
@@ -196,7 +196,9 @@ impl Report {
                 milliseconds(mode.ping_ipv6.round_trip_ms)
             }),
             row(
-                &format!("{pods} pods × {EACH} connections at once: wait for a retry"),
+                &format!(
+                    "{pods} pods × {CONNECTIONS_PER_POD} connections at once: wait for a retry"
+                ),
                 &|mode| format!("{} of {}", mode.together.retried, mode.together.connections),
             ),
             row("  their median time", &|mode| {
@@ -320,14 +322,14 @@ mod tests {
     #[test]
     fn a_run_that_shows_everything_breaks_no_promise() {
         assert_eq!(
-            report(mode(1, 51, Some(14.0))).broken_promises(),
+            report(mode(1, 51, Some(14.0))).unmet_expectations(),
             Vec::<String>::new()
         );
     }
 
     #[test]
     fn a_lost_ping_breaks_a_promise_for_each_family() {
-        let broken = report(mode(1, 51, None)).broken_promises();
+        let broken = report(mode(1, 51, None)).unmet_expectations();
         assert_eq!(broken.len(), 2, "{broken:?}");
     }
 
@@ -335,14 +337,14 @@ mod tests {
     fn a_connection_that_waits_only_with_the_agent_breaks_a_promise() {
         let mut report = report(mode(1, 51, Some(14.0)));
         report.steered.together.retried = 1;
-        assert_eq!(report.broken_promises().len(), 1);
+        assert_eq!(report.unmet_expectations().len(), 1);
         report.legacy.together.retried = 1;
-        assert_eq!(report.broken_promises().len(), 0);
+        assert_eq!(report.unmet_expectations().len(), 0);
     }
 
     #[test]
     fn fan_out_while_steered_breaks_promises() {
-        let broken = report(mode(81, 4097, Some(1.0))).broken_promises();
+        let broken = report(mode(81, 4097, Some(1.0))).unmet_expectations();
         assert_eq!(broken.len(), 4, "{broken:?}");
     }
 

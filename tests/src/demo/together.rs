@@ -12,7 +12,7 @@ use crate::lab::{GATEWAY_IPV4, Lab, Network, Result, TCP_RETRY};
 /// The UDNs whose pods connect: the first ones, which the fan-out reaches on a node of any size.
 pub const UDNS: u16 = 7;
 /// The connections of each pod.
-pub const EACH: usize = 2;
+pub const CONNECTIONS_PER_POD: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The results of the connections to some new neighbours.
@@ -52,7 +52,7 @@ pub fn connect(lab: &Lab, host: Ipv4Addr) -> Result<Vec<Option<Duration>>> {
     lab.add_external_host(host.into())?;
     wait_until_idle(lab)?;
     control_plane::wait_for_refill();
-    let times = lab.connect_together(&networks, EACH, host.into(), TIMEOUT)?;
+    let times = lab.connect_together(&networks, CONNECTIONS_PER_POD, host.into(), TIMEOUT)?;
     lab.remove_external_host(host.into())?;
     Ok(times)
 }

@@ -41,7 +41,7 @@ impl<'a> Pod<'a> {
         let account = root.join("pod/account");
         api.write_account(&account)
             .map_err(LabError::io("write", account.display()))?;
-        let pod = chart::Pod::of_the_chart();
+        let pod = chart::Pod::steering();
         write(&root.join("pod/settings/config.toml"), pod.settings())?;
 
         let address = api.address();

@@ -33,7 +33,7 @@ impl Machine {
             }
         });
         let cgroup_root =
-            cgroup_root.ok_or_else(|| LabError::Choice("no cgroup2 is mounted".to_owned()))?;
+            cgroup_root.ok_or_else(|| LabError::Other("no cgroup2 is mounted".to_owned()))?;
         let cgroup = Path::new(cgroup_root).join(format!("neighsteer-{}", lab.state().id));
         fs::create_dir(&cgroup).map_err(LabError::io("make", cgroup.display()))?;
 

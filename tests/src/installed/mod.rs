@@ -19,7 +19,7 @@ use crate::{
     demo::Progress,
     frames::{Mac, arp_reply},
     lab::{BRIDGE, BRIDGE_MAC, Lab, LabError, NODE_IPV4, Result, wait_until},
-    stream::in_a_stream,
+    stream::during_stream,
 };
 use common::{TIMEOUT, write};
 
@@ -102,7 +102,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let neighbour = Ipv4Addr::new(172, 18, 7, 7);
     let reply = arp_reply(NEIGHBOUR, neighbour, BRIDGE_MAC, NODE_IPV4);
     let host = lab.capture(lab.node_netns(), BRIDGE)?;
-    let (sent, result) = in_a_stream(&lab, &reply, || {
+    let (sent, result) = during_stream(&lab, &reply, || {
         progress.step("1,000 frames a second: rollback and upgrade");
         service.install("former.deb")?;
         service.wait_until_it_steers()?;
@@ -128,7 +128,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
 
     progress.step("1,000 frames a second: removal");
     let (sent_during_removal, removed) =
-        in_a_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
+        during_stream(&lab, &reply, || machine.run("dpkg --purge neighsteer"));
     removed?;
     let received = host.count_when_quiet(QUIET, |frame| frame == reply)?;
     expect(
@@ -157,7 +157,7 @@ pub fn run(root: &Path, progress: &mut Progress) -> Result<()> {
     let service = Service(&machine, image::ENTER);
     service.wait_until_it_steers()?;
     pod.wait_for_node_watch()?;
-    let (sent_to_image, ()) = in_a_stream(&lab, &reply, || ());
+    let (sent_to_image, ()) = during_stream(&lab, &reply, || ());
     service.wait_until_all_are_counted(&lab, sent_to_image)?;
     progress.step("cleaning up from the image");
     pod.clean_up()?;
@@ -256,7 +256,7 @@ impl Service<'_> {
             "every frame to be counted, and the last ones steered",
             || {
                 let seen = (
-                    lab.steered(&["priority=52,arp", &our_cookie]),
+                    lab.flow_counters(&["priority=52,arp", &our_cookie]),
                     self.counted(),
                 );
                 match &seen {
@@ -291,8 +291,6 @@ fn expect<T: PartialEq + std::fmt::Debug>(what: &str, seen: &T, wanted: &T) -> R
     if seen == wanted {
         Ok(())
     } else {
-        Err(LabError::Choice(format!(
-            "{what}: {seen:?}, not {wanted:?}"
-        )))
+        Err(LabError::Other(format!("{what}: {seen:?}, not {wanted:?}")))
     }
 }

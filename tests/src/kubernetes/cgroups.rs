@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::lab::wait_until_clean;
+use crate::lab::wait_uninterruptibly;
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// The controllers that a kubelet needs to start.
@@ -80,7 +80,7 @@ pub(super) fn create(cgroup: &Path) -> Result<()> {
 /// Removes a cgroup with all below it, if it exists.
 pub(super) fn remove(cgroup: &Path) -> Result<()> {
     let what = format_args!("the cgroup {} to be empty", cgroup.display());
-    Ok(wait_until_clean(
+    Ok(wait_uninterruptibly(
         EMPTY_TIMEOUT,
         what,
         || match remove_tree(cgroup) {

@@ -24,7 +24,7 @@ pub(super) struct User {
 }
 
 /// The exit code and output of a command.
-pub(super) struct Ran {
+pub(super) struct CommandOutput {
     line: String,
     pub(super) code: Option<i32>,
     pub(super) stdout: String,
@@ -57,7 +57,7 @@ impl User {
     }
 
     /// Runs a line of shell, whatever its exit code.
-    pub(super) fn attempt(&self, line: &str) -> Result<Ran> {
+    pub(super) fn attempt(&self, line: &str) -> Result<CommandOutput> {
         let output = self
             .command("sh")
             .args(["-ec", line])
@@ -73,7 +73,7 @@ impl User {
             .with_context(|| format!("cannot write {}", file.display()))?;
         let line = line.to_owned();
         let code = output.status.code();
-        Ok(Ran {
+        Ok(CommandOutput {
             line,
             code,
             stdout,
@@ -92,7 +92,7 @@ impl User {
     }
 }
 
-impl Ran {
+impl CommandOutput {
     pub(super) fn ending_with(self, wanted: i32) -> Result<Self> {
         let Self {
             line,

@@ -222,7 +222,7 @@ impl AgentProcess {
     /// If the agent still runs at the deadline.
     pub fn wait(&mut self, deadline: Duration) -> Result<ExitStatus> {
         let status = self.process.wait(deadline, "the agent");
-        status?.ok_or_else(|| LabError::Choice("the agent is another process's child".to_owned()))
+        status?.ok_or_else(|| LabError::Other("the agent is another process's child".to_owned()))
     }
 
     /// Sends the agent a signal, such as SIGSTOP to make it hang.

@@ -104,7 +104,7 @@ impl Lab {
             ports
                 .get(&name)
                 .copied()
-                .ok_or_else(|| LabError::Choice(format!("no port {name} on the lab's bridges")))
+                .ok_or_else(|| LabError::Other(format!("no port {name} on the lab's bridges")))
         };
         let mut bonded = [UPLINK_PATCH, MEMBERS[1]].into_iter();
         let bonded = bonded.find(|name| ports.contains_key(*name));
@@ -155,7 +155,7 @@ impl Lab {
     ///
     /// # Errors
     /// If the bridge does not answer.
-    pub fn steered(&self, parts: &[&str]) -> Result<(u64, usize)> {
+    pub fn flow_counters(&self, parts: &[&str]) -> Result<(u64, usize)> {
         let text = self.ofctl_on(BRIDGE, &["dump-flows", "--no-names"], &[])?;
         let flows = text.lines();
         let flows = flows.filter(|line| parts.iter().all(|part| line.contains(*part)));
@@ -186,7 +186,7 @@ impl Lab {
         let ports = self.openflow_ports()?;
         let name = network.patch_port();
         let Some(number) = ports.get(&name) else {
-            return Err(LabError::Choice(format!("no port {name}")));
+            return Err(LabError::Other(format!("no port {name}")));
         };
         self.modify_port(*number, no_flood)
     }
@@ -298,7 +298,7 @@ impl Lab {
     pub fn trace(&self, port: &str, frame: &[u8]) -> Result<Trace> {
         let ports = self.openflow_ports()?;
         let Some(number) = ports.get(port) else {
-            return Err(LabError::Choice(format!("no port {port}")));
+            return Err(LabError::Other(format!("no port {port}")));
         };
         let hex = frame.iter().fold(String::new(), |mut hex, byte| {
             let _ = write!(hex, "{byte:02x}");

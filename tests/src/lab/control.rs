@@ -84,7 +84,7 @@ impl Lab {
                 .transact(vec![json!({"op": "mutate", "table": "NB_Global",
                 "where": [], "mutations": [["nb_cfg", "+=", 1]]})])?;
             if results.first().and_then(|result| result["count"].as_i64()) != Some(1) {
-                return Err(LabError::Choice("NB_Global has no row".to_owned()));
+                return Err(LabError::Other("NB_Global has no row".to_owned()));
             }
             let rows = northbound.select("NB_Global", json!([]), &["nb_cfg"])?;
             Ok(number(&rows, "nb_cfg"))
@@ -106,7 +106,7 @@ impl Lab {
     pub(super) fn check_daemons<E>(&self, not_yet: Result<(), E>) -> Result<Result<()>, E> {
         let ended = self.daemons.iter().find(|(_, process)| process.has_ended());
         match ended {
-            Some((daemon, _)) => Ok(Err(LabError::DaemonGone {
+            Some((daemon, _)) => Ok(Err(LabError::DaemonExited {
                 daemon: daemon.name(),
                 log: self
                     .daemon_log(*daemon)
@@ -125,7 +125,7 @@ impl Lab {
         self.daemons
             .get(&daemon)
             .map(Process::pid)
-            .ok_or_else(|| LabError::Choice(format!("{} does not run", daemon.name())))
+            .ok_or_else(|| LabError::Other(format!("{} does not run", daemon.name())))
     }
 
     /// Returns the CPU time that a daemon has used since it started, to 10 ms.

@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 
 use super::schema::Schema;
 use super::{
-    error::{LabError, Result, wait_until, wait_until_clean},
+    error::{LabError, Result, wait_uninterruptibly, wait_until},
     members::{MEMBER, pids_of_members},
 };
 
@@ -199,7 +199,7 @@ impl Process {
     /// Waits for the process to exit.
     pub(crate) fn wait(&mut self, deadline: Duration, name: &str) -> Result<Option<ExitStatus>> {
         let process = self.pid;
-        wait_until_clean(
+        wait_uninterruptibly(
             deadline,
             format_args!("{name} ({process}) to end"),
             || match &mut self.child {
@@ -240,7 +240,7 @@ impl Process {
             match self.try_wait() {
                 // Read the log lazily: only a timeout prints it.
                 Ok(None) => Err(fmt::from_fn(|f| f.write_str(&log_tail(directory, daemon)))),
-                Ok(Some(status)) => Ok(Err(LabError::DaemonEnded {
+                Ok(Some(status)) => Ok(Err(LabError::DaemonFailedToStart {
                     daemon: daemon.name(),
                     status,
                     output: log_tail(directory, daemon),
@@ -272,7 +272,7 @@ pub(crate) fn last_lines(text: &str) -> String {
 /// process that has reused a PID.
 pub(crate) fn kill_members(directory: &Path) -> Result<()> {
     let spared = this_process_and_ancestors();
-    wait_until_clean(TIMEOUT, "the lab's processes to end", || {
+    wait_uninterruptibly(TIMEOUT, "the lab's processes to end", || {
         let mut members = pids_of_members(directory);
         // A process that ends the lab from a shell inside it is a member too.
         members.retain(|member| !spared.contains(member));

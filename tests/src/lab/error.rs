@@ -57,7 +57,7 @@ pub enum LabError {
     },
     /// A daemon exited during its startup.
     #[error("{daemon} ended with {status} while it started; its output ends with:\n{output}")]
-    DaemonEnded {
+    DaemonFailedToStart {
         /// The daemon's name.
         daemon: &'static str,
         /// The exit status.
@@ -67,7 +67,7 @@ pub enum LabError {
     },
     /// A daemon exited while the lab was waiting for it.
     #[error("{daemon} has ended; its log ends with:\n{log}")]
-    DaemonGone {
+    DaemonExited {
         /// The daemon's name.
         daemon: &'static str,
         /// The end of its log.
@@ -107,9 +107,9 @@ pub enum LabError {
         /// The tree's name.
         name: String,
     },
-    /// There is no such lab, or more than one to choose from.
+    /// Any other failure, such as an unknown lab, port or network.
     #[error("{0}")]
-    Choice(String),
+    Other(String),
     /// The user pressed ^C or the process got SIGTERM.
     #[error("interrupted")]
     Interrupted,
@@ -190,8 +190,8 @@ pub fn wait_until<T, E: Display>(
     })
 }
 
-/// As [`wait_until`], for cleaning up: an interruption does not end it.
-pub(crate) fn wait_until_clean<T, E: Display>(
+/// Works like [`wait_until`], but ignores interruptions so that cleanup can finish.
+pub(crate) fn wait_uninterruptibly<T, E: Display>(
     deadline: Duration,
     what: impl Display,
     mut probe: impl FnMut() -> std::result::Result<T, E>,

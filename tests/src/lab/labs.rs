@@ -33,13 +33,13 @@ impl Lab {
         let directory = Directory::all()
             .into_iter()
             .find(|directory| directory.id == id)
-            .ok_or_else(|| LabError::Choice(format!("no lab {id} on this machine")))?;
+            .ok_or_else(|| LabError::Other(format!("no lab {id} on this machine")))?;
         let mut state = directory.state()?;
         if let Some(owner) = state.owner
             && is_alive(owner)
         {
             let (pid, _) = owner;
-            return Err(LabError::Choice(format!("process {pid} owns lab {id}")));
+            return Err(LabError::Other(format!("process {pid} owns lab {id}")));
         }
         let programs = state.ovn.programs()?;
         state.owner = this_process();

@@ -148,7 +148,7 @@ impl Lab {
     pub fn churn(&self, per_second: u32) -> Result<Manager> {
         let interval = Duration::from_secs(1).checked_div(per_second);
         let interval =
-            interval.ok_or_else(|| LabError::Choice("churn needs a rate above 0".to_owned()))?;
+            interval.ok_or_else(|| LabError::Other("churn needs a rate above 0".to_owned()))?;
         let directory = self.directory().to_owned();
         let replace = self.replacer();
         let uplink = self.bridge_ports()?.uplink;
@@ -242,7 +242,7 @@ impl Manager {
         drop(self.stop.take());
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(result)) => result.map(|()| self.replacements()),
-            _ => Err(LabError::Choice("the manager's thread is gone".to_owned())),
+            _ => Err(LabError::Other("the manager's thread is gone".to_owned())),
         }
     }
 }

@@ -287,7 +287,7 @@ impl Lab {
     pub fn add_udn(&mut self, id: u16) -> Result<Network> {
         let network = Network(id);
         if !self.networks.insert(network) {
-            return Err(LabError::Choice(format!("network {id} exists already")));
+            return Err(LabError::Other(format!("network {id} exists already")));
         }
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {
@@ -306,7 +306,7 @@ impl Lab {
     pub fn remove_udn(&mut self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.remove(&network) {
-            return Err(LabError::Choice(format!("no UDN {id}")));
+            return Err(LabError::Other(format!("no UDN {id}")));
         }
         self.with_database(Daemon::Northbound, |northbound| {
             northbound::remove_network(northbound, network)
@@ -331,7 +331,7 @@ impl Lab {
     pub fn recreate_udn(&self, id: u16) -> Result<()> {
         let network = Network(id);
         if network.is_default() || !self.networks.contains(&network) {
-            return Err(LabError::Choice(format!("no UDN {id}")));
+            return Err(LabError::Other(format!("no UDN {id}")));
         }
         let options = self.router_options();
         self.with_database(Daemon::Northbound, |northbound| {

@@ -171,7 +171,7 @@ impl Capture {
         };
         match opened.recv() {
             Ok(result) => result.map(|()| capture),
-            Err(_) => Err(LabError::Choice("a capture ended as it began".to_owned())),
+            Err(_) => Err(LabError::Other("a capture ended as it began".to_owned())),
         }
     }
 

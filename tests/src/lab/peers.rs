@@ -65,7 +65,12 @@ impl Lab {
     ///
     /// # Errors
     /// If the bridge has no interface.
-    pub fn host_resolves(&self, bridge: &str, addresses: [IpAddr; 2], mac: Mac) -> Result<()> {
+    pub fn add_host_neighbours(
+        &self,
+        bridge: &str,
+        addresses: [IpAddr; 2],
+        mac: Mac,
+    ) -> Result<()> {
         let entry = |ip| format!("neigh replace {ip} lladdr {mac} dev {bridge} nud permanent\n");
         self.node_netns()
             .sysctl(&format!("net/ipv6/conf/{bridge}/disable_ipv6"), "0")?;

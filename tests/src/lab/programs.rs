@@ -73,7 +73,7 @@ impl OvnVersion {
                 release => others += &format!(", {release} (Debian's {suite})"),
             }
         }
-        Err(LabError::Choice(format!(
+        Err(LabError::Other(format!(
             "no OVN {self} for labs; there are 23.03, 25.03{others}. `cargo xtask lab` and `demo` fetch \
              what sid and experimental have today, unless it is in target/trees already"
         )))
@@ -119,7 +119,7 @@ impl FromStr for OvnVersion {
             return Programs::of(ROLLING_SUITES[0])?.release();
         }
         Self::parse_release(name).ok_or_else(|| {
-            LabError::Choice(format!(
+            LabError::Other(format!(
                 "no OVN {name} for labs; name a release such as 25.03, or `newest`"
             ))
         })

@@ -103,7 +103,7 @@ impl Lab {
                 &["datapath"],
             )?;
             let Some(row) = rows.first() else {
-                return Err(LabError::Choice(format!("no port binding of {port}")));
+                return Err(LabError::Other(format!("no port binding of {port}")));
             };
             let binding = json!({"logical_port": port, "ip": ip, "mac": mac,
                 "datapath": row["datapath"], "timestamp": timestamp});

@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// # Errors
 /// If the signals cannot be caught.
-pub fn end_labs_on_signals() -> io::Result<()> {
+pub fn remove_labs_on_signals() -> io::Result<()> {
     // Use handlers, because child daemons would inherit a blocked signal mask.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -138,6 +138,6 @@ impl Lab {
     pub fn ofport(&self, port: &str) -> Result<u32> {
         let ports = self.openflow_ports()?;
         let number = ports.get(port).copied();
-        number.ok_or_else(|| LabError::Choice(format!("no port {port}")))
+        number.ok_or_else(|| LabError::Other(format!("no port {port}")))
     }
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::history::{Address, Agent, AgentStep, Host};
 use super::node::{Mode, Node, TIMEOUT};
 use crate::lab::{self, BRIDGE, Daemon, node_manifest, wait_until};
-use crate::rig::Holder;
+use crate::rig::LockHolder;
 
 /// The other node's name.
 const PEER: &str = "ovn-worker2.lab";
@@ -44,7 +44,7 @@ impl Node {
                 self.lab.set_second_socket(Daemon::Southbound, false)?;
             }
             (Agent::Running, AgentStep::LoseLock) => {
-                self.lock_holder = Some(Holder::on(&self.lab, "steal"));
+                self.lock_holder = Some(LockHolder::on(&self.lab, "steal"));
             }
             (Agent::Dead | Agent::Expired, AgentStep::Start) if self.has_agent() => {
                 self.restore_southbound()?;
@@ -154,7 +154,7 @@ impl Node {
         };
         if let Some(mac) = confirmed_mac {
             self.lab
-                .host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
+                .add_host_neighbours(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
         }
 
         self.agent = Some(self.lab.start_agent(command)?);

@@ -36,7 +36,7 @@ pub struct Case {
 impl Case {
     /// The history of a seed.
     #[must_use]
-    pub fn of_seed(seed: u64) -> Self {
+    pub fn from_seed(seed: u64) -> Self {
         Self {
             name: format!("seed {seed}"),
             history: generate(seed),
@@ -128,9 +128,9 @@ impl Campaign {
                         .with_context(|| format!("{}: {}", case.name, case.history))
                 };
                 let mut found = play()?;
-                if !found.false_ones.is_empty() {
-                    let again = play()?.false_ones;
-                    let unconfirmed = found.false_ones.extract_if(.., |(step, _)| {
+                if !found.false_diagnoses.is_empty() {
+                    let again = play()?.false_diagnoses;
+                    let unconfirmed = found.false_diagnoses.extract_if(.., |(step, _)| {
                         again.iter().all(|(repeated, _)| repeated != step)
                     });
                     found.unconfirmed = unconfirmed.collect();

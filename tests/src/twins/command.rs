@@ -97,7 +97,7 @@ impl Options {
     fn cases(&self) -> Vec<Case> {
         if self.replay.is_empty() {
             let seeds = self.seeds.iter().cloned().flatten();
-            return seeds.map(Case::of_seed).collect();
+            return seeds.map(Case::from_seed).collect();
         }
         let case = |(number, history): (usize, &History)| Case {
             name: format!("history {number}"),
@@ -133,13 +133,13 @@ impl Options {
             };
             let sum = campaign.diagnose(mode, &cases, |case, found| {
                 println!("{}: {found}", case.name);
-                for (step, text) in &found.false_ones {
+                for (step, text) in &found.false_diagnoses {
                     println!("  FALSE at step {}: {text}", step + 1);
                 }
                 for (step, text) in &found.unconfirmed {
                     println!("  not confirmed at step {}: {text}", step + 1);
                 }
-                if !found.false_ones.is_empty() {
+                if !found.false_diagnoses.is_empty() {
                     let history = &case.history;
                     let command = command(self.ovnkube);
                     println!(
@@ -149,7 +149,7 @@ impl Options {
                 }
             })?;
             println!("OVN {version}, {mode}, {} histories: {sum}", cases.len());
-            has_found |= !sum.false_ones.is_empty();
+            has_found |= !sum.false_diagnoses.is_empty();
         }
         Ok(has_found)
     }

@@ -39,7 +39,7 @@ pub struct Diagnoses {
     /// Losses after `why` that a control without `why` had too.
     pub losses_without_why: usize,
     /// Each statement that was false or missing, with its step's index.
-    pub false_ones: Vec<(usize, String)>,
+    pub false_diagnoses: Vec<(usize, String)>,
     /// False statements that a rerun did not show.
     pub unconfirmed: Vec<(usize, String)>,
 }
@@ -52,7 +52,7 @@ impl AddAssign for Diagnoses {
         self.named_losses += other.named_losses;
         self.losses_without_why += other.losses_without_why;
         self.unconfirmed.extend(other.unconfirmed);
-        self.false_ones.extend(other.false_ones);
+        self.false_diagnoses.extend(other.false_diagnoses);
     }
 }
 
@@ -60,7 +60,7 @@ impl fmt::Display for Diagnoses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [right, wrong, unknown] = self.answers;
         let named = self.named_losses;
-        let count = self.false_ones.len();
+        let count = self.false_diagnoses.len();
         write!(
             f,
             "why: {right} with 0, {wrong} with 1, {unknown} unknown; losses named: {named}; \
@@ -106,7 +106,7 @@ pub fn diagnose(node: &mut Node, history: &History) -> Result<Diagnoses> {
             let lost = harm.networks;
             let address = harm.address;
             let text = format!("networks {lost:?} reached {address} before why, and no longer do");
-            result.false_ones.push((harm.index, text));
+            result.false_diagnoses.push((harm.index, text));
         }
     }
     Ok(result)
@@ -202,7 +202,7 @@ impl Play<'_> {
     }
 
     fn report_false(&mut self, text: String) {
-        self.result.false_ones.push((self.index, text));
+        self.result.false_diagnoses.push((self.index, text));
     }
 
     /// The probe of `why` may heal a loss, and a ping makes the rows that `why` reads: they take turns at going first.

@@ -26,7 +26,7 @@ use crate::lab::{
     AgentProcess, BRIDGE, Daemon, Lab, Manager, Manifests, Network, OvnVersion, Release,
     check_interrupted, wait_until,
 };
-use crate::rig::Holder;
+use crate::rig::LockHolder;
 use crate::southbound::now;
 use crate::{redirects, vm};
 
@@ -77,7 +77,7 @@ pub struct Node {
     threshold: u32,
     pub(super) agent: Option<AgentProcess>,
     /// The client that has taken the agent's lock.
-    pub(super) lock_holder: Option<Holder>,
+    pub(super) lock_holder: Option<LockHolder>,
     started: Instant,
     /// Whether an agent has run since the last `cleanup`.
     pub(super) needs_cleanup: bool,

@@ -62,7 +62,7 @@ const POLICIES: [Option<Policy>; 5] = [
 ];
 
 fn skip_if_unsupported() -> bool {
-    match kernel::missing() {
+    match kernel::unsupported_reason() {
         Some(reason) => {
             neighsteer_tests::skip(reason);
             true

@@ -15,7 +15,7 @@ pub use neighsteer::agent::chain;
 use neighsteer::datapath::{self, AttachOptions, Attached, Counter, Direction, Hook, Mode};
 use neighsteer_common::{Decision, Kind, NodeAddresses, Policy, Validate, abi};
 pub use neighsteer_tests::tools::{ip, run};
-use neighsteer_tests::{kernel, lab::wait_until, stream::beside, vm};
+use neighsteer_tests::{kernel, lab::wait_until, stream::with_background_task, vm};
 use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sched::{CloneFlags, unshare},
@@ -46,7 +46,7 @@ pub struct VethPair {
 impl VethPair {
     /// Creates a veth pair. Returns `None` and skips the test if this machine cannot run it.
     pub fn new() -> Option<Self> {
-        if let Some(reason) = kernel::missing() {
+        if let Some(reason) = kernel::unsupported_reason() {
             neighsteer_tests::skip(reason);
             return None;
         }
@@ -259,7 +259,7 @@ pub fn sent_while(frame: &[u8], action: impl FnOnce()) -> u64 {
         }
         sent
     };
-    beside(stream, action).0
+    with_background_task(stream, action).0
 }
 
 /// Returns how many entries a directory has; 0 if it is missing.

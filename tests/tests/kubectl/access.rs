@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster, node, old_agent,
-    plugin::{Ended, Plugin, binary},
+    plugin::{Plugin, PluginOutput, binary},
 };
 
 pub fn shipped_rights() -> [Vec<Right>; 2] {
@@ -43,7 +43,7 @@ fn with_rights(rights: Option<Vec<Right>>) -> Plugin {
 }
 
 #[track_caller]
-fn assert_one_line_error(output: Ended, text: &str) {
+fn assert_one_line_error(output: PluginOutput, text: &str) {
     let output = output.expect(2, &[text]);
     assert!(output.stdout.is_empty() && output.stderr.lines().count() == 1);
 }
@@ -170,7 +170,7 @@ fn kubectl_finds_the_plugin_and_hands_it_the_flags() {
         format!("{}:{path}", binary().parent().unwrap().display()),
     );
     kubectl.args("neighsteer incidents --context tested --node node-001 -o json".split(' '));
-    let output = Ended::from(kubectl.output().unwrap()).expect(0, &[]);
+    let output = PluginOutput::from(kubectl.output().unwrap()).expect(0, &[]);
     assert_eq!(
         output.json(),
         json!({"open": [], "left_out": {}, "answered": 1, "unanswered": {}})

@@ -50,7 +50,7 @@ fn only_whole_archives_that_stay_in_their_folder_are_saved() {
             6 => archive("node/large", EntryType::Regular, 1 << 40, b""),
             7 => good[..good.len() - 4].to_vec(),
             8 => [good, file(r"..\hidden")].concat(),
-            9 => return Exec::BreaksOff(good),
+            9 => return Exec::Disconnects(good),
             10 => return Exec::Endless,
             11 => return fails("no database answers"),
             12 => b"not an archive".to_vec(),
@@ -58,7 +58,7 @@ fn only_whole_archives_that_stay_in_their_folder_are_saved() {
             _ => good,
         };
         assert_eq!(words, ["bundle", "-"]);
-        Exec::Ends(bytes, String::new(), 0)
+        Exec::Exits(bytes, String::new(), 0)
     });
     cluster.add_agent("../evil", |pod| pod["metadata"]["name"] = json!("agent-0"));
     let plugin = Plugin::new(cluster);

@@ -19,7 +19,7 @@ fn status_has_a_line_for_each_node_and_lists_a_problem_of_several_nodes_once() {
             (_, ["status"]) => {
                 let text = "agent 0.1.0\nproblem: database OVN_Southbound is disconnected\n\
                             problem: no reply; pods lose packets; to do: find the host\n";
-                return Exec::Ends(text.into(), String::new(), 1);
+                return Exec::Exits(text.into(), String::new(), 1);
             }
             (1, _) => status["ovn_version"] = json!("26.03.1"),
             (2, _) => status["paused"] = json!(true),

@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use crate::{
     network::{Network, SERVED},
-    plugin::{Ended, binary},
+    plugin::{PluginOutput, binary},
     routes::{cluster, network},
 };
 
@@ -105,7 +105,7 @@ fn the_global_flags_of_kubectl_are_accepted() {
         let output = Command::new(binary())
             .args([&flag, "version", &flag])
             .output();
-        Ended::from(output.unwrap()).expect(0, &[env!("CARGO_PKG_VERSION")]);
+        PluginOutput::from(output.unwrap()).expect(0, &[env!("CARGO_PKG_VERSION")]);
     }
 }
 

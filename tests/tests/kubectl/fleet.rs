@@ -31,12 +31,12 @@ fn duplicate(number: usize) -> Value {
 #[test]
 fn failing_nodes_among_500_are_named_and_the_other_results_are_kept() {
     let throttled = AtomicUsize::new(0);
-    let raw = |bytes: &[u8]| Exec::Ends(bytes.to_vec(), String::new(), 0);
+    let raw = |bytes: &[u8]| Exec::Exits(bytes.to_vec(), String::new(), 0);
     let mut cluster = cluster(498, move |number, _| match number {
         0..20 => Exec::Hangs,
         20 => Exec::Refused(500, "error dialing backend: no route to host".into()),
         21 => Exec::Refused(403, "admission webhook denied the request".into()),
-        22 => Exec::BreaksOff(br#"{"left_out": 0, "open": []}"#.into()),
+        22 => Exec::Disconnects(br#"{"left_out": 0, "open": []}"#.into()),
         23 => Exec::Endless,
         24 => raw(b"\xff\x00\x1b[2J"),
         25 => raw(b"{}"),
@@ -44,7 +44,7 @@ fn failing_nodes_among_500_are_named_and_the_other_results_are_kept() {
         27 => raw(b""),
         28 => incidents(vec![duplicate(0); 1_001]),
         29 => fails("no agent answers on /run/neighsteer/agent.sock"),
-        30 => Exec::Ends(Vec::new(), String::new(), 137),
+        30 => Exec::Exits(Vec::new(), String::new(), 137),
         31 if throttled.fetch_add(1, Ordering::Relaxed) < 2 => Exec::Refused(429, "later".into()),
         32..42 => Exec::After(
             Duration::from_secs(2),
@@ -152,7 +152,7 @@ fn names_from_nodes_are_printed_as_text() {
             (1, ..) => fails(NAME),
             (2, ..) => Exec::Refused(500, NAME.into()),
             (_, "incidents", _) => incidents([incident(NAME, NAME, NAME)]),
-            (_, _, Exec::Ends(stdout, _, code @ 0..=1)) => {
+            (_, _, Exec::Exits(stdout, _, code @ 0..=1)) => {
                 let mut answer = serde_json::from_slice(&stdout).unwrap();
                 inject_name(&mut answer);
                 prints(&answer, code)

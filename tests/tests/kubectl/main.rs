@@ -35,11 +35,11 @@ fn recorded(name: &str) -> Value {
 }
 
 fn prints(answer: &Value, code: i32) -> Exec {
-    Exec::Ends(format!("{answer:#}\n").into(), String::new(), code)
+    Exec::Exits(format!("{answer:#}\n").into(), String::new(), code)
 }
 
 fn fails(error: &str) -> Exec {
-    Exec::Ends(
+    Exec::Exits(
         Vec::new(),
         format!("error: {error}\n\nUsage: neighsteer\n"),
         2,

@@ -5,7 +5,7 @@ use std::{fs, io::Read as _, path::Path, process::Command};
 use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
-use crate::plugin::{Ended, binary};
+use crate::plugin::{PluginOutput, binary};
 
 const BUNDLE: &[u8] = include_bytes!("../bundles/format-1.tar.gz");
 
@@ -22,7 +22,7 @@ fn case() -> TempDir {
     folder
 }
 
-fn run(program: &Path, folder: &TempDir, line: &str) -> Ended {
+fn run(program: &Path, folder: &TempDir, line: &str) -> PluginOutput {
     let mut command = Command::new(program);
     let command = command.env_clear().env("HOME", folder.path());
     let command = command.current_dir(folder).args(line.split(' '));
@@ -137,7 +137,7 @@ fn both_programs_read_a_pipe() {
         ] {
             let mut shell = Command::new("sh");
             let shell = shell.args(["-c", script]).arg(program).current_dir(&case);
-            Ended::from(shell.output().unwrap()).expect(0, &["worker-8", "br-ex"]);
+            PluginOutput::from(shell.output().unwrap()).expect(0, &["worker-8", "br-ex"]);
         }
     }
 }

@@ -73,7 +73,7 @@ fn pause_and_resume_reach_only_the_selected_nodes_and_name_those_that_are_not_do
             2 => answer["static_bindings_left"] = json!(7),
             3 => {
                 let log = "2026-01-01T00:00:00.000000Z  WARN neighsteer::cli: the pause state cannot be saved\n";
-                return Exec::Ends(answer.to_string().into(), log.to_owned(), 0);
+                return Exec::Exits(answer.to_string().into(), log.to_owned(), 0);
             }
             4 => return fails("it was not selected"),
             _ => {}
@@ -169,7 +169,7 @@ fn problems_come_from_the_json_and_an_older_agent_that_fails_is_never_healthy() 
                     "br-ex": {"state": "unavailable", "reason": "no table"},
                 });
             }
-            (_, ["status"]) => return Exec::Ends("trouble: a lock\n".into(), String::new(), 1),
+            (_, ["status"]) => return Exec::Exits("trouble: a lock\n".into(), String::new(), 1),
             _ => {}
         }
         prints(&status, 1)
@@ -216,7 +216,7 @@ fn check_counts_the_rows_of_500_networks_on_500_nodes_also_of_an_agent_that_list
                 let row = format!(r#"{{"ip": "172.18.0.9",{:80}"port": "rtoe-GR_blue"}}"#, "");
                 let rows = format!("[{}]", vec![row; ROWS].join(","));
                 let run = run.to_string().replace(&ROWS.to_string(), &rows);
-                Exec::Ends(run.into(), String::new(), 0)
+                Exec::Exits(run.into(), String::new(), 0)
             }
             (1.., "--dry-run=counts") => prints(&run, 0),
             _ => fails("unexpected value 'counts' for '--dry-run' found; no more were expected"),

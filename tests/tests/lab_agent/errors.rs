@@ -78,13 +78,7 @@ fn a_bridge_without_an_uplink_is_named() {
     agent
         .wait_for_log("bridge br-ex: it has no uplink", TIMEOUT)
         .unwrap();
-    rig.wait_for_status("the agent to settle", |status| {
-        if status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status("the agent to settle", |status| status["settled"] == true);
     assert_eq!(
         rig.status_command().output().unwrap().status.code(),
         Some(1)

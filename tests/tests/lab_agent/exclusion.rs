@@ -2,16 +2,10 @@
 
 use std::net::IpAddr;
 
-use crate::rig::{Holder, Rig, STEER};
+use crate::rig::{LockHolder, Rig, STEER};
 
 fn wait_for_lock(rig: &Rig, state: &str) {
-    rig.wait_for_status(state, |status| {
-        if status["mirror_lock"] == state {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status(state, |status| status["mirror_lock"] == state);
 }
 
 /// Waits until the mirror has pending writes, and checks that only the source has the row.
@@ -25,7 +19,7 @@ fn assert_not_mirrored(rig: &Rig, address: IpAddr) {
 #[test]
 fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     let rig = Rig::start(2, &[]);
-    let first_holder = Holder::start(&rig, "steal");
+    let first_holder = LockHolder::start(&rig, "steal");
     let _agent = rig.agent(&STEER);
     // The holder steals the lock, so it has the lock even if the agent connected first.
     rig.wait_for_status("the lock to be somebody else's", |status| {
@@ -45,12 +39,8 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     assert_eq!(keys(printed), keys(rig.status()));
 
     // A row of the first snapshot has no lag.
-    rig.wait_for_status("the first snapshot", |status| {
-        if status["mirror"]["br-ex"]["synced"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the first snapshot", |status| {
+        status["mirror"]["br-ex"]["synced"] == true
     });
 
     let first_ip = "172.18.7.7".parse().unwrap();
@@ -61,7 +51,7 @@ fn an_agent_mirrors_only_while_it_has_the_lock_of_its_chassis() {
     wait_for_lock(&rig, "held");
     rig.wait_for_bindings(first_ip, &[0, 1, 2]);
 
-    let second_holder = Holder::start(&rig, "steal");
+    let second_holder = LockHolder::start(&rig, "steal");
     wait_for_lock(&rig, "stolen");
     rig.source_learns_next_hop("172.18.7.8");
     assert_not_mirrored(&rig, second_ip);

@@ -21,12 +21,8 @@ use nix::sys::signal::Signal;
 use crate::rig::{Rig, STEER, TIMEOUT, eventually, wait_for_steering_and_mirroring};
 
 fn wait_until_steered(rig: &Rig) {
-    rig.wait_for_status("a steered bridge", |status| {
-        if status["steering"][0]["converged"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a steered bridge", |status| {
+        status["steering"][0]["converged"] == true
     });
 }
 
@@ -71,12 +67,8 @@ fn an_agent_whose_log_is_not_read_goes_on_and_counts_the_lost_lines() {
     while stderr.write(b"\n").is_ok() {}
     stderr.set_nonblocking(false).unwrap();
     rig.lab.kill_daemon(Daemon::Northbound).unwrap();
-    rig.wait_for_status("the disconnect, which the agent logs", |status| {
-        if status["databases"]["OVN_Northbound"]["connected"] == false {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the disconnect, which the agent logs", |status| {
+        status["databases"]["OVN_Northbound"]["connected"] == false
     });
     rig.lab.start_daemon(Daemon::Northbound).unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.7");

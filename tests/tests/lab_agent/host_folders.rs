@@ -46,7 +46,7 @@ fn run_directory(rig: &Rig) -> PathBuf {
 /// Starts an agent in a pod that lacks a folder of the host.
 fn agent_without(rig: &Rig, missing: &str, flags: &[&str]) -> AgentProcess {
     let arguments = [&["agent"], &STEER[..], flags].concat();
-    in_pod(rig, &Pod::of_the_chart(), missing, &arguments)
+    in_pod(rig, &Pod::steering(), missing, &arguments)
 }
 
 /// Starts `neighsteer` with the mounts and capabilities of `pod`, without the host folder `missing`.
@@ -80,7 +80,7 @@ fn in_pod(rig: &Rig, pod: &Pod, missing: &str, arguments: &[&str]) -> AgentProce
 fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done() {
     let rig = Rig::unmanaged(1, &[]);
     fs::create_dir(rig.lab.state_directory()).unwrap();
-    let pod = Pod::of_the_chart();
+    let pod = Pod::steering();
     let folders: BTreeSet<&str> = pod
         .host_folders()
         .into_iter()
@@ -106,12 +106,8 @@ fn without_a_folder_of_the_host_an_agent_says_which_and_leaves_nothing_half_done
 
     let mut agent = agent_without(&rig, "none", &["--check-interval", "1"]);
     wait_for_steering_and_mirroring(&rig, "172.18.7.2");
-    rig.wait_for_status("the datapath", |status| {
-        if status["datapath"][0]["mode"].is_string() {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the datapath", |status| {
+        status["datapath"][0]["mode"].is_string()
     });
 
     // A bind mount keeps the removed folder. Only a new container sees its replacement, so the agent exits.
@@ -135,7 +131,7 @@ fn the_uninstall_pod_removes_all_state_of_a_steering_agent() {
     assert!(has_entry());
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
-    let pod = Pod::that_removes();
+    let pod = Pod::for_removal();
     let file = rig.lab.directory().join("config.toml");
     fs::write(&file, pod.settings()).unwrap();
     let file = file.display().to_string();
@@ -146,7 +142,7 @@ fn the_uninstall_pod_removes_all_state_of_a_steering_agent() {
         in_pod(&rig, &pod, "none", &[command, flag, &file])
     };
 
-    let mut cleanup = start(pod.first_arguments());
+    let mut cleanup = start(pod.init_arguments());
     assert!(
         cleanup.wait(TIMEOUT).unwrap().success(),
         "{}",
@@ -154,13 +150,7 @@ fn the_uninstall_pod_removes_all_state_of_a_steering_agent() {
     );
 
     let _agent = start(pod.arguments());
-    rig.wait_for_status("an agent that is ready", |status| {
-        if status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status("an agent that is ready", |status| status["settled"] == true);
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert!(!has_entry());
     assert_eq!(fs::read_dir(rig.bpffs()).unwrap().count(), 0);

@@ -210,7 +210,9 @@ fn each_member_of_a_bond_on_the_bridge_itself_is_steered() {
     for member in MEMBERS {
         let in_port = format!("in_port={},", lab.ofport(member).unwrap());
         assert_eq!(
-            lab.steered(&[COOKIE, "priority=52", &in_port]).unwrap().1,
+            lab.flow_counters(&[COOKIE, "priority=52", &in_port])
+                .unwrap()
+                .1,
             4
         );
     }

@@ -94,12 +94,8 @@ fn the_static_entry_that_ovnkube_writes_too_outlasts_a_pause_the_gate_and_cleanu
             assert!(rig.run(&["cleanup"]).status.success());
         } else if end == "gate" {
             let _observer = rig.agent(&[]);
-            rig.wait_for_status("a pass", |status| {
-                if status["steering"][0]["converged"] == true {
-                    Some(())
-                } else {
-                    None
-                }
+            rig.wait_until_status("a pass", |status| {
+                status["steering"][0]["converged"] == true
             });
         }
         assert_eq!(rig.our_flows(), Vec::<String>::new(), "{end}");
@@ -236,21 +232,13 @@ fn reconnects_are_counted_by_cause() {
     let mut rig = Rig::start(1, &[]);
     let _agent = rig.agent(&[]);
     let southbound = |status: &Value| status["databases"]["OVN_Southbound"].clone();
-    rig.wait_for_status("a connection", |status| {
-        if southbound(status)["connected"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a connection", |status| {
+        southbound(status)["connected"] == true
     });
 
     rig.lab.kill_daemon(Daemon::Southbound).unwrap();
-    rig.wait_for_status("no connection", |status| {
-        if southbound(status)["connected"] == false {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("no connection", |status| {
+        southbound(status)["connected"] == false
     });
 
     rig.lab.start_daemon(Daemon::Southbound).unwrap();

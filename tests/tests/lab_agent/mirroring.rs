@@ -11,7 +11,7 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, GATEWAY_IPV4, NODE_IPV4, Network},
 };
 
-use crate::rig::{Holder, PING, Rig, eventually, now_ms};
+use crate::rig::{LockHolder, PING, Rig, eventually, now_ms};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 18, 7, 7));
 const HOST6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 7, 7));
@@ -33,14 +33,12 @@ fn the_first_packet_of_a_pod_to_a_host_that_nobody_had_resolved_is_answered() {
         rig.wait_for_bindings(host, &[0, 1, 2, 3]);
     }
     // The server may report its commit to the agent after it has shown the rows to others.
-    rig.wait_for_status("no lag, and a latency sample for each host", |status| {
+    rig.wait_until_status("no lag, and a latency sample for each host", |status| {
         let mirror = &status["mirror"]["br-ex"];
-        let samples = mirror["counters"]["latency"]["count"].as_u64()?;
-        if mirror["lag_ms"].is_null() && samples >= 2 {
-            Some(())
-        } else {
-            None
-        }
+        let Some(samples) = mirror["counters"]["latency"]["count"].as_u64() else {
+            return false;
+        };
+        mirror["lag_ms"].is_null() && samples >= 2
     });
 }
 
@@ -246,23 +244,15 @@ fn a_mirror_without_its_lock_forgets_unanswered_requests() {
     ]);
     rig.wait_for_lease(true);
 
-    let _holder = Holder::start(&rig, "steal");
+    let _holder = LockHolder::start(&rig, "steal");
     rig.wait_for_lease(false);
     let pod = rig.lab.pod_netns(Network(1));
     let socket = pod.enter(|| UdpSocket::bind("[::]:0")).unwrap().unwrap();
-    rig.wait_for_status("the request", |status| {
+    rig.wait_until_status("the request", |status| {
         socket.send_to(b"absent", (HOST6, 9)).unwrap();
-        if status["mirror"]["br-ex"]["unanswered"] == 1 {
-            Some(())
-        } else {
-            None
-        }
+        status["mirror"]["br-ex"]["unanswered"] == 1
     });
-    rig.wait_for_status("no request", |status| {
-        if status["mirror"]["br-ex"]["unanswered"] == 0 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("no request", |status| {
+        status["mirror"]["br-ex"]["unanswered"] == 0
     });
 }

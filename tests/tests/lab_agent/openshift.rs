@@ -91,12 +91,8 @@ impl Host {
         agent.arg("agent").args(STEER);
         let agent = self.rig.lab.start_agent(agent).unwrap();
         wait_for_steering_and_mirroring(&self.rig, "172.18.7.1");
-        self.rig.wait_for_status("the datapath", |status| {
-            if status["datapath"][0]["mode"].is_string() {
-                Some(())
-            } else {
-                None
-            }
+        self.rig.wait_until_status("the datapath", |status| {
+            status["datapath"][0]["mode"].is_string()
         });
         // Each database is at only one of the places where the agent looks for it.
         assert!(!agent.log().contains("waiting up to"), "{}", agent.log());
@@ -120,7 +116,7 @@ fn the_pod_of_the_openshift_values_steers_and_needs_the_capability_that_they_add
     let host = Host::start();
     let pod = Pod::on_openshift();
     let mounts = pod.host_folders();
-    let mut agent = host.neighsteer(&mounts, &Pod::of_the_chart().capabilities());
+    let mut agent = host.neighsteer(&mounts, &Pod::steering().capabilities());
     agent.arg("agent");
     let mut agent = host.rig.lab.start_agent(agent).unwrap();
     assert!(!agent.wait(TIMEOUT).unwrap().success());

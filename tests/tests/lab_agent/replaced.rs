@@ -6,7 +6,7 @@ use neighsteer_common::abi;
 use neighsteer_tests::{
     frames::{Mac, arp_reply},
     lab::{BRIDGE, BRIDGE_MAC, FlowSet, NODE_IPV4},
-    stream::in_a_stream,
+    stream::during_stream,
 };
 
 use crate::rig::{COOKIE, Rig, TIMEOUT, eventually, packets};
@@ -37,7 +37,7 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
     let host = lab.capture(lab.node_netns(), BRIDGE).unwrap();
 
     let mut first = rig.steering_agent();
-    let (sent, mut last) = in_a_stream(lab, &reply, || {
+    let (sent, mut last) = during_stream(lab, &reply, || {
         first.terminate(TIMEOUT).unwrap();
         move_pins_to_version(&rig, "v4", &["neighbours", "events"]);
         let mut upgraded = rig.steering_agent();
@@ -52,7 +52,7 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
     eventually(
         "every frame to be counted, and the last ones steered",
         || {
-            let steered = lab.steered(&[COOKIE, "priority=52,arp"]).unwrap();
+            let steered = lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap();
             match (steered, packets(&rig, "arp-reply", "steer-arp")) {
                 ((1.., 1), counted) if counted == sent => Ok(()),
                 seen => Err(format!("{seen:?} of {sent}")),
@@ -60,7 +60,7 @@ fn an_upgrade_a_crash_a_rollback_and_a_removal_lose_no_frame_of_a_stream() {
         },
     );
 
-    let (sent_during_cleanup, cleanup) = in_a_stream(lab, &reply, || {
+    let (sent_during_cleanup, cleanup) = during_stream(lab, &reply, || {
         last.terminate(TIMEOUT).unwrap();
         rig.run(&["cleanup"])
     });

@@ -18,25 +18,15 @@ fn at_sighup_the_agent_takes_new_settings_whole_or_keeps_the_former_ones() {
     let path = file.display().to_string();
     let mut agent = rig.agent(&["--config", &path]);
     let wait_for_gate = |what: &str, is_on: bool| {
-        rig.wait_for_status(what, |status| {
-            if status["steering_gate"] == is_on {
-                Some(())
-            } else {
-                None
-            }
-        });
+        rig.wait_until_status(what, |status| status["steering_gate"] == is_on);
     };
     wait_for_gate("an agent that observes", false);
 
     fs::write(&file, GATES).unwrap();
     agent.signal(Signal::SIGHUP).unwrap();
     wait_for_gate("an agent that steers", true);
-    rig.wait_for_status("its flows", |status| {
-        if status["steering"][0]["flows"] == FLOWS {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("its flows", |status| {
+        status["steering"][0]["flows"] == FLOWS
     });
 
     fs::write(&file, format!("{GATES}colour = 1\nmirror = \"some\"\n")).unwrap();

@@ -123,7 +123,7 @@ fn steering_and_mirroring_continue_if_no_program_can_be_attached() {
 
 #[test]
 fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapath_is_missing() {
-    let mut capabilities = Pod::of_the_chart().capabilities();
+    let mut capabilities = Pod::steering().capabilities();
     let rig = Rig::start(1, &[]);
     let pins = rig.bpffs().display().to_string();
     let flags = [&STEER[..], &["--bpffs", &pins]].concat();
@@ -149,12 +149,8 @@ fn the_manifests_capabilities_are_enough_and_without_any_of_them_only_the_datapa
         .agent_with_capabilities(&capabilities, &flags)
         .unwrap();
     wait_for_steering_and_mirroring(&rig, "172.18.7.8");
-    rig.wait_for_status("the datapath", |status| {
-        if status["datapath"][0]["mode"].is_string() {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the datapath", |status| {
+        status["datapath"][0]["mode"].is_string()
     });
     assert!(agent.terminate(TIMEOUT).unwrap().success());
 
@@ -195,12 +191,8 @@ fn an_uplink_with_the_xdp_program_of_others_is_taken_once_that_is_gone() {
     let _agent = rig.agent(&[&STEER[..], &flags].concat());
     assert_steers_without_datapath(&rig, "172.18.7.1", "another XDP program");
     run(&["detach", &uplink]);
-    rig.wait_for_status("the datapath", |status| {
-        if status["datapath"][0]["mode"].is_string() {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the datapath", |status| {
+        status["datapath"][0]["mode"].is_string()
     });
 }
 
@@ -236,16 +228,14 @@ fn an_agent_on_a_full_file_system_mirrors_and_steers_once_there_is_room() {
     let tmpfs = SmallTmpfs::mount(&rig, "size=64k");
     let filler = tmpfs.fill();
     let mut agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
-    rig.wait_for_status("the error about the full file system", |status| {
-        let bridges = status["steering"].as_array()?;
+    rig.wait_until_status("the error about the full file system", |status| {
+        let Some(bridges) = status["steering"].as_array() else {
+            return false;
+        };
         let mut errors = bridges
             .iter()
             .filter_map(|bridge| bridge["last_error"].as_str());
-        if errors.any(|error| error.contains("No space left")) {
-            Some(())
-        } else {
-            None
-        }
+        errors.any(|error| error.contains("No space left"))
     });
     rig.source_learns_next_hop("172.18.7.7");
     rig.wait_for_bindings("172.18.7.7".parse().unwrap(), &[0, 1]);
@@ -386,12 +376,8 @@ fn a_database_whose_socket_comes_late_is_waited_for() {
         let stderr = String::from_utf8_lossy(&status.stderr);
         assert!(stderr.contains("waits for a database"), "{stderr}");
         rig.lab.start_daemon(daemon).unwrap();
-        rig.wait_for_status("a start", |status| {
-            if status["mirror"]["br-ex"]["synced"] == true {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("a start", |status| {
+            status["mirror"]["br-ex"]["synced"] == true
         });
         assert_eq!(agent.log().matches("for a database").count(), 1);
         assert!(agent.terminate(TIMEOUT).unwrap().success());

@@ -66,12 +66,8 @@ fn no_flood_is_set_on_followers_and_only_there() {
 fn flows_flags_and_the_fdb_entry_are_restored_after_a_restart_of_vswitchd() {
     let mut rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
-    rig.wait_for_status("all flows", |status| {
-        if status["steering"][0]["flows_added"] == FLOWS {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("all flows", |status| {
+        status["steering"][0]["flows_added"] == FLOWS
     });
 
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
@@ -100,12 +96,8 @@ fn flows_flags_and_the_fdb_entry_are_restored_after_a_restart_of_vswitchd() {
 fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     let rig = Rig::unmanaged(2, &[]);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1"]].concat());
-    rig.wait_for_status("all flows", |status| {
-        if status["steering"][0]["flows_added"] == FLOWS {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("all flows", |status| {
+        status["steering"][0]["flows_added"] == FLOWS
     });
 
     let write_counters = || {
@@ -125,12 +117,8 @@ fn a_node_at_rest_gets_no_flow_no_flag_and_no_row_written() {
     eventually("two checks that write nothing", || {
         let before = write_counters();
         let first = checks();
-        rig.wait_for_status("two more checks", |status| {
-            if status["steering"][0]["checks"].as_u64()? >= first + 2 {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("two more checks", |status| {
+            status["steering"][0]["checks"].as_u64() >= Some(first + 2)
         });
         let after = write_counters();
         if after == before {
@@ -186,12 +174,8 @@ fn with_the_gate_off_leftover_steering_is_removed_and_nothing_is_mirrored() {
     assert_eq!(rig.our_flows().len(), FLOWS);
 
     let _agent = rig.agent(&[]);
-    rig.wait_for_status("a pass", |status| {
-        if status["steering"][0]["converged"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a pass", |status| {
+        status["steering"][0]["converged"] == true
     });
     assert_eq!(rig.our_flows(), Vec::<String>::new());
     assert_eq!(no_flood(&rig.lab), Vec::<String>::new());

@@ -198,13 +198,9 @@ fn a_group_that_moves_to_another_bridge_keeps_its_rows_marked_as_learned_elsewhe
     let before = rig.lab.mac_bindings(HOST.parse().unwrap()).unwrap();
 
     rig.lab.move_to_uplink(&[2, 3]).unwrap();
-    rig.wait_for_status("the mirror of the other bridge", |status| {
+    rig.wait_until_status("the mirror of the other bridge", |status| {
         let mirror = &status["mirror"][UPLINK_BRIDGE];
-        if mirror["synced"] == true && mirror["followers"] == 1 {
-            Some(())
-        } else {
-            None
-        }
+        mirror["synced"] == true && mirror["followers"] == 1
     });
 
     let report = wait_until(Duration::from_secs(60), "the report", || {

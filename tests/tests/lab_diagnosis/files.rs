@@ -7,7 +7,7 @@ use neighsteer::ovsdb::{
 };
 use neighsteer_tests::{
     lab::{Daemon, Lab, Network},
-    plugin::{Ended, binary},
+    plugin::{PluginOutput, binary},
     southbound::now,
     tools::stdout,
 };
@@ -61,7 +61,7 @@ fn compare(lab: &Lab, file: &Path) -> usize {
 }
 
 /// Copies the databases while they are in use, compares their rows, and runs the plugin on the copies.
-fn check(lab: &Lab) -> Ended {
+fn check(lab: &Lab) -> PluginOutput {
     lab.sync().unwrap();
     let folder = tempfile::tempdir().unwrap();
     for name in ["nb.db", "sb.db", "ovs.db"] {

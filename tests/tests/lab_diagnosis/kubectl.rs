@@ -87,7 +87,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
         wait_until(TIMEOUT, arguments, || {
             before();
             let ended = plugin.run(arguments);
-            ended.fits(code, texts).map(|()| ended.expect(code, texts))
+            ended.check(code, texts).map(|()| ended.expect(code, texts))
         })
         .unwrap()
     };
@@ -120,7 +120,7 @@ fn every_command_reads_the_answers_of_a_real_agent() {
 
     let view = |arguments: &str, code, texts: &[&str]| {
         wait_until(TIMEOUT, arguments, || {
-            viewer.run(arguments).fits(code, texts)
+            viewer.run(arguments).check(code, texts)
         })
         .unwrap();
     };

@@ -248,12 +248,8 @@ fn nothing_is_written_without_an_agent(version: OvnVersion) {
 fn nothing_is_written_beside_an_agent(version: OvnVersion) {
     let rig = rig(version);
     let _agent = rig.steering_agent();
-    rig.wait_for_status("the shared lookup", |status| {
-        if status["shared_lookup"]["br-ex"]["state"] == "active" {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the shared lookup", |status| {
+        status["shared_lookup"]["br-ex"]["state"] == "active"
     });
     let changes = changes_during(&rig, &[0], || {
         run_all_read_only_commands(&rig);

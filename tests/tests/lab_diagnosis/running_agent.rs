@@ -143,8 +143,10 @@ fn audit_and_doctor_say_that_they_trace_only_eight_followers() {
     rig.lab.ofctl_on("br-int", &["add-flow"], &[flow]).unwrap();
     let text = String::from_utf8(rig.run(&["audit"]).stdout).unwrap();
     assert!(text.contains("at least the networks default, "), "{text}");
-    rig.wait_for_status("an incident for all networks", |status| {
-        let networks = status["incidents"][0]["figures"]["networks"].as_array()?;
-        if networks.len() == 13 { Some(()) } else { None }
+    rig.wait_until_status("an incident for all networks", |status| {
+        let Some(networks) = status["incidents"][0]["figures"]["networks"].as_array() else {
+            return false;
+        };
+        networks.len() == 13
     });
 }

@@ -190,15 +190,8 @@ fn the_verdict_says_how_many_addresses_can_move_at_once_and_changes_after_a_loss
     assert!(!all_rows_update(&rig.lab, 2, &need));
 
     let agent = rig.agent(&[]);
-    let wait_for = |answer| {
-        rig.wait_for_status(answer, |status| {
-            if status["need"][BRIDGE]["answer"] == answer {
-                Some(())
-            } else {
-                None
-            }
-        })
-    };
+    let wait_for =
+        |answer| rig.wait_until_status(answer, |status| status["need"][BRIDGE]["answer"] == answer);
     wait_for("no");
     assert!(!all_rows_update(&rig.lab, 16, &need));
     wait_for("yes");
@@ -279,12 +272,8 @@ fn all_commands_have_one_verdict_by_the_rate_in_the_database() {
     assert!(words.contains("only 4 of 6 gateway routers"), "{words}");
 
     let _agent = rig.agent(&["--http", HTTP]);
-    rig.wait_for_status("the verdict of audit", |status| {
-        if status["need"][BRIDGE] == verdict["need"] {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the verdict of audit", |status| {
+        status["need"][BRIDGE] == verdict["need"]
     });
 
     let status = rig.query(&["status"]).output().unwrap();
@@ -322,8 +311,8 @@ fn status_shows_no_verdict_or_resubmits_from_before_steering_began() {
     };
     assert!(rig.wait_for_status("the first verdict", is_steered));
     assert!(rig.query(&["pause"]).status().unwrap().success());
-    rig.wait_for_status("a bridge that is not steered", |status| {
-        if !is_steered(status)? { Some(()) } else { None }
+    rig.wait_until_status("a bridge that is not steered", |status| {
+        is_steered(status) == Some(false)
     });
     assert!(rig.query(&["resume"]).status().unwrap().success());
     let used = rig.wait_for_status("the next verdict", |status| {

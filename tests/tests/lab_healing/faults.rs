@@ -6,7 +6,7 @@ use neighsteer_tests::{
     control_plane,
     frames::arp_announcement,
     healing::{
-        self, OTHER_MAC, assert_back, heal_each_fault, healing_agent, routed_streams,
+        self, OTHER_MAC, assert_recovered, heal_each_fault, healing_agent, routed_streams,
         set_gateway_mac,
     },
     lab::{BRIDGE, BondOn, Builder, FlowSet, GATEWAY_IPV4, Lab, Network, OvnVersion, Release},
@@ -111,7 +111,7 @@ fn the_routers_that_ovns_meter_has_left_out_of_an_announcement_heal() {
     rig.lab
         .send_from_outside(&[announcement], Duration::ZERO)
         .unwrap();
-    assert_back(&rig, &streams, fault);
+    assert_recovered(&rig, &streams, fault);
 
     let repair = format!("repaired a stale MAC: {GATEWAY_IPV4} answers at {OTHER_MAC}");
     agent

@@ -7,7 +7,7 @@ use std::{
 
 use neighsteer_tests::{
     frames::Mac,
-    healing::{self, OTHER_MAC, assert_back, routed_streams, status},
+    healing::{self, OTHER_MAC, assert_recovered, routed_streams, status},
     lab::{BRIDGE_MAC, Daemon, Lab, NODE_IPV4, Network},
     responder::reply,
     rig::{Rig, eventually, is_request, now_ms},
@@ -176,7 +176,7 @@ fn an_address_heals_although_its_old_mac_is_alive_and_its_new_mac_sends_to_the_n
     inbound.wait_for_exchanges(1).unwrap();
     let fault = Instant::now();
     let stream = Stream::start(&pod, new.namespace(), address, Kind::Queries).unwrap();
-    assert_back(&rig, &[stream], fault);
+    assert_recovered(&rig, &[stream], fault);
 }
 
 #[test]

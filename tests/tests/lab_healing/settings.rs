@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
     apiserver::{ApiServer, NODES},
-    healing::{OTHER_MAC, assert_back, healing_agent, routed_streams, set_gateway_mac, status},
+    healing::{
+        OTHER_MAC, assert_recovered, healing_agent, routed_streams, set_gateway_mac, status,
+    },
     lab::{
         BRIDGE, BRIDGE_MAC, GATEWAY_IPV4, GATEWAY_MAC, Lab, NODE, NODE_IPV4, NODE_IPV6, Network,
         node_manifest,
@@ -39,7 +41,7 @@ fn a_pause_stops_healing_and_the_repair_after_it_is_visible() {
     assert_eq!(streams[0].outage(fault, Duration::from_secs(3)), None);
     assert_eq!(status(&rig)["probes"], 0);
     stdout(&mut rig.query(&["resume"]));
-    assert_back(&rig, &streams, Instant::now());
+    assert_recovered(&rig, &streams, Instant::now());
 
     let text =
         format!("{GATEWAY_IPV4} answers at {OTHER_MAC}, and no longer at {GATEWAY_MAC}; healed ");

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
     frames::who_has,
-    healing::{OTHER_MAC, assert_back},
+    healing::{OTHER_MAC, assert_recovered},
     lab::{Lab, NODE_IPV4, Network, PeerNode},
     rig::{Rig, eventually, now_ms},
     stale_macs::{Kind, Stream},
@@ -29,7 +29,7 @@ fn assert_connects(rig: &Rig, host: &PeerNode) {
         host.ipv4().into(),
         Kind::NewConnections,
     );
-    assert_back(rig, &[stream.unwrap()], start);
+    assert_recovered(rig, &[stream.unwrap()], start);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use neighsteer_tests::{
     lab::{EXTERNAL_INTERFACE, Network},
     responder::reply,
     rig::{Rig, is_request},
-    stream::beside,
+    stream::with_background_task,
 };
 
 /// A host that replies to ARP requests or NS, and to nothing else.
@@ -84,7 +84,7 @@ pub(crate) fn with_hosts<T>(rig: &Rig, hosts: &[Host], work: impl FnOnce(&Frames
             frames.0.lock().unwrap().push(frame.clone());
         }
     };
-    beside(serve, || work(&frames)).1
+    with_background_task(serve, || work(&frames)).1
 }
 
 /// Runs `work` while a network's pod sends UDP to each address five times a second.
@@ -109,7 +109,7 @@ pub(crate) fn while_sending<T>(
             thread::sleep(Duration::from_millis(200));
         }
     };
-    beside(send, work).1
+    with_background_task(send, work).1
 }
 
 /// Returns whether a frame is UDP for an address.

@@ -10,31 +10,34 @@ use neighsteer_tests::{
 use serde_json::json;
 
 use crate::{
-    HTTP, OTHER,
-    faults::{Mode, node, send, send_from_pod},
-    get,
+    HTTP, MAC_B,
+    faults::{Mode, send, send_from_pod, start_node},
+    get_from_agent,
     rig::{Rig, TIMEOUT},
 };
 
 /// Asserts that an alert with these labels fires, if the agent keeps serving its current metrics for 16 minutes.
 #[track_caller]
 pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
-    let metrics = get(rig, "/metrics");
+    let metrics = get_from_agent(rig, "/metrics");
     let samples = metrics
         .lines()
         .filter(|line| line.starts_with("neighsteer_"));
-    let series = samples.map(|line| {
-        let (series, value) = line.rsplit_once(' ').unwrap();
-        json!({"series": series, "values": format!("{value}+0x20")})
-    });
+    let series: Vec<_> = samples
+        .map(|line| {
+            let (series, value) = line.rsplit_once(' ').unwrap();
+            json!({"series": series, "values": format!("{value}+0x20")})
+        })
+        .collect();
     let test = json!({
         "rule_files": [folder().join("rules.yaml")],
-        "tests": [{"interval": "1m", "input_series": series.into_iter().collect::<Vec<_>>(), "promql_expr_test": [{
+        "tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [{
             "expr": format!("count(ALERTS{{alertstate='firing',alertname='{alert}',{labels}}})"),
             "eval_time": "16m",
             "exp_samples": [{"labels": "{}", "value": 1}],
         }]}],
     });
+
     let file = rig.lab.directory().join("alert.json");
     fs::write(&file, test.to_string()).unwrap();
     let output = Command::new("promtool")
@@ -45,7 +48,7 @@ pub(crate) fn assert_fires(rig: &Rig, alert: &str, labels: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Repeats a fault until a real Prometheus fires exactly these alerts, each as its name and cause.
+/// Repeats a fault until Prometheus fires exactly the `expected` alerts, given as "name cause".
 fn wait_for_alerts(rig: &Rig, expected: &[&str], fault: impl Fn()) {
     let prometheus = Prometheus::start(&rig.lab, HTTP).unwrap();
     let expected: BTreeSet<_> = expected.iter().map(ToString::to_string).collect();
@@ -73,16 +76,17 @@ fn wait_for_alerts(rig: &Rig, expected: &[&str], fault: impl Fn()) {
 
 #[test]
 fn a_dead_gateway_and_a_taken_address_fire_their_alerts() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let mut ip = rig.lab.external_netns().command("ip");
     ip.args(["-4", "addr", "flush", "dev", EXTERNAL_INTERFACE]);
     assert!(ip.status().unwrap().success());
+
     let expected = [
         "NeighsteerNodeAtRisk node-address-taken",
         "NeighsteerNextHopFails no-answer",
     ];
     wait_for_alerts(&rig, &expected, || {
-        send(&rig, &[arp_announcement(OTHER, NODE_IPV4)]);
+        send(&rig, &[arp_announcement(MAC_B, NODE_IPV4)]);
         send_from_pod(&rig, Network(1), &[GATEWAY_IPV4.into()]);
     });
     assert_fires(&rig, "NeighsteerIncident", "cause='no-answer'");
@@ -90,7 +94,7 @@ fn a_dead_gateway_and_a_taken_address_fire_their_alerts() {
 
 #[test]
 fn a_dead_ovn_controller_fires_one_alert() {
-    let (mut rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (mut rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     wait_for_alerts(&rig, &["NeighsteerNodeAtRisk daemon-down"], || {
         send_from_pod(&rig, Network(1), &[GATEWAY_IPV4.into()]);

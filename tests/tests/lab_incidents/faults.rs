@@ -1,4 +1,4 @@
-//! Faults that an observer finds as well as an agent that steers. The cases of a test share one lab.
+//! Faults that both observing and steering agents detect. The cases of a test share one lab.
 
 use std::{
     cell::Cell,
@@ -17,8 +17,8 @@ use neighsteer_tests::{
 use serde_json::{Value, json};
 
 use crate::{
-    HTTP, NOBODY, ONE, OTHER, SHARED, get,
-    ordinary::run,
+    HTTP, MAC_A, MAC_B, SHARED, UNUSED_IP, get_from_agent,
+    ordinary::run_on_host,
     rig::{PING, Rig, STEER, TIMEOUT, eventually},
 };
 
@@ -28,8 +28,8 @@ pub(crate) enum Mode {
     Steering,
 }
 
-/// A node with two UDNs and OVN-Kubernetes' fan-out, whose agent has read its counters.
-pub(crate) fn node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
+/// Starts a node with two UDNs and OVN-Kubernetes' fan-out, and waits for the agent's first readings.
+pub(crate) fn start_node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     let rig = Rig::build(builder, 2, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let agent = match mode {
@@ -42,7 +42,7 @@ pub(crate) fn node(builder: Builder, mode: Mode) -> (Rig, AgentProcess) {
     (rig, agent)
 }
 
-/// Waits until the agent has read all frames so far. Each call needs another `number`.
+/// Waits until the agent has read all frames sent so far. Each call needs a unique `number`.
 pub(crate) fn wait_for_reading(rig: &Rig, number: u8) {
     let marker = Ipv4Addr::new(172, 18, 9, number);
     eventually("a reading of the counters", || {
@@ -65,7 +65,7 @@ pub(crate) fn send(rig: &Rig, frames: &[Vec<u8>]) {
         .unwrap();
 }
 
-/// A pod sends one packet to each address.
+/// Sends one UDP packet from the network's pod to each address.
 pub(crate) fn send_from_pod(rig: &Rig, network: Network, addresses: &[IpAddr]) {
     let send = || {
         for address in addresses {
@@ -81,7 +81,7 @@ pub(crate) fn send_from_pod(rig: &Rig, network: Network, addresses: &[IpAddr]) {
         }
     };
     rig.lab.pod_netns(network).enter(send).unwrap();
-    // The pace of the pod, which keeps it below OVN's meter.
+    // Pause to keep the pod below the rate of OVN's meter.
     std::thread::sleep(Duration::from_millis(100) * u32::try_from(addresses.len() + 2).unwrap());
 }
 
@@ -91,19 +91,20 @@ pub(crate) fn add_host_address(rig: &Rig, address: Ipv4Addr) {
     assert!(ip.status().unwrap().success());
 }
 
-/// The incidents that are open or over.
-pub(crate) fn all(rig: &Rig) -> Vec<Value> {
+/// Returns both open and closed incidents.
+pub(crate) fn all_incidents(rig: &Rig) -> Vec<Value> {
     let (report, _) = rig.query_json(&["incidents", "--all"]);
     let lists = ["open", "over"].map(|key| report[key].as_array().cloned().unwrap_or_default());
     lists.concat()
 }
 
-fn key(incident: &Value) -> String {
-    let [cause, subject] = ["cause", "subject"].map(|field| incident[field].as_str().unwrap());
+fn incident_key(incident: &Value) -> String {
+    let cause = incident["cause"].as_str().unwrap();
+    let subject = incident["subject"].as_str().unwrap();
     format!("{cause} {subject}")
 }
 
-/// Repeats a fault until there is an incident for each key, whose text has the words beside it. Returns them in order.
+/// Repeats `fault` until each `(key, text)` pair matches an incident. Returns the incidents in order.
 pub(crate) fn provoke<const N: usize>(
     rig: &Rig,
     expected: [(String, &str); N],
@@ -111,7 +112,7 @@ pub(crate) fn provoke<const N: usize>(
 ) -> [Value; N] {
     wait_until(TIMEOUT * 2, format!("{expected:?}"), || {
         fault();
-        let all = all(rig);
+        let all = all_incidents(rig);
         let found = expected.iter().filter_map(|(wanted, words)| {
             let has_words = |incident: &Value| {
                 ["what", "effect", "advice"]
@@ -120,13 +121,13 @@ pub(crate) fn provoke<const N: usize>(
                     .contains(words)
             };
             all.iter()
-                .find(|incident| key(incident) == *wanted && has_words(incident))
+                .find(|incident| incident_key(incident) == *wanted && has_words(incident))
                 .cloned()
         });
         let found = <[Value; N]>::try_from(found.collect::<Vec<_>>());
         found.map_err(|_| {
             all.iter()
-                .map(|incident| format!("{}: {}", key(incident), incident["what"]))
+                .map(|incident| format!("{}: {}", incident_key(incident), incident["what"]))
                 .collect::<Vec<_>>()
                 .join("\n")
         })
@@ -135,7 +136,7 @@ pub(crate) fn provoke<const N: usize>(
     .map(|incident| {
         println!(
             "{}: {}; {}; {}",
-            key(&incident),
+            incident_key(&incident),
             incident["what"],
             incident["effect"],
             incident["advice"]
@@ -144,16 +145,16 @@ pub(crate) fn provoke<const N: usize>(
     })
 }
 
-/// The addresses that incidents are about.
-pub(crate) fn addresses(rig: &Rig) -> BTreeSet<IpAddr> {
-    all(rig)
+/// Returns the addresses that are the subject of an open or closed incident.
+pub(crate) fn incident_addresses(rig: &Rig) -> BTreeSet<IpAddr> {
+    all_incidents(rig)
         .iter()
         .filter_map(|incident| incident["subject"].as_str()?.parse().ok())
         .collect()
 }
 
 fn unanswered_requests(mode: Mode) {
-    let (rig, _agent) = node(Lab::builder(), mode);
+    let (rig, _agent) = start_node(Lab::builder(), mode);
     let lost = Ipv4Addr::new(172, 18, 0, 78);
     rig.lab.add_external_host(lost.into()).unwrap();
     rig.lab.pause_manager().unwrap();
@@ -164,11 +165,11 @@ fn unanswered_requests(mode: Mode) {
         Mode::Steering => "for network tenant-1",
     };
     let expected = [
-        (format!("no-answer {NOBODY}"), sender),
+        (format!("no-answer {UNUSED_IP}"), sender),
         (format!("answer-lost {lost}"), sender),
     ];
     provoke(&rig, expected, || {
-        send_from_pod(&rig, Network(1), &[NOBODY.into(), lost.into()])
+        send_from_pod(&rig, Network(1), &[UNUSED_IP.into(), lost.into()])
     });
 
     // The gateway dies, and only the default network sends.
@@ -194,7 +195,7 @@ fn unanswered_requests(mode: Mode) {
     }
     eventually("both next hops in the metrics", || {
         send_from_pod(&rig, Network::DEFAULT, &remote);
-        let metrics = get(&rig, "/metrics");
+        let metrics = get_from_agent(&rig, "/metrics");
         let line = "\nneighsteer_next_hop_incidents{cause=\"no-answer\"} 2";
         if metrics.contains(line) {
             Ok(())
@@ -203,8 +204,8 @@ fn unanswered_requests(mode: Mode) {
         }
     });
     assert_eq!(
-        addresses(&rig),
-        [NOBODY.into(), lost.into(), hops[0], hops[1]].into()
+        incident_addresses(&rig),
+        [UNUSED_IP.into(), lost.into(), hops[0], hops[1]].into()
     );
 
     let scanned: Vec<IpAddr> = (100..112).map(|host| [172, 18, 0, host].into()).collect();
@@ -229,7 +230,7 @@ fn an_observer_finds_a_silent_host_a_lost_reply_a_dead_gateway_and_a_scan() {
 }
 
 #[test]
-fn an_agent_that_steers_finds_them_too_and_names_the_network() {
+fn a_steering_agent_finds_unanswered_requests_and_names_the_network() {
     unanswered_requests(Mode::Steering);
 }
 
@@ -240,12 +241,12 @@ fn an_observer_lists_what_the_routers_know_and_finds_those_that_keep_an_old_mac(
 
 #[test]
 fn a_follower_without_a_row_counts_with_the_mac_of_the_shared_lookup() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let peer = rig.lab.add_peer_node(1).unwrap();
-    three_routers_know(&rig, peer.ipv4(), peer.mac(), &[0, 1]);
+    wait_for_mac_on_three_routers(&rig, peer.ipv4(), peer.mac(), &[0, 1]);
 }
 
-fn three_routers_know(rig: &Rig, address: Ipv4Addr, mac: Mac, with_row: &[u16]) {
+fn wait_for_mac_on_three_routers(rig: &Rig, address: Ipv4Addr, mac: Mac, with_row: &[u16]) {
     assert!(
         rig.lab
             .ping(Network(1), address.into(), PING)
@@ -266,22 +267,23 @@ fn three_routers_know(rig: &Rig, address: Ipv4Addr, mac: Mac, with_row: &[u16]) 
 }
 
 fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
-    let (rig, _agent) = node(Lab::builder(), mode);
+    let (rig, _agent) = start_node(Lab::builder(), mode);
     let mut peer = rig.lab.add_peer_node(1).unwrap();
     let address = peer.ipv4();
     let old = peer.mac();
-    three_routers_know(&rig, address, old, with_row);
+    wait_for_mac_on_three_routers(&rig, address, old, with_row);
 
-    // The host has another MAC and announces nothing. Its reply to a probe of the node's kernel reaches no router.
+    // The host changes its MAC silently. Its reply to the node kernel's probe reaches no router.
     rig.lab.pause_manager().unwrap();
-    let flow = format!("priority=200,dl_src={OTHER},actions=LOCAL");
+    let flow = format!("priority=200,dl_src={MAC_B},actions=LOCAL");
     rig.lab.ofctl_on("br-ex", &["add-flow"], &[&flow]).unwrap();
     rig.lab.sync_datapath().unwrap();
-    peer.set_mac(OTHER).unwrap();
+    peer.set_mac(MAC_B).unwrap();
     let expected = [(format!("old-mac {address}"), "--heal")];
     let [incident] = provoke(&rig, expected, || {
-        send(&rig, &[arp_reply(OTHER, address, BRIDGE_MAC, NODE_IPV4)])
+        send(&rig, &[arp_reply(MAC_B, address, BRIDGE_MAC, NODE_IPV4)])
     });
+
     let networks = ["default", "tenant-1", "tenant-2"];
     assert_eq!(
         incident["figures"]["networks"],
@@ -290,14 +292,14 @@ fn routers_keep_an_old_mac(mode: Mode, with_row: &[u16]) {
     );
     assert_eq!(
         incident["figures"]["macs"],
-        json!([OTHER, old].map(|mac| mac.to_string()))
+        json!([MAC_B, old].map(|mac| mac.to_string()))
     );
 }
 
 #[test]
 fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_the_drops() {
     for mode in [Mode::Observing, Mode::Steering] {
-        let (rig, _agent) = node(Lab::builder(), mode);
+        let (rig, _agent) = start_node(Lab::builder(), mode);
         let hosts =
             (1..=200).map(|host| (Mac([2, 0, 0, 0, 3, host]), Ipv4Addr::new(172, 18, 3, host)));
         let burst: Vec<_> = hosts
@@ -327,12 +329,12 @@ fn a_short_burst_that_ovns_meter_cuts_is_reported_with_the_meter_its_rate_and_th
 
 #[test]
 fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dispute() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     // For three seconds one host sends requests, and the other announcements.
     let pair = || {
         [
-            who_has(ONE, SHARED, GATEWAY_IPV4),
-            arp_announcement(OTHER, SHARED),
+            who_has(MAC_A, SHARED, GATEWAY_IPV4),
+            arp_announcement(MAC_B, SHARED),
         ]
     };
     let expected = [(
@@ -340,19 +342,20 @@ fn a_host_that_sends_requests_and_one_that_announces_the_same_address_are_in_dis
         "its MAC changed at least",
     )];
     provoke(&rig, expected, || {
-        send(&rig, &(0..15).flat_map(|_| pair()).collect::<Vec<_>>());
+        let frames: Vec<_> = (0..15).flat_map(|_| pair()).collect();
+        send(&rig, &frames);
     });
 }
 
 #[test]
 fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     // Two nodes answer for a load balancer's address, and one has kept an EgressIP that this node has now.
     let balanced = Ipv4Addr::new(172, 18, 4, 1);
     let egress = Ipv4Addr::new(172, 18, 4, 2);
     let nodes = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     for node in &nodes {
-        run(
+        run_on_host(
             node,
             &[
                 "ip",
@@ -397,8 +400,8 @@ fn two_load_balancer_nodes_a_stale_egress_ip_and_proxy_arp_each_get_their_advice
 
 #[test]
 fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
-    // As OVN's probes leave the uplink. The bridge need not handle the replies for the program to count them.
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    // Send requests out of the uplink, like OVN's probes. The eBPF program counts the replies even if the bridge drops them.
     rig.lab.pause_manager().unwrap();
     rig.lab
         .ofctl_on("br-ex", &["add-flow"], &["priority=200,arp,actions=drop"])

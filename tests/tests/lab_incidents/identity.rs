@@ -1,4 +1,4 @@
-//! This node's MAC on another host, and another MAC on this node's host.
+//! Another host uses this node's MAC, or this node's bridge gets a new MAC.
 
 use std::{net::IpAddr, process::Stdio};
 
@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use crate::{
     SHARED,
-    faults::{Mode, all, provoke, send, wait_for_reading},
+    faults::{Mode, all_incidents, provoke, send, wait_for_reading},
     rig::{Rig, STEER, eventually},
 };
 
-/// A node whose agent reads Node objects.
-fn node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
+/// Starts a node whose agent reads Node objects.
+fn start_node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
     let rig = Rig::build(Lab::builder(), 1, &[0, 1]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let manifests = rig.lab.manifests().unwrap();
@@ -32,17 +32,17 @@ fn node(mode: Mode) -> (Rig, Manifests, AgentProcess) {
 }
 
 fn causes(rig: &Rig) -> Vec<Value> {
-    let incidents = all(rig).into_iter();
+    let incidents = all_incidents(rig).into_iter();
     incidents.map(|found| found["cause"].clone()).collect()
 }
 
 #[test]
 fn a_clone_with_this_nodes_mac_is_named_by_its_node_object_and_found_by_its_frames() {
     for mode in [Mode::Observing, Mode::Steering] {
-        let (rig, manifests, _agent) = node(mode);
+        let (rig, manifests, _agent) = start_node(mode);
         let ipv6 = "fd00:18::9".parse().unwrap();
         let key = format!("node-address-taken {BRIDGE_MAC}");
-        // The image has the chassis too.
+        // A clone of the disk image also has the same chassis ID.
         let clone = node_manifest("clone", &rig.lab.chassis(), BRIDGE_MAC, SHARED, ipv6);
         manifests.write("clone", &clone).unwrap();
         provoke(&rig, [(key.clone(), "the node clone, at")], || {});
@@ -66,7 +66,7 @@ fn a_clone_with_this_nodes_mac_is_named_by_its_node_object_and_found_by_its_fram
 fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
     const LINK_LOCAL: &str = "fe80::42:acff:fe12:77";
     for mode in [Mode::Observing, Mode::Steering] {
-        let (rig, _manifests, _agent) = node(mode);
+        let (rig, _manifests, _agent) = start_node(mode);
         let setting = "other_config:hwaddr=\"02:42:ac:12:00:77\"";
         rig.lab.vsctl(["set", "bridge", "br-ex", setting]).unwrap();
         let on_host = |command: &str| {
@@ -84,7 +84,7 @@ fn a_new_mac_and_link_local_address_of_the_bridge_are_this_nodes_own() {
         };
         let expected = ("old-mac this node".to_owned(), "restart ovnkube-node");
         provoke(&rig, [expected], resolve);
-        // These take longer than a claim of a VIP needs to open an incident.
+        // These readings take long enough for a claimed VIP to open an incident.
         for number in 2..7 {
             resolve();
             wait_for_reading(&rig, number);

@@ -1,4 +1,4 @@
-//! What is wrong on the external network is found, explained and closed: on a lab, with frames of real hosts.
+//! Tests that the agent detects, explains and closes incidents, in a lab with real hosts.
 
 mod alerts;
 mod faults;
@@ -37,31 +37,32 @@ use serde_json::{Value, json};
 
 use crate::rig::{PING, Rig, STEER, eventually};
 
-const ONE: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
-const OTHER: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
+const MAC_A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
+const MAC_B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 const SHARED: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 9);
-const NOBODY: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
+const UNUSED_IP: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 77);
 const HTTP: &str = "127.0.0.1:9477";
 const PROMETHEUS: &str = "127.0.0.1:9490";
 
-/// The causes and subjects of the open incidents.
-fn open(rig: &Rig) -> Vec<String> {
+/// Returns the cause and subject of each open incident.
+fn open_incidents(rig: &Rig) -> Vec<String> {
     let (report, code) = rig.query_json(&["incidents"]);
     let open = report["open"].as_array().cloned().unwrap_or_default();
     assert_eq!(code, Some(i32::from(!open.is_empty())), "{report}");
+
     let text = |incident: &Value, key: &str| incident[key].as_str().unwrap_or_default().to_owned();
     open.iter()
         .map(|incident| format!("{} {}", text(incident, "cause"), text(incident, "subject")))
         .collect()
 }
 
-/// Causes what is wrong, until these incidents are open and no others; without any, waits for the end of all.
-/// Says how long it took.
-fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
+/// Repeats `fault` until exactly the `expected` incidents are open, and prints the time taken.
+/// An empty list waits for all incidents to close.
+fn wait_for_incidents(rig: &Rig, expected: &[String], fault: impl Fn()) {
     let start = Instant::now();
     eventually(format!("{expected:?}"), || {
-        cause();
-        let open = open(rig);
+        fault();
+        let open = open_incidents(rig);
         if open == expected {
             Ok(())
         } else {
@@ -71,8 +72,8 @@ fn wait_for(rig: &Rig, expected: &[String], cause: impl Fn()) {
     println!("{expected:?} after {:.1} s", start.elapsed().as_secs_f32());
 }
 
-/// The part of the way that `why` finds wrong.
-fn wrong(rig: &Rig, arguments: &[&str]) -> Option<String> {
+/// Runs `why` and returns the name of its first failing step.
+fn failing_step(rig: &Rig, arguments: &[&str]) -> Option<String> {
     let (report, code) = rig.json_and_code(&[&["why"], arguments].concat());
     let steps = report["steps"].as_array().unwrap();
     let wrong = steps.iter().find(|step| step["is_right"] == false);
@@ -81,9 +82,9 @@ fn wrong(rig: &Rig, arguments: &[&str]) -> Option<String> {
     wrong.map(|step| step["part"].as_str().unwrap().to_owned())
 }
 
-/// A host outside sends this node `times` frames by `arping` that bind an address to a MAC. A claim of the node's own
-/// address is broadcast.
-fn arping(rig: &Rig, mac: Mac, address: Ipv4Addr, times: u32) -> Ended {
+/// Starts `arping` on an external host to send `times` ARP replies that map `address` to `mac`.
+/// Replies that claim the node's own address are broadcast.
+fn arping(rig: &Rig, mac: Mac, address: Ipv4Addr, times: u32) -> ChildGuard {
     arping_at(
         rig.lab.external_netns(),
         EXTERNAL_INTERFACE,
@@ -99,9 +100,9 @@ fn arping_at(
     mac: Mac,
     address: Ipv4Addr,
     times: u32,
-) -> Ended {
+) -> ChildGuard {
     let mut arping = namespace.command("arping");
-    // 4,000 a second at most.
+    // Send at most 4,000 frames a second.
     arping.args(["-q", "-P", "-W", "0.00025", "-c", &times.to_string()]);
     arping.args([
         "-i",
@@ -116,15 +117,15 @@ fn arping_at(
     } else {
         arping.args(["-t", &BRIDGE_MAC.to_string(), &NODE_IPV4.to_string()])
     };
-    Ended(arping.spawn().unwrap())
+    ChildGuard(arping.spawn().unwrap())
 }
 
-/// What the agent's port answers.
-fn get(rig: &Rig, path: &str) -> String {
+/// Returns the agent's HTTP response for `path`, including the headers.
+fn get_from_agent(rig: &Rig, path: &str) -> String {
     http_get(rig.lab.node_netns(), HTTP, path).unwrap()
 }
 
-/// Gives the external bridge the port vm0 for a virtual machine, whose end is vm1.
+/// Adds a veth pair for a simulated VM: vm0 is a port of br-ex, and vm1 is the VM's end.
 fn add_port(rig: &Rig) {
     for arguments in [
         "link add vm0 type veth peer name vm1",
@@ -137,17 +138,17 @@ fn add_port(rig: &Rig) {
     rig.lab.vsctl(["add-port", "br-ex", "vm0"]).unwrap();
 }
 
-/// A process that ends with the test.
-struct Ended(Child);
+/// A child process that is killed on drop.
+struct ChildGuard(Child);
 
-impl Ended {
+impl ChildGuard {
     fn wait(mut self) {
-        // `arping` ends with 1 where nobody answers.
+        // `arping` exits with 1 if it gets no reply.
         assert!(matches!(self.0.wait().unwrap().code(), Some(0 | 1)));
     }
 }
 
-impl Drop for Ended {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         drop(self.0.kill());
         drop(self.0.wait());
@@ -156,7 +157,8 @@ impl Drop for Ended {
 
 /// Gives both followers the source's row for `SHARED`, as if their pods used that host.
 fn give_followers_rows(rig: &Rig) {
-    let [ip, mac] = [SHARED.to_string(), ONE.to_string()];
+    let ip = SHARED.to_string();
+    let mac = MAC_A.to_string();
     rig.wait_for_bindings(SHARED.into(), &[0]);
     for network in rig.lab.udns() {
         let row = rig
@@ -176,48 +178,55 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
             .unwrap()
             .is_some()
     );
-    assert_eq!(open(&rig), [""; 0]);
+    assert_eq!(open_incidents(&rig), [""; 0]);
 
     let expected = [
         format!("node-address-taken {NODE_IPV4}"),
         format!("address-disputed {SHARED}"),
-        format!("no-answer {NOBODY}"),
+        format!("no-answer {UNUSED_IP}"),
     ];
-    wait_for(&rig, &expected, || {
-        for (mac, address) in [(ONE, SHARED), (OTHER, SHARED), (OTHER, NODE_IPV4)] {
+    wait_for_incidents(&rig, &expected, || {
+        for (mac, address) in [(MAC_A, SHARED), (MAC_B, SHARED), (MAC_B, NODE_IPV4)] {
             arping(&rig, mac, address, 1).wait();
         }
         rig.lab
-            .ping(Network(1), NOBODY.into(), Duration::from_secs(1))
+            .ping(Network(1), UNUSED_IP.into(), Duration::from_secs(1))
             .unwrap();
     });
+
     let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
     assert_eq!(listed[0]["claims"].as_array().unwrap().len(), 2, "{listed}");
+
     let gateway = ["tenant-2", &GATEWAY_IPV4.to_string()];
-    assert_eq!(wrong(&rig, &gateway).as_deref(), Some("incident"));
-    assert!(get(&rig, "/metrics").contains("\nneighsteer_incidents{cause=\"address-disputed\"} 1"));
-    // The repairs that the incidents advise.
+    assert_eq!(failing_step(&rig, &gateway).as_deref(), Some("incident"));
+    assert!(
+        get_from_agent(&rig, "/metrics")
+            .contains("\nneighsteer_incidents{cause=\"address-disputed\"} 1")
+    );
+    // Apply the repairs that the incidents recommend.
     rig.lab.add_external_host(SHARED.into()).unwrap();
     let announcement = [arp_announcement(BRIDGE_MAC, NODE_IPV4)];
-    wait_for(&rig, &[], || {
+    wait_for_incidents(&rig, &[], || {
         rig.lab
             .send(rig.lab.node_netns(), "br-ex", &announcement, Duration::ZERO)
             .unwrap();
         rig.run(&["why", "default", &SHARED.to_string()]);
     });
-    let metrics = get(&rig, "/metrics");
+
+    let metrics = get_from_agent(&rig, "/metrics");
     let (head, body) = metrics.split_once("\r\n\r\n").unwrap();
     assert!(
         head.contains("200 OK") && head.contains("openmetrics-text"),
         "{head}"
     );
     assert!(body.ends_with("# EOF\n"), "{body}");
+
     let uplink = rig.lab.uplink();
     for (kind, decision) in [("arp-reply", "steer-arp"), ("arp-announcement", "flood")] {
         // The metrics are from the agent's last reading, and `why` has just caused a reply.
         eventually("the program's count in the metrics", || {
             let counted = rig::packets(&rig, kind, decision);
-            let body = get(&rig, "/metrics");
+            let body = get_from_agent(&rig, "/metrics");
             let line = format!(
                 "neighsteer_frames_total{{bridge=\"br-ex\",interface=\"{uplink}\",direction=\"ingress\",kind=\"{kind}\",decision=\"{decision}\"}} {counted}.0\n"
             );
@@ -228,7 +237,7 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
             }
         });
     }
-    assert!(get(&rig, "/readyz").contains("200 OK"));
+    assert!(get_from_agent(&rig, "/readyz").contains("200 OK"));
 
     let file = rig
         .lab
@@ -247,9 +256,10 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
     ];
     let events = rig.lab.neighsteer(&events).unwrap().output().unwrap();
     let events = String::from_utf8(events.stdout).unwrap();
-    let announced = format!("{NODE_IPV4} is at {OTHER}, to all; flood (node-address-announced)");
+    let announced = format!("{NODE_IPV4} is at {MAC_B}, to all; flood (node-address-announced)");
     assert!(events.contains(&announced), "{events}");
-    let filter = format!("arp.src.proto_ipv4 == {SHARED} && arp.src.hw_mac == {ONE}");
+
+    let filter = format!("arp.src.proto_ipv4 == {SHARED} && arp.src.hw_mac == {MAC_A}");
     let read = Command::new("tshark")
         .args(["-n", "-r", &file, "-Y", &filter])
         .args(["-T", "fields", "-e", "frame.comment"])
@@ -257,7 +267,7 @@ fn hosts_that_share_an_address_and_a_neighbour_that_is_silent_are_found_explaine
         .unwrap();
     let comments = String::from_utf8(read.stdout).unwrap();
     assert!(
-        comments.contains(&format!("{SHARED} is at {ONE}; steer-arp")),
+        comments.contains(&format!("{SHARED} is at {MAC_A}; steer-arp")),
         "{comments}"
     );
 }
@@ -283,7 +293,7 @@ fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_
     ));
     prometheus.arg(format!("--web.listen-address={PROMETHEUS}"));
     prometheus.stderr(File::create(folder.join("log")).unwrap());
-    let _prometheus = Ended(prometheus.spawn().unwrap());
+    let _prometheus = ChildGuard(prometheus.spawn().unwrap());
     let query = |text: &str| {
         let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={encoded}");
@@ -296,6 +306,7 @@ fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_
         Ok(answer) if answer["data"]["result"][0]["value"][1] == "1" => Ok(()),
         other => Err(format!("{other:?}")),
     });
+
     for text in queries().unwrap() {
         let answer = query(&text.replace("$instance", ".*")).unwrap();
         assert_eq!(answer["status"], "success", "{text}: {answer}");
@@ -303,13 +314,17 @@ fn a_real_prometheus_scrapes_the_agent_and_answers_every_query_of_the_dashboard_
 }
 
 #[test]
-fn why_names_the_first_thing_that_is_wrong_on_the_way_to_an_address() {
+fn why_names_the_first_failing_step_on_the_path_to_an_address() {
     let rig = Rig::start(2, &[0, 1]);
     let _agent = rig.steering_agent();
-    assert_eq!(wrong(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]), None);
-    assert_eq!(wrong(&rig, &["default", "8.8.8.8"]), None);
-    let nobody = ["tenant-1", &NOBODY.to_string()];
-    assert_eq!(wrong(&rig, &nobody).as_deref(), Some("wire"));
+    assert_eq!(
+        failing_step(&rig, &["tenant-1", &GATEWAY_IPV4.to_string()]),
+        None
+    );
+    assert_eq!(failing_step(&rig, &["default", "8.8.8.8"]), None);
+
+    let nobody = ["tenant-1", &UNUSED_IP.to_string()];
+    assert_eq!(failing_step(&rig, &nobody).as_deref(), Some("wire"));
 }
 
 #[test]
@@ -332,18 +347,19 @@ fn without_an_agent_why_finds_the_router_that_keeps_an_old_mac() {
 fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_routers() {
     // One reply that fans out to these routers would exceed the meter: a second incident.
     let rig = Rig::build(Lab::builder().meter(false), 100, &[]);
-    // The ports stay without flooding.
+    // The ports keep their no-flood flags.
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     rig.lab.set_flows(FlowSet::Base).unwrap();
     let _agent = rig.agent(&[]);
-    let observes = |status: &Value| (status["steering_gate"] == false).then_some(());
-    rig.wait_for_status("an agent that observes", observes);
-    assert_eq!(open(&rig), [""; 0]);
+    rig.wait_until_status("an observing agent", |status| {
+        status["steering_gate"] == false
+    });
+    assert_eq!(open_incidents(&rig), [""; 0]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     // At this size, the agent reads the flows about every 25 s.
     let wait_for_check = |expected: &[&str]| {
         wait_until(rig::TIMEOUT * 2, "a check of the flows", || {
-            let open = open(&rig);
+            let open = open_incidents(&rig);
             if open == expected {
                 Ok(())
             } else {
@@ -356,12 +372,13 @@ fn an_agent_that_only_observes_finds_that_a_frame_does_not_reach_all_gateway_rou
     let (report, _) = rig.query_json(&["incidents"]);
     let what = report["open"][0]["what"].as_str().unwrap();
     assert!(what.contains(" of 101") && what.contains("more"), "{what}");
+
     let gateway = GATEWAY_IPV4.to_string();
     assert_eq!(
-        wrong(&rig, &["tenant-99", &gateway]).as_deref(),
+        failing_step(&rig, &["tenant-99", &gateway]).as_deref(),
         Some("answer")
     );
-    assert_eq!(wrong(&rig, &["default", &gateway]), None);
+    assert_eq!(failing_step(&rig, &["default", &gateway]), None);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     wait_for_check(&[]);
 }
@@ -381,21 +398,21 @@ fn a_network_that_scans_and_a_host_that_floods_are_named() {
         });
     };
     let scans = format!("scan {}", Network(1).external_port());
-    wait_for(&rig, std::slice::from_ref(&scans), scan);
-    let part = |address: &str| wrong(&rig, &["tenant-1", address, "--passive"]);
+    wait_for_incidents(&rig, std::slice::from_ref(&scans), scan);
+    let part = |address: &str| failing_step(&rig, &["tenant-1", address, "--passive"]);
     assert_eq!(part("172.18.0.100").as_deref(), Some("incident"));
     assert_eq!(part("172.18.0.99"), None);
-    wait_for(&rig, &[scans, "flood uplink".to_owned()], || {
+    wait_for_incidents(&rig, &[scans, "flood uplink".to_owned()], || {
         thread::scope(|scope| {
             scope.spawn(scan);
-            // Unlike arping, it makes up for delays.
-            let flood = vec![arp_reply(ONE, SHARED, BRIDGE_MAC, NODE_IPV4); 4_000];
+            // Unlike arping, this sender catches up after a delay, so it keeps its rate.
+            let flood = vec![arp_reply(MAC_A, SHARED, BRIDGE_MAC, NODE_IPV4); 4_000];
             let pace = Duration::from_micros(250);
             rig.lab.send_from_outside(&flood, pace).unwrap();
         });
     });
     assert_eq!(part("172.18.0.99").as_deref(), Some("incident"));
-    wait_for(&rig, &[], || {});
+    wait_for_incidents(&rig, &[], || {});
 }
 
 #[test]
@@ -415,20 +432,21 @@ fn a_network_with_escape_codes_and_markup_in_its_name_is_printed_harmlessly_ever
         })
         .unwrap();
     let agent = rig.steering_agent_with(&[&STEER[..], &["--http", HTTP]].concat());
-    wait_for(&rig, &[format!("no-answer {NOBODY}")], || {
+    wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], || {
         let timeout = Duration::from_secs(1);
-        rig.lab.ping(Network(1), NOBODY.into(), timeout).unwrap();
+        rig.lab.ping(Network(1), UNUSED_IP.into(), timeout).unwrap();
     });
+
     let (report, _) = rig.query_json(&["incidents"]);
     assert!(
         report["open"][0]["what"].as_str().unwrap().contains(NAME),
         "{report}"
     );
-    let of_agent = ["incidents", "neighbors", "status"]
+    let agent_outputs = ["incidents", "neighbors", "status"]
         .map(|command| rig.query(&[command]).output().unwrap().stdout);
     let network = [&["why", NAME, "172.18.0.1"][..], &["topology"]];
     let others = network.map(|arguments| rig.run(arguments).stdout);
-    let printed = of_agent
+    let printed = agent_outputs
         .into_iter()
         .chain(others)
         .map(|bytes| String::from_utf8(bytes).unwrap());
@@ -450,7 +468,7 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
     let rig = Rig::start(1, &[]);
     let flags = [&STEER[..], &["--http", HTTP]].concat();
     let mut agent = rig.steering_agent_with(&flags);
-    let frames = vec![arp_reply(ONE, SHARED, BRIDGE_MAC, NODE_IPV4); 5_000];
+    let frames = vec![arp_reply(MAC_A, SHARED, BRIDGE_MAC, NODE_IPV4); 5_000];
     let send = |frames: &[Vec<u8>]| {
         let pace = Duration::from_micros(50);
         rig.lab.send_from_outside(frames, pace).unwrap();
@@ -488,8 +506,8 @@ fn each_frame_is_counted_once_across_a_restart_in_stats_metrics_and_bpftool() {
     let line = format!(
         "interface=\"{uplink}\",direction=\"ingress\",kind=\"arp-reply\",decision=\"steer-arp\"}} {expected}.0\n"
     );
-    eventually("the same in the metrics", || {
-        let metrics = get(&rig, "/metrics");
+    eventually("the same count in the metrics", || {
+        let metrics = get_from_agent(&rig, "/metrics");
         if metrics.contains(&line) {
             Ok(())
         } else {

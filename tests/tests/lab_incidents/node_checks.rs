@@ -1,4 +1,4 @@
-//! While the node itself loses pods' new connections, `status` names the part at fault. Afterwards it is green.
+//! If a node fault breaks pods' new connections, `status` names the faulty part until it is repaired.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -14,13 +14,13 @@ use nix::sys::signal::Signal;
 use crate::{
     HTTP,
     alerts::assert_fires,
-    faults::{Mode, all, node},
-    open,
+    faults::{Mode, all_incidents, start_node},
+    open_incidents,
     rig::{Rig, STEER, TIMEOUT, eventually},
 };
 
-fn released(mode: Mode) -> (Rig, AgentProcess) {
-    node(Lab::builder().release(Release::V1_3), mode)
+fn start_v1_3_node(mode: Mode) -> (Rig, AgentProcess) {
+    start_node(Lab::builder().release(Release::V1_3), mode)
 }
 
 fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
@@ -36,7 +36,7 @@ fn new_host(rig: &Rig, is_ipv4: bool) -> IpAddr {
     host
 }
 
-/// Whether a UDN's pod reaches a new neighbour in both families.
+/// Returns whether a UDN's pod reaches a new neighbour over both IPv4 and IPv6.
 fn connects(rig: &Rig) -> bool {
     [true, false].into_iter().all(|is_ipv4| {
         let reply = rig
@@ -59,32 +59,36 @@ fn wait_for_loss(rig: &Rig, words: &str) {
     let start = Instant::now();
     wait_until(TIMEOUT * 2, words, || {
         let works = connects(rig);
-        let (is_green, text) = status(rig);
-        if !works && !is_green && text.contains(words) {
+        let (is_healthy, text) = status(rig);
+        if !works && !is_healthy && text.contains(words) {
             Ok(())
         } else {
             Err(format!("works: {works}\n{text}"))
         }
     })
     .unwrap();
-    println!("{words}: after {:.0?}, {:?}", start.elapsed(), open(rig));
+    println!(
+        "{words}: after {:.0?}, {:?}",
+        start.elapsed(),
+        open_incidents(rig)
+    );
 }
 
 #[track_caller]
-fn wait_for_green(rig: &Rig) {
+fn wait_for_recovery(rig: &Rig) {
     wait_until(TIMEOUT * 2, "a new connection", || {
         if connects(rig) { Ok(()) } else { Err("lost") }
     })
     .unwrap();
-    wait_until(TIMEOUT * 2, "a green status", || {
-        let (is_green, text) = status(rig);
-        if is_green { Ok(()) } else { Err(text) }
+    wait_until(TIMEOUT * 2, "a healthy status", || {
+        let (is_healthy, text) = status(rig);
+        if is_healthy { Ok(()) } else { Err(text) }
     })
     .unwrap();
 }
 
 #[track_caller]
-fn prints(rig: &Rig, command: &[&str], code: i32, words: &str) {
+fn assert_prints(rig: &Rig, command: &[&str], code: i32, words: &str) {
     let output = rig.run(command);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
@@ -96,10 +100,10 @@ fn prints(rig: &Rig, command: &[&str], code: i32, words: &str) {
 
 /// Waits for the only incident, and checks that its alert, `audit`, `doctor` and `why` agree.
 #[track_caller]
-fn is_named_everywhere(rig: &Rig, cause: &str, words: &str) {
+fn assert_reported_everywhere(rig: &Rig, cause: &str, words: &str) {
     wait_for_loss(rig, words);
     eventually("no other cause", || {
-        let open = open(rig);
+        let open = open_incidents(rig);
         if open.iter().all(|key| key.starts_with(cause)) {
             Ok(())
         } else {
@@ -107,17 +111,18 @@ fn is_named_everywhere(rig: &Rig, cause: &str, words: &str) {
         }
     });
     assert_fires(rig, "NeighsteerNodeAtRisk", &format!("cause='{cause}'"));
+
     let host = new_host(rig, false).to_string();
     for command in [
         &["audit"][..],
         &["doctor"],
         &["why", "tenant-1", &host, "--passive"],
     ] {
-        prints(rig, command, 1, words);
+        assert_prints(rig, command, 1, words);
     }
 }
 
-/// Stalls and then kills a daemon. `words` name it in each case; `None` if pods do not need it.
+/// Stalls and then kills a daemon. `words` holds the expected status text for each case, or is `None` if pods do not need the daemon.
 fn stall_and_kill(rig: &mut Rig, daemon: Daemon, words: Option<[&str; 2]>) {
     let check = |rig: &Rig, case: usize| match words {
         Some(words) => wait_for_loss(rig, words[case]),
@@ -128,17 +133,17 @@ fn stall_and_kill(rig: &mut Rig, daemon: Daemon, words: Option<[&str; 2]>) {
     rig.lab.signal_daemon(daemon, Signal::SIGSTOP).unwrap();
     check(rig, 0);
     rig.lab.signal_daemon(daemon, Signal::SIGCONT).unwrap();
-    wait_for_green(rig);
+    wait_for_recovery(rig);
     rig.lab.kill_daemon(daemon).unwrap();
     check(rig, 1);
     rig.lab.start_daemon(daemon).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(rig);
+    wait_for_recovery(rig);
 }
 
 #[test]
 fn a_stalled_or_dead_ovn_controller_is_named() {
-    let (mut rig, _agent) = released(Mode::Steering);
+    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
     let words = [
         "ovn-controller does not answer",
         "ovn-controller is not running",
@@ -148,7 +153,7 @@ fn a_stalled_or_dead_ovn_controller_is_named() {
 
 #[test]
 fn a_stalled_or_dead_ovs_vswitchd_is_named() {
-    let (mut rig, _agent) = released(Mode::Observing);
+    let (mut rig, _agent) = start_v1_3_node(Mode::Observing);
     let words = [
         "ovs-vswitchd does not answer",
         "ovs-vswitchd is not running",
@@ -158,7 +163,7 @@ fn a_stalled_or_dead_ovs_vswitchd_is_named() {
 
 #[test]
 fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_northd_or_northbound() {
-    let (mut rig, _agent) = released(Mode::Observing);
+    let (mut rig, _agent) = start_v1_3_node(Mode::Observing);
     stall_and_kill(
         &mut rig,
         Daemon::Southbound,
@@ -174,11 +179,11 @@ fn a_stalled_or_dead_southbound_database_is_named_and_pods_need_no_northd_or_nor
 
 #[test]
 fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
-    let (mut rig, _agent) = released(Mode::Steering);
-    let is_named = |rig: &Rig, words: &str| {
+    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
+    let wait_for_error = |rig: &Rig, words: &str| {
         wait_until(TIMEOUT * 2, words, || {
-            let (is_green, text) = status(rig);
-            if !is_green && text.contains(words) {
+            let (is_healthy, text) = status(rig);
+            if !is_healthy && text.contains(words) {
                 Ok(())
             } else {
                 Err(text)
@@ -189,16 +194,16 @@ fn a_stalled_or_dead_database_of_open_vswitch_is_named() {
     rig.lab
         .signal_daemon(Daemon::OvsDatabase, Signal::SIGSTOP)
         .unwrap();
-    is_named(&rig, "Open_vSwitch does not answer");
+    wait_for_error(&rig, "Open_vSwitch does not answer");
     rig.lab.kill_daemon(Daemon::OvsDatabase).unwrap();
     wait_for_loss(&rig, "Open_vSwitch is disconnected");
     rig.lab.start_daemon(Daemon::OvsDatabase).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn restarts_of_all_daemons_are_no_fault_of_the_node() {
-    let (mut rig, _agent) = released(Mode::Steering);
+    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
     for daemon in [
         Daemon::Controller,
         Daemon::Northd,
@@ -209,14 +214,14 @@ fn restarts_of_all_daemons_are_no_fault_of_the_node() {
     ] {
         rig.lab.restart_daemon(daemon).unwrap();
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
-        wait_for_green(&rig);
+        wait_for_recovery(&rig);
     }
-    assert!(all(&rig).is_empty(), "{:?}", all(&rig));
+    assert!(all_incidents(&rig).is_empty(), "{:?}", all_incidents(&rig));
 }
 
 #[test]
 fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
-    let (mut rig, _agent) = released(Mode::Steering);
+    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
     let known = new_host(&rig, true);
     rig.ping(Network(1), known);
     // ovn-controller can send the first packet before it has installed the row's flow.
@@ -224,15 +229,17 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
     rig.nbctl(&["--wait=hv", "sync"]);
     rig.lab.stop_daemon(Daemon::Controller).unwrap();
     let words = "ovn-controller is not running";
-    is_named_everywhere(&rig, "daemon-down", words);
+    assert_reported_everywhere(&rig, "daemon-down", words);
+
     // `bindings` gets the mirror's mode from the agent.
     let state = rig.lab.state_directory().display().to_string();
-    prints(&rig, &["bindings", "--state-dir", &state], 0, words);
+    assert_prints(&rig, &["bindings", "--state-dir", &state], 0, words);
     rig.ping(Network(1), known);
     let known = known.to_string();
     let unknown = "unknown  binding";
-    prints(&rig, &["why", "tenant-1", &known], 2, words);
-    prints(&rig, &["why", "tenant-1", &known, "--passive"], 2, unknown);
+    assert_prints(&rig, &["why", "tenant-1", &known], 2, words);
+    assert_prints(&rig, &["why", "tenant-1", &known, "--passive"], 2, unknown);
+
     let bundle = rig
         .lab
         .directory()
@@ -240,8 +247,8 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
         .display()
         .to_string();
     rig.run(&["bundle", &bundle]);
-    prints(&rig, &["audit", "--from", &bundle], 1, words);
-    prints(
+    assert_prints(&rig, &["audit", "--from", &bundle], 1, words);
+    assert_prints(
         &rig,
         &["why", "tenant-1", &known, "--from", &bundle],
         2,
@@ -251,10 +258,10 @@ fn a_stopped_ovn_controller_fails_why_without_a_row_and_makes_a_row_unknown() {
 
 #[test]
 fn an_uplink_that_is_gone_and_then_has_another_number_is_named() {
-    let (rig, _agent) = released(Mode::Steering);
+    let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let uplink = rig.lab.uplink();
     let old = rig.lab.ofport(&uplink).unwrap();
-    let why_names = |words: &str| {
+    let assert_why_reports = |words: &str| {
         let output = rig.run(&["why", "tenant-1", "172.18.0.1"]);
         let text = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{text}");
@@ -265,20 +272,20 @@ fn an_uplink_that_is_gone_and_then_has_another_number_is_named() {
     };
     rig.lab.vsctl(["del-port", BRIDGE, &uplink]).unwrap();
     // The incident is not open yet.
-    why_names("uplink");
+    assert_why_reports("uplink");
     wait_for_loss(&rig, "is not a working port of br-ex");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='port-missing'");
     wait_for_loss(&rig, &format!("is not steering: the uplink {uplink} "));
-    why_names(&format!("the uplink {uplink} is not a working port"));
+    assert_why_reports(&format!("the uplink {uplink} is not a working port"));
     rig.lab.vsctl(["add-port", BRIDGE, &uplink]).unwrap();
-    is_named_everywhere(&rig, "stale-flows", &format!("stale port number {old},"));
+    assert_reported_everywhere(&rig, "stale-flows", &format!("stale port number {old},"));
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn a_patch_port_with_another_number_is_named() {
-    let (rig, _agent) = node(
+    let (rig, _agent) = start_node(
         Lab::builder().release(Release::V1_1).vlan(100),
         Mode::Observing,
     );
@@ -290,41 +297,42 @@ fn a_patch_port_with_another_number_is_named() {
             "ofport_request=77",
         ])
         .unwrap();
-    is_named_everywhere(
+    assert_reported_everywhere(
         &rig,
         "stale-flows",
         "lack the patch port (77) of network tenant-1",
     );
-    prints(
+    assert_prints(
         &rig,
         &["why", "tenant-2", "172.18.0.1"],
         0,
         "nothing is wrong",
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn a_follower_without_egress_flows_is_named() {
-    let (rig, _agent) = released(Mode::Steering);
-    let [first, last] = [1, 2].map(|id| rig.lab.ofport(&Network(id).patch_port()).unwrap());
+    let (rig, _agent) = start_v1_3_node(Mode::Steering);
+    let first = rig.lab.ofport(&Network(1).patch_port()).unwrap();
+    let last = rig.lab.ofport(&Network(2).patch_port()).unwrap();
     let delete = |port| {
         let flows = format!("cookie=0xdeff105/-1,in_port={port}");
         rig.lab.ofctl_on(BRIDGE, &["del-flows"], &[&flows]).unwrap();
     };
     delete(last);
-    prints(&rig, &["doctor"], 1, "of network tenant-2");
+    assert_prints(&rig, &["doctor"], 1, "of network tenant-2");
     delete(first);
-    is_named_everywhere(&rig, "stale-flows", "of networks tenant-1, tenant-2");
+    assert_reported_everywhere(&rig, "stale-flows", "of networks tenant-1, tenant-2");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn the_agents_own_flows_do_not_hide_that_those_of_ovnkube_are_gone() {
-    let (rig, _agent) = released(Mode::Steering);
-    // With these, the bridge does not look newly started, so the agent keeps steering.
+    let (rig, _agent) = start_v1_3_node(Mode::Steering);
+    // With these flows, the bridge does not look newly started, so the agent keeps steering.
     for flow in [
         "priority=3,tcp,actions=NORMAL",
         "priority=3,udp,actions=NORMAL",
@@ -336,14 +344,14 @@ fn the_agents_own_flows_do_not_hide_that_those_of_ovnkube_are_gone() {
         .unwrap();
     let words = "has no flow of ovnkube-node";
     wait_for_loss(&rig, words);
-    prints(&rig, &["doctor"], 1, words);
+    assert_prints(&rig, &["doctor"], 1, words);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn flows_that_drop_replies_or_requests_are_named() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     for flow in [
         "priority=998,arp,arp_op=2",
         "priority=999,icmp6,icmp_type=135",
@@ -356,12 +364,12 @@ fn flows_that_drop_replies_or_requests_are_named() {
     wait_for_loss(&rig, "drops the neighbour solicitations");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='frames-dropped'");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn a_port_that_does_not_forward_or_receive_is_named() {
-    let (rig, _agent) = released(Mode::Steering);
+    let (rig, _agent) = start_v1_3_node(Mode::Steering);
     for (name, action) in [
         (rig.lab.uplink(), "forward"),
         (Network(1).patch_port(), "receive"),
@@ -373,19 +381,19 @@ fn a_port_that_does_not_forward_or_receive_is_named() {
                 .unwrap()
         };
         set(&format!("no-{action}"));
-        is_named_everywhere(
+        assert_reported_everywhere(
             &rig,
             "frames-dropped",
             &format!("mod-port br-ex {port} {action}"),
         );
         set(action);
-        wait_for_green(&rig);
+        wait_for_recovery(&rig);
     }
 }
 
 #[test]
 fn a_flow_that_drops_replies_inside_the_integration_bridge_is_named() {
-    let (rig, _agent) = released(Mode::Observing);
+    let (rig, _agent) = start_v1_3_node(Mode::Observing);
     let flow = "table=9,priority=999,arp,arp_op=2";
     rig.lab
         .ofctl_on("br-int", &["add-flow"], &[&format!("{flow},actions=drop")])
@@ -394,22 +402,22 @@ fn a_flow_that_drops_replies_inside_the_integration_bridge_is_named() {
     rig.lab
         .ofctl_on("br-int", &["--strict", "del-flows"], &[flow])
         .unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn replies_that_one_follower_of_a_steered_bridge_loses_are_named() {
-    let (rig, _agent) = released(Mode::Steering);
+    let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let port = Network(1).external_port();
     rig.nbctl(&["lrp-set-enabled", &port, "disabled"]);
-    is_named_everywhere(&rig, "frames-dropped", "do not reach network tenant-1");
+    assert_reported_everywhere(&rig, "frames-dropped", "do not reach network tenant-1");
     rig.nbctl(&["lrp-set-enabled", &port, "enabled"]);
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
-    let (rig, _agent) = released(Mode::Steering);
+    let (rig, _agent) = start_v1_3_node(Mode::Steering);
     let port = rig.lab.ofport(&Network(2).patch_port()).unwrap();
     for (verb, flow, words) in [
         (
@@ -427,29 +435,29 @@ fn one_missing_or_foreign_flow_of_the_last_follower_is_named() {
             .ofctl_on(BRIDGE, &[verb], &[&format!("in_port={port},{flow}")])
             .unwrap();
         wait_until(TIMEOUT * 2, words, || {
-            let (is_green, text) = status(&rig);
-            if !is_green && text.contains(words) {
+            let (is_healthy, text) = status(&rig);
+            if !is_healthy && text.contains(words) {
                 Ok(())
             } else {
                 Err(text)
             }
         })
         .unwrap();
-        prints(&rig, &["doctor"], 1, words);
+        assert_prints(&rig, &["doctor"], 1, words);
         rig.lab.set_flows(FlowSet::Legacy).unwrap();
-        wait_for_green(&rig);
+        wait_for_recovery(&rig);
     }
 }
 
 #[test]
 fn an_observer_names_harmful_no_flood_flags_and_leaves_them() {
-    let (rig, _agent) = released(Mode::Observing);
+    let (rig, _agent) = start_v1_3_node(Mode::Observing);
     rig.lab.set_no_flood(Network(1), true).unwrap();
     let before = rig.lab.bridge_state().unwrap();
-    is_named_everywhere(&rig, "no-flood", "ovs-ofctl mod-port br-ex");
+    assert_reported_everywhere(&rig, "no-flood", "ovs-ofctl mod-port br-ex");
     assert_eq!(rig.lab.bridge_state().unwrap(), before);
     rig.lab.clear_no_flood().unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
@@ -458,26 +466,27 @@ fn audit_does_not_advise_no_flood_without_lasting_flows() {
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&[&STEER[..], &["--no-lasting-flows"]].concat());
     rig.wait_for_lease(true);
-    prints(&rig, &["audit"], 0, "do not set no-flood by hand");
+    assert_prints(&rig, &["audit"], 0, "do not set no-flood by hand");
 }
 
 #[test]
 fn a_dead_mirror_is_named_although_no_pod_tries_a_neighbour_twice() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     wait_for_loss(&rig, "no program mirrors");
     assert_fires(&rig, "NeighsteerNodeAtRisk", "cause='not-mirrored'");
+
     let host = new_host(&rig, true).to_string();
-    prints(&rig, &["why", "tenant-1", &host], 1, "no program mirrors");
-    prints(&rig, &["why", "default", &host], 0, "nothing is wrong");
+    assert_prints(&rig, &["why", "tenant-1", &host], 1, "no program mirrors");
+    assert_prints(&rig, &["why", "default", &host], 0, "nothing is wrong");
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_for_green(&rig);
+    wait_for_recovery(&rig);
 }
 
 #[test]
 fn a_crowded_localnet_is_named_on_each_vlan() {
-    let (mut rig, _agent) = released(Mode::Steering);
+    let (mut rig, _agent) = start_v1_3_node(Mode::Steering);
     for (vlan, key) in [
         (Some(200), "lookup-limit localnet on VLAN 200"),
         (None, "lookup-limit localnet"),
@@ -488,7 +497,7 @@ fn a_crowded_localnet_is_named_on_each_vlan() {
             network.trim_start_matches("cluster_udn_")
         );
         wait_until(TIMEOUT * 3, key, || {
-            if open(&rig).contains(&key.to_owned()) {
+            if open_incidents(&rig).contains(&key.to_owned()) {
                 Ok(())
             } else {
                 Err(status(&rig).1)
@@ -500,8 +509,8 @@ fn a_crowded_localnet_is_named_on_each_vlan() {
             text.contains(&words) && text.contains("steering does not cure"),
             "{text}"
         );
-        prints(&rig, &["audit"], 1, &words);
-        prints(
+        assert_prints(&rig, &["audit"], 1, &words);
+        assert_prints(
             &rig,
             &["audit"],
             1,
@@ -516,17 +525,18 @@ fn a_warning_comes_before_the_first_network_is_lost() {
     let mut rig = Rig::build(Lab::builder().release(Release::V1_3), 5, &[]);
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     let _agent = rig.agent(&["--http", HTTP]);
-    let room = rig.wait_for_status("the room left", |status| {
+    let room = rig.wait_for_status("the number of networks that still fit", |status| {
         status["resubmits"][BRIDGE]["networks_left"].as_u64()
     });
     assert!(!status(&rig).1.contains("near the resubmit limit"));
+
     for id in 6..6 + u16::try_from(room * 9 / 10).unwrap() {
         rig.lab.add_udn(id).unwrap();
     }
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    wait_until(TIMEOUT * 3, "a warning that is no problem", || {
-        let (is_green, text) = status(&rig);
-        if is_green && text.contains("warning: bridge br-ex is near the resubmit limit") {
+    wait_until(TIMEOUT * 3, "a warning in a healthy status", || {
+        let (is_healthy, text) = status(&rig);
+        if is_healthy && text.contains("warning: bridge br-ex is near the resubmit limit") {
             Ok(())
         } else {
             Err(text)
@@ -534,5 +544,5 @@ fn a_warning_comes_before_the_first_network_is_lost() {
     })
     .unwrap();
     assert_fires(&rig, "NeighsteerNearResubmitLimit", "bridge='br-ex'");
-    prints(&rig, &["doctor"], 0, "turn steering on");
+    assert_prints(&rig, &["doctor"], 0, "turn steering on");
 }

@@ -1,25 +1,27 @@
-//! OVN-Kubernetes steers by its own gate, and its mirror does not run.
+//! OVN-Kubernetes' own steering is enabled, but its mirror is not running.
 
 use std::net::IpAddr;
 
 use neighsteer_tests::lab::{FlowSet, GATEWAY_MAC, Lab, Network};
 
 use crate::{
-    faults::{Mode, node, provoke, send_from_pod},
+    faults::{Mode, provoke, send_from_pod, start_node},
     rig::{eventually, now_ms},
-    wait_for,
+    wait_for_incidents,
 };
 
-fn nobody_mirrors(mode: Mode) {
-    let (rig, _agent) = node(Lab::builder(), mode);
+fn check_missing_mirror(mode: Mode) {
+    let (rig, _agent) = start_node(Lab::builder(), mode);
     rig.lab.set_flows(FlowSet::Steering).unwrap();
     rig.wait_for_bridge("standing down", |bridge| {
         bridge["standing_down"] == true && bridge["converged"] == true
     });
+
     let hosts = ["172.18.0.50", "fd00:18::50"].map(|text| text.parse::<IpAddr>().unwrap());
     for host in hosts {
         rig.lab.add_external_host(host).unwrap();
     }
+
     let send = || send_from_pod(&rig, Network(1), &hosts);
     provoke(
         &rig,
@@ -43,15 +45,15 @@ fn nobody_mirrors(mode: Mode) {
             .insert_mac_binding(Network(1), &host, &mac, now_ms())
             .unwrap();
     }
-    wait_for(&rig, &[], send);
+    wait_for_incidents(&rig, &[], send);
 }
 
 #[test]
 fn an_observer_reports_rows_that_are_not_mirrored_until_they_are() {
-    nobody_mirrors(Mode::Observing);
+    check_missing_mirror(Mode::Observing);
 }
 
 #[test]
 fn an_agent_that_stands_down_reports_rows_that_are_not_mirrored_until_they_are() {
-    nobody_mirrors(Mode::Steering);
+    check_missing_mirror(Mode::Steering);
 }

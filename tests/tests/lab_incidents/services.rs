@@ -1,13 +1,15 @@
-//! The address of a service that no host announces is no incident.
+//! A service address that no host announces raises no incident.
 
 use std::net::IpAddr;
 
 use neighsteer_tests::lab::{Lab, Network};
 
-use crate::faults::{Mode, addresses, node, provoke, send_from_pod, wait_for_reading};
+use crate::faults::{
+    Mode, incident_addresses, provoke, send_from_pod, start_node, wait_for_reading,
+};
 
 fn unannounced_service(mode: Mode) {
-    let (rig, _agent) = node(Lab::builder(), mode);
+    let (rig, _agent) = start_node(Lab::builder(), mode);
     let parse = |text: &str| text.parse::<IpAddr>().unwrap();
     let service = ["172.18.0.50", "fd00:18::50"].map(parse);
     let vacant = ["172.18.0.77", "fd00:18::77"].map(parse);
@@ -17,7 +19,7 @@ fn unannounced_service(mode: Mode) {
         send_from_pod(&rig, Network(1), &[service, vacant].concat());
     });
     wait_for_reading(&rig, 3);
-    assert_eq!(addresses(&rig), vacant.into());
+    assert_eq!(incident_addresses(&rig), vacant.into());
 
     // The service is deleted, and pods still send to its addresses.
     rig.lab.set_flows_with_service(&[]).unwrap();

@@ -16,32 +16,31 @@ use neighsteer_tests::{
     lab::{BRIDGE_MAC, EXTERNAL_INTERFACE, FlowSet, Lab, NODE_IPV4, NODE_IPV6, Network, PeerNode},
     rig::now_ms,
     southbound::now,
-    stream::beside,
+    stream::with_background_task,
 };
 use serde_json::{Value, json};
 
 use crate::{
-    SHARED,
-    faults::{Mode, all, node, provoke, send, send_from_pod, wait_for_reading},
-    ordinary::run,
+    SHARED, failing_step,
+    faults::{Mode, all_incidents, provoke, send, send_from_pod, start_node, wait_for_reading},
+    ordinary::run_on_host,
     rig::{PING, Rig, eventually},
-    wrong,
 };
 
 const SHARED_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(SHARED), IpAddr::V6(SHARED_IPV6)];
 
-/// Two hosts that have both addresses on this interface. On `lo`, they take packets and reply to no request.
-fn hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
+/// Adds two hosts with both shared addresses on `interface`. On `lo`, they accept packets but ignore ARP and NDP requests.
+fn add_sharing_hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
     [1, 2].map(|number| {
         let host = rig.lab.add_peer_node(number).unwrap();
         let namespace = host.namespace();
         namespace
             .sysctl("net/ipv4/conf/all/arp_ignore", "1")
             .unwrap();
-        run(&host, &["ip", "link", "set", "lo", "up"]);
+        run_on_host(&host, &["ip", "link", "set", "lo", "up"]);
         for address in ADDRESSES.map(|address| address.to_string()) {
-            run(
+            run_on_host(
                 &host,
                 &["ip", "addr", "add", &address, "dev", interface, "nodad"],
             );
@@ -50,8 +49,8 @@ fn hosts(rig: &Rig, interface: &str) -> [PeerNode; 2] {
     })
 }
 
-/// Runs `test` while each request for an address gets so many replies, with these MACs in turn.
-fn with_replies_in_turn(rig: &Rig, (replies, macs): (usize, [Mac; 2]), test: impl FnOnce()) {
+/// Runs `test` while each request for a shared address gets `replies` replies, alternating between `macs`.
+fn with_replies_in_turn(rig: &Rig, replies: usize, macs: [Mac; 2], test: impl FnOnce()) {
     let open = || {
         let index = nix::net::if_::if_nametoindex(EXTERNAL_INTERFACE).unwrap();
         let socket = PacketSocket::open(EXTERNAL_INTERFACE).unwrap();
@@ -59,7 +58,8 @@ fn with_replies_in_turn(rig: &Rig, (replies, macs): (usize, [Mac; 2]), test: imp
     };
     let (index, socket, listener) = rig.lab.external_netns().enter(open).unwrap();
     let respond = |is_done: &AtomicBool| {
-        let [mut ipv4, mut ipv6] = [(); 2].map(|()| macs.into_iter().cycle());
+        let mut ipv4 = macs.into_iter().cycle();
+        let mut ipv6 = macs.into_iter().cycle();
         while !is_done.load(Ordering::Relaxed) {
             let next = listener.next_until(Instant::now() + Duration::from_millis(100));
             let Some((_, frame)) = next.unwrap().filter(|(port, _)| *port == index) else {
@@ -82,7 +82,7 @@ fn with_replies_in_turn(rig: &Rig, (replies, macs): (usize, [Mac; 2]), test: imp
             }
         }
     };
-    beside(respond, test);
+    with_background_task(respond, test);
 }
 
 fn record(rig: &Rig, address: IpAddr) -> Value {
@@ -97,13 +97,17 @@ fn ping_all(rig: &Rig) {
 }
 
 fn load_sharing(mode: Mode) {
-    let (rig, _agent) = node(Lab::builder(), mode);
-    let macs = hosts(&rig, "lo").map(|host| host.mac());
-    with_replies_in_turn(&rig, (1, macs), || {
+    let (rig, _agent) = start_node(Lab::builder(), mode);
+    let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
+    with_replies_in_turn(&rig, 1, macs, || {
         for _ in 0..4 {
             ping_all(&rig);
             for address in ADDRESSES.map(|address| address.to_string()) {
-                assert_eq!(wrong(&rig, &["tenant-1", &address]), None, "{address}");
+                assert_eq!(
+                    failing_step(&rig, &["tenant-1", &address]),
+                    None,
+                    "{address}"
+                );
             }
         }
         for address in ADDRESSES {
@@ -113,7 +117,7 @@ fn load_sharing(mode: Mode) {
                 if is_shared { Ok(()) } else { Err(record) }
             });
             let passive = ["tenant-1", &address.to_string(), "--passive"];
-            assert_eq!(wrong(&rig, &passive), None);
+            assert_eq!(failing_step(&rig, &passive), None);
         }
         if mode == Mode::Observing {
             // Each router keeps the MAC of the last reply that it has learnt from.
@@ -134,17 +138,19 @@ fn load_sharing(mode: Mode) {
             assert!(report[0]["total"]["wrong"].as_u64() > Some(0), "{report}");
             assert!(output.status.success(), "{report}");
         }
-        // These take longer than `old-mac` needs to open.
-        (3..8).for_each(|number| wait_for_reading(&rig, number));
+        // These readings take long enough for `old-mac` to open.
+        for number in 3..8 {
+            wait_for_reading(&rig, number);
+        }
         ping_all(&rig);
     });
-    assert_eq!(all(&rig), [Value::Null; 0]);
+    assert_eq!(all_incidents(&rig), [Value::Null; 0]);
 }
 
 #[test]
 fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
-    let macs = hosts(&rig, "lo").map(|host| host.mac());
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
     // The first reply has the other MAC.
     let entry = format!(
         "neigh replace {SHARED} lladdr {} dev br-ex nud stale",
@@ -152,15 +158,15 @@ fn routers_that_reply_in_turn_are_no_duplicate_if_only_the_host_has_a_mac() {
     );
     let mut ip = rig.lab.node_netns().command("ip");
     assert!(ip.args(entry.split(' ')).status().unwrap().success());
-    with_replies_in_turn(&rig, (1, macs), || {
-        assert_eq!(wrong(&rig, &["tenant-1", &SHARED.to_string()]), None);
+    with_replies_in_turn(&rig, 1, macs, || {
+        assert_eq!(failing_step(&rig, &["tenant-1", &SHARED.to_string()]), None);
     });
 }
 
 #[test]
 fn routers_that_reply_in_turn_are_no_duplicate_if_most_rows_have_the_other_mac() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
-    let macs = hosts(&rig, "lo").map(|host| host.mac());
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    let macs = add_sharing_hosts(&rig, "lo").map(|host| host.mac());
     let address = SHARED.to_string();
     // The first reply has the MAC of tenant-1's row.
     for network in rig.lab.networks() {
@@ -169,8 +175,8 @@ fn routers_that_reply_in_turn_are_no_duplicate_if_most_rows_have_the_other_mac()
             .insert_mac_binding(network, &address, &mac, now_ms())
             .unwrap();
     }
-    with_replies_in_turn(&rig, (1, macs), || {
-        assert_eq!(wrong(&rig, &["tenant-1", &address]), None);
+    with_replies_in_turn(&rig, 1, macs, || {
+        assert_eq!(failing_step(&rig, &["tenant-1", &address]), None);
     });
 }
 
@@ -187,23 +193,23 @@ fn routers_that_reply_in_turn_are_healthy_for_an_agent_that_steers_and_for_why()
 #[test]
 fn one_request_that_two_hosts_reply_to_names_both() {
     for mode in [Mode::Observing, Mode::Steering] {
-        let (rig, _agent) = node(Lab::builder(), mode);
-        let [one, other] = hosts(&rig, "eth0").map(|host| host.mac());
+        let (rig, _agent) = start_node(Lab::builder(), mode);
+        let [one, other] = add_sharing_hosts(&rig, "eth0").map(|host| host.mac());
         ping_all(&rig);
         let both = format!("{one}, {other}: each replies to the same request");
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), &*both));
         provoke(&rig, expected, || {});
         for address in ADDRESSES.map(|address| address.to_string()) {
-            let part = wrong(&rig, &["tenant-1", &address]);
+            let part = failing_step(&rig, &["tenant-1", &address]);
             assert_eq!(part.as_deref(), Some("wire"));
         }
     }
 }
 
-/// A host replies from two interfaces to the one request that each address gets.
+/// Checks the advice for a host that replies to each request from two interfaces.
 fn second_interface(macs: [[u8; 6]; 2], advice: &str) {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
-    with_replies_in_turn(&rig, (2, macs.map(Mac)), || {
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
+    with_replies_in_turn(&rig, 2, macs.map(Mac), || {
         send_from_pod(&rig, Network(1), &ADDRESSES);
         let expected = ADDRESSES.map(|address| (format!("address-disputed {address}"), advice));
         provoke(&rig, expected, || {});
@@ -235,5 +241,5 @@ fn vrrp_with_load_balancing_is_healthy_also_if_the_program_sees_no_request() {
         send(&rig, &replies);
         wait_for_reading(&rig, number);
     }
-    assert_eq!(all(&rig), [Value::Null; 0]);
+    assert_eq!(all_incidents(&rig), [Value::Null; 0]);
 }

@@ -1,4 +1,4 @@
-//! Packets that get no answer: from hosts with another MAC, firewalls, hosts that have stopped, and a cut cable.
+//! Packets go unanswered because of a changed MAC, a firewall, a stopped host or a cut cable.
 
 use std::{
     net::{IpAddr, TcpStream},
@@ -13,9 +13,9 @@ use neighsteer_tests::lab::{
 use serde_json::json;
 
 use crate::{
-    NOBODY, ONE, OTHER,
-    faults::{Mode, addresses, node, provoke, wait_for_reading},
-    open,
+    MAC_A, MAC_B, UNUSED_IP,
+    faults::{Mode, incident_addresses, provoke, start_node, wait_for_reading},
+    open_incidents,
     rig::{PING, Rig, TIMEOUT, eventually},
 };
 
@@ -28,7 +28,7 @@ fn ping_each(rig: &Rig, addresses: &[IpAddr]) {
     });
 }
 
-fn answered_pings(rig: &Rig, addresses: &[IpAddr]) {
+fn wait_for_ping_replies(rig: &Rig, addresses: &[IpAddr]) {
     for &address in addresses {
         eventually("an answered ping", || {
             let answer = rig.lab.ping(Network(1), address, PING).unwrap();
@@ -37,7 +37,7 @@ fn answered_pings(rig: &Rig, addresses: &[IpAddr]) {
     }
 }
 
-/// Whether a pod's SYN has an answer within a second. A reset is one.
+/// Returns whether a pod's SYN gets a reply within a second. A reset counts as a reply.
 fn is_answered(rig: &Rig, address: IpAddr, port: u16) -> bool {
     let connect = || TcpStream::connect_timeout(&(address, port).into(), Duration::from_secs(1));
     let result = rig.lab.pod_netns(Network(1)).enter(connect).unwrap();
@@ -50,15 +50,15 @@ fn ip(namespace: &Namespace, arguments: &str) {
 }
 
 /// Sets the far end of the uplink `up` or `down`.
-fn cable(rig: &Rig, state: &str) {
+fn set_cable(rig: &Rig, state: &str) {
     ip(
         rig.lab.external_netns(),
         &format!("link set {EXTERNAL_INTERFACE} {state}"),
     );
 }
 
-/// Has a host send no answer from a TCP port.
-fn filter(namespace: &Namespace, port: u16) {
+/// Makes a host drop its replies from a TCP port.
+fn block_tcp_port(namespace: &Namespace, port: u16) {
     for family in ["-4", "-6"] {
         ip(
             namespace,
@@ -67,8 +67,8 @@ fn filter(namespace: &Namespace, port: u16) {
     }
 }
 
-/// Has a host send no ARP request or NS for this node, as a router whose entries last for hours.
-fn keep_entries(namespace: &Namespace, interface: &str) {
+/// Adds permanent neighbour entries for this node, so that the host sends no ARP request or NS, like a router whose entries last for hours.
+fn pin_node_entries(namespace: &Namespace, interface: &str) {
     for node in [IpAddr::from(NODE_IPV4), NODE_IPV6.into()] {
         ip(
             namespace,
@@ -88,7 +88,7 @@ fn ignore_pings(namespace: &Namespace) {
 
 fn silent_hosts(mode: Mode) {
     // OVN's probes would end the silence.
-    let (rig, mut agent) = node(Lab::builder().age_threshold(3_600), mode);
+    let (rig, mut agent) = start_node(Lab::builder().age_threshold(3_600), mode);
     let _agent = if mode == Mode::Steering {
         agent.terminate(TIMEOUT).unwrap();
         rig.steering_agent_with(&["--steer", "--heal=false"])
@@ -99,14 +99,15 @@ fn silent_hosts(mode: Mode) {
     let firewall = rig.lab.add_peer_node(2).unwrap();
     let ignore = "net/ipv4/icmp_echo_ignore_all";
     firewall.namespace().sysctl(ignore, "1").unwrap();
-    let [remote, blocked] = ["192.0.2.1", "198.51.100.1"].map(|ip| ip.parse().unwrap());
+    let remote = "192.0.2.1".parse().unwrap();
+    let blocked = "198.51.100.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     let [ipv4, ipv6] = peer.addresses();
-    answered_pings(&rig, &[ipv4, ipv6, remote]);
+    wait_for_ping_replies(&rig, &[ipv4, ipv6, remote]);
     wait_for_reading(&rig, 3);
 
     let old = peer.mac();
-    peer.set_mac(OTHER).unwrap();
+    peer.set_mac(MAC_B).unwrap();
     let expected = [ipv4, ipv6].map(|ip| (format!("silent-host {ip}"), "answers no packets"));
     let pinged = [firewall.ipv4().into(), blocked, ipv4, ipv6];
     for incident in provoke(&rig, expected, || ping_each(&rig, &pinged)) {
@@ -115,7 +116,7 @@ fn silent_hosts(mode: Mode) {
         let networks = figures["networks"].as_array().unwrap();
         assert!(networks.contains(&json!("tenant-1")), "{incident}");
     }
-    assert_eq!(addresses(&rig), [ipv4, ipv6].into());
+    assert_eq!(incident_addresses(&rig), [ipv4, ipv6].into());
 
     let mut ip = rig.lab.external_netns().command("ip");
     ip.args([
@@ -123,9 +124,10 @@ fn silent_hosts(mode: Mode) {
         "set",
         EXTERNAL_INTERFACE,
         "address",
-        &ONE.to_string(),
+        &MAC_A.to_string(),
     ]);
     assert!(ip.status().unwrap().success());
+
     let expected = [(format!("silent-host {GATEWAY_IPV4}"), "the next hop")];
     let [incident] = provoke(&rig, expected, || ping_each(&rig, &[remote]));
     assert_eq!(incident["figures"]["is_next_hop"], true, "{incident}");
@@ -137,25 +139,26 @@ fn an_observer_names_a_host_and_a_gateway_with_a_new_mac_but_no_firewall_and_no_
 }
 
 #[test]
-fn an_agent_that_steers_without_healing_names_them_too() {
+fn an_agent_that_steers_without_healing_names_a_host_and_a_gateway_with_a_new_mac() {
     silent_hosts(Mode::Steering);
 }
 
 #[test]
 fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays_one() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
-    let [firewall, stopped] = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
+    let firewall = rig.lab.add_peer_node(1).unwrap();
+    let stopped = rig.lab.add_peer_node(2).unwrap();
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
-    keep_entries(firewall.namespace(), "eth0");
-    keep_entries(stopped.namespace(), "eth0");
-    filter(firewall.namespace(), 81);
-    filter(rig.lab.external_netns(), 81);
+    pin_node_entries(firewall.namespace(), "eth0");
+    pin_node_entries(stopped.namespace(), "eth0");
+    block_tcp_port(firewall.namespace(), 81);
+    block_tcp_port(rig.lab.external_netns(), 81);
     let others = [remote, GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
     let filtering = [&firewall.addresses()[..], &others].concat();
     let [ipv4, ipv6] = stopped.addresses();
-    answered_pings(&rig, &filtering);
-    answered_pings(&rig, &[ipv4]);
+    wait_for_ping_replies(&rig, &filtering);
+    wait_for_ping_replies(&rig, &[ipv4]);
     for &address in filtering.iter().chain([&ipv6]) {
         eventually("a reset", || {
             if is_answered(&rig, address, 80) {
@@ -167,7 +170,7 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
     }
 
     ignore_pings(stopped.namespace());
-    filter(stopped.namespace(), 80);
+    block_tcp_port(stopped.namespace(), 80);
     let send = || {
         thread::scope(|scope| {
             for &address in &filtering {
@@ -179,9 +182,10 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
         });
     };
     let expected = |words| [ipv4, ipv6].map(|address| (format!("silent-host {address}"), words));
-    // The hosts answer the probes of healing.
+    // The hosts reply to the agent's healing probes.
     provoke(&rig, expected("is answered, packets are not"), send);
-    assert_eq!(open(&rig), expected("").map(|(key, _)| key));
+    assert_eq!(open_incidents(&rig), expected("").map(|(key, _)| key));
+
     for (address, protocol) in [(ipv4, "ARP"), (ipv6, "NDP")] {
         send();
         let why = rig.run(&["why", "tenant-1", &address.to_string()]);
@@ -193,22 +197,23 @@ fn filtered_ports_are_no_incident_and_a_host_that_answers_only_arp_and_ndp_stays
         );
     }
     provoke(&rig, expected("is answered, packets are not"), send);
-    assert_eq!(open(&rig), expected("").map(|(key, _)| key));
-    assert_eq!(addresses(&rig), [ipv4, ipv6].into());
+    assert_eq!(open_incidents(&rig), expected("").map(|(key, _)| key));
+    assert_eq!(incident_addresses(&rig), [ipv4, ipv6].into());
 }
 
 #[test]
 fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let stopped = rig.lab.add_peer_node(1).unwrap();
-    keep_entries(stopped.namespace(), "eth0");
+    pin_node_entries(stopped.namespace(), "eth0");
     let address = stopped.ipv4().into();
-    answered_pings(&rig, &[address]);
+    wait_for_ping_replies(&rig, &[address]);
     ignore_pings(stopped.namespace());
     let key = format!("silent-host {address}");
     provoke(&rig, [(key.clone(), "answers no packets")], || {
         ping_each(&rig, &[address])
     });
+
     // Without NET_RAW, `why` sends no probe, and must not claim that ARP is answered.
     let mut unprivileged = rig.lab.node_netns().command("setpriv");
     unprivileged.args(["--bounding-set=-net_raw", "--inh-caps=-all", "--"]);
@@ -218,6 +223,7 @@ fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
     let text = String::from_utf8_lossy(&why.stdout);
     assert!(text.contains("silent-host is open: "), "{text}");
     assert!(!text.contains("packets are not: "), "{text}");
+
     let why = rig.run(&["why", "tenant-1", &address.to_string()]);
     assert_eq!(why.status.code(), Some(1), "{why:?}");
     provoke(&rig, [(key, "is answered, packets are not")], || {
@@ -227,13 +233,13 @@ fn why_fails_for_a_stopped_host_although_its_probe_gets_a_reply() {
 
 #[test]
 fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
-    let (rig, _agent) = node(Lab::builder().age_threshold(3_600), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder().age_threshold(3_600), Mode::Observing);
     let hosts = [1, 2].map(|number| rig.lab.add_peer_node(number).unwrap());
     let [unresolved, silent] = hosts.each_ref().map(|host| IpAddr::from(host.ipv4()));
-    answered_pings(&rig, &[unresolved]);
+    wait_for_ping_replies(&rig, &[unresolved]);
     ip(hosts[0].namespace(), "link set eth0 down");
     rig.lab.clear_mac_bindings().unwrap();
-    answered_pings(&rig, &[silent]);
+    wait_for_ping_replies(&rig, &[silent]);
     ip(hosts[1].namespace(), "link set eth0 down");
     let keys = [
         format!("no-answer {unresolved}"),
@@ -248,8 +254,9 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
         || {
             let (report, _) = rig.query_json(&["incidents"]);
             let is_kept = |index: usize| {
-                let [since, changed, last] = ["since_ms", "changed_ms", "last_ms"]
-                    .map(|key| report["open"][index][key].as_i64());
+                let since = report["open"][index]["since_ms"].as_i64();
+                let changed = report["open"][index]["changed_ms"].as_i64();
+                let last = report["open"][index]["last_ms"].as_i64();
                 last > changed.or(since).map(|at| at + 30_000)
             };
             if is_kept(0) && is_kept(1) {
@@ -260,7 +267,8 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
         },
     )
     .unwrap();
-    assert_eq!(open(&rig), keys);
+    assert_eq!(open_incidents(&rig), keys);
+
     for host in &hosts {
         let why = ["why", "tenant-1", &host.ipv4().to_string(), "--passive"];
         assert_eq!(rig.run(&why).status.code(), Some(1));
@@ -274,23 +282,24 @@ fn a_dead_host_stays_an_incident_after_pods_have_given_up_until_it_answers() {
             }
         });
     }
-    crate::wait_for(&rig, &[], || {});
+    crate::wait_for_incidents(&rig, &[], || {});
 }
 
 #[test]
 fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let known = rig.lab.add_peer_node(1).unwrap().addresses();
     let unresolved = rig.lab.add_peer_node(2).unwrap().addresses();
-    answered_pings(&rig, &known);
+    wait_for_ping_replies(&rig, &known);
     let pinged = [known, unresolved].concat();
 
-    cable(&rig, "down");
+    set_cable(&rig, "down");
     let key = format!("no-carrier {}", rig.lab.uplink());
     wait_until(TIMEOUT * 2, "an incident of 10 s", || {
         ping_each(&rig, &pinged);
         let (report, _) = rig.query_json(&["incidents"]);
-        let [since, last] = ["since_ms", "last_ms"].map(|key| report["open"][0][key].as_i64());
+        let since = report["open"][0]["since_ms"].as_i64();
+        let last = report["open"][0]["last_ms"].as_i64();
         if last > since.map(|since| since + 9_000) {
             Ok(())
         } else {
@@ -298,45 +307,46 @@ fn a_cut_cable_is_one_incident_also_after_it_is_plugged_in_again() {
         }
     })
     .unwrap();
-    assert_eq!(open(&rig), [key]);
+    assert_eq!(open_incidents(&rig), [key]);
 
-    cable(&rig, "up");
-    answered_pings(&rig, &[known[0]]);
+    set_cable(&rig, "up");
+    wait_for_ping_replies(&rig, &[known[0]]);
     let why = rig.run(&["why", "tenant-1", &known[0].to_string()]);
     assert!(why.status.success(), "{why:?}");
-    eventually("its end", || {
-        let open = open(&rig);
+    eventually("the incident to close", || {
+        let open = open_incidents(&rig);
         if open.is_empty() {
             Ok(())
         } else {
             Err(format!("{open:?}"))
         }
     });
-    assert_eq!(addresses(&rig), [].into());
-    let expected = [(format!("no-answer {NOBODY}"), "no host answers")];
-    provoke(&rig, expected, || ping_each(&rig, &[NOBODY.into()]));
+    assert_eq!(incident_addresses(&rig), [].into());
+
+    let expected = [(format!("no-answer {UNUSED_IP}"), "no host answers")];
+    provoke(&rig, expected, || ping_each(&rig, &[UNUSED_IP.into()]));
 }
 
 #[test]
 fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let peer = rig.lab.add_peer_node(1).unwrap();
-    keep_entries(peer.namespace(), "eth0");
-    answered_pings(&rig, &peer.addresses());
+    pin_node_entries(peer.namespace(), "eth0");
+    wait_for_ping_replies(&rig, &peer.addresses());
     let offload = ["set", "open", ".", "other_config:hw-offload=true"];
     rig.lab
         .vsctl(["--no-wait"].into_iter().chain(offload))
         .unwrap();
     wait_for_reading(&rig, 3);
 
-    // To the program, an offloaded answer is none.
+    // The eBPF program does not see offloaded replies, so simulate them by sending none.
     ignore_pings(peer.namespace());
     for number in 4..11 {
         ping_each(&rig, &peer.addresses());
         wait_for_reading(&rig, number);
     }
-    assert_eq!(addresses(&rig), [].into());
-    eventually("the note", || {
+    assert_eq!(incident_addresses(&rig), [].into());
+    eventually("the note about hardware offload", || {
         let (report, _) = rig.query_json(&["incidents"]);
         let note = report["not_seen"]["br-ex"].as_str().unwrap_or_default();
         if note.contains("hardware offload") {
@@ -345,6 +355,7 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
             Err(report)
         }
     });
+
     let doctor = rig.run(&["doctor"]);
     let doctor = String::from_utf8_lossy(&doctor.stdout);
     for line in [
@@ -357,43 +368,43 @@ fn with_hardware_offload_missing_answers_are_no_incident_and_the_agent_says_why(
 
 #[test]
 fn a_port_that_forwards_late_and_a_link_that_flaps_are_the_uplinks_incident() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let known = rig.lab.add_peer_node(1).unwrap().addresses();
-    answered_pings(&rig, &known);
+    wait_for_ping_replies(&rig, &known);
     let expected = |words| [(format!("no-carrier {}", rig.lab.uplink()), words)];
 
-    // As while spanning tree listens and learns.
-    cable(&rig, "down");
+    // Simulate a switch port in spanning tree's listening and learning states.
+    set_cable(&rig, "down");
     let mut tc = rig.lab.external_netns().command("tc");
     tc.args(format!("qdisc add dev {EXTERNAL_INTERFACE} root pfifo limit 0").split(' '));
     assert!(tc.status().unwrap().success());
-    cable(&rig, "up");
+    set_cable(&rig, "up");
     provoke(&rig, expected("has a carrier again"), || {
         ping_each(&rig, &known)
     });
 
     provoke(&rig, expected("times in 10 s"), || {
-        cable(&rig, "down");
-        cable(&rig, "up");
+        set_cable(&rig, "down");
+        set_cable(&rig, "up");
         ping_each(&rig, &known);
     });
-    assert_eq!(addresses(&rig), [].into());
+    assert_eq!(incident_addresses(&rig), [].into());
 }
 
-/// A VRRP master that does not own the address does so after a failover.
+/// After a failover, a VRRP master that does not own the address forwards but drops pings.
 #[test]
 fn a_gateway_that_begins_to_drop_pings_and_forwards_is_no_incident() {
-    let (rig, _agent) = node(Lab::builder().age_threshold(3_600), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder().age_threshold(3_600), Mode::Observing);
     let remote = "192.0.2.1".parse().unwrap();
     rig.lab.add_external_host(remote).unwrap();
     let gateways = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    keep_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
-    answered_pings(&rig, &gateways);
+    pin_node_entries(rig.lab.external_netns(), EXTERNAL_INTERFACE);
+    wait_for_ping_replies(&rig, &gateways);
     ignore_pings(rig.lab.external_netns());
     for number in 3..8 {
         ping_each(&rig, &gateways);
         is_answered(&rig, remote, 80);
         wait_for_reading(&rig, number);
     }
-    assert_eq!(addresses(&rig), [].into());
+    assert_eq!(incident_addresses(&rig), [].into());
 }

@@ -1,4 +1,4 @@
-//! One fault is one incident, with the error that the agent has seen. A check that fails ends none.
+//! Each fault raises one incident with the error that the agent saw. A failed check closes no incident.
 
 use std::{net::IpAddr, process::Command, time::Duration};
 
@@ -6,16 +6,16 @@ use neighsteer_tests::lab::{BRIDGE, Daemon, GATEWAY_IPV4, Lab, Network, Release,
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
-    NOBODY, SHARED,
-    faults::{Mode, all, node, provoke, send_from_pod},
-    open,
+    SHARED, UNUSED_IP,
+    faults::{Mode, all_incidents, provoke, send_from_pod, start_node},
+    open_incidents,
     rig::{TIMEOUT, eventually},
-    wait_for,
+    wait_for_incidents,
 };
 
 #[test]
 fn an_incident_stays_open_while_its_check_fails() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Observing);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Observing);
     let flow = "priority=998,arp,arp_op=2,actions=drop";
     rig.lab.ofctl_on(BRIDGE, &["add-flow"], &[flow]).unwrap();
     let key = "frames-dropped ARP replies".to_owned();
@@ -23,11 +23,12 @@ fn an_incident_stays_open_while_its_check_fails() {
     rig.lab
         .vsctl(["set", "bridge", BRIDGE, "protocols=OpenFlow13"])
         .unwrap();
-    // Each reading renews `last_ms`, and an incident ends 10 s after the last one that has found its fault.
-    let last_ms = || all(&rig)[0]["last_ms"].as_i64().unwrap();
+    // Each reading updates `last_ms`. An incident closes 10 s after its fault was last found.
+    let last_ms = || all_incidents(&rig)[0]["last_ms"].as_i64().unwrap();
     rig.wait_for_status("a failed check", |status| {
         status["not_checked"][BRIDGE].as_str().map(drop)
     });
+
     let failed_ms = last_ms();
     eventually("further readings", || {
         if last_ms() > failed_ms + 4_000 {
@@ -36,7 +37,8 @@ fn an_incident_stays_open_while_its_check_fails() {
             Err("none")
         }
     });
-    assert_eq!(open(&rig), [key]);
+    assert_eq!(open_incidents(&rig), [key]);
+
     for command in ["incidents", "status"] {
         let output = rig.query(&[command]).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
@@ -49,10 +51,10 @@ fn an_incident_stays_open_while_its_check_fails() {
 
 #[test]
 fn a_southbound_database_that_cannot_write_its_file_is_named_with_its_error() {
-    // The daemons inherit the mask. This signal would end a server whose file cannot grow.
+    // The daemons inherit the signal mask. SIGXFSZ would kill a server whose file cannot grow.
     SigSet::from(Signal::SIGXFSZ).thread_block().unwrap();
-    let (rig, agent) = node(Lab::builder(), Mode::Steering);
-    rig.lab.add_external_host(NOBODY.into()).unwrap();
+    let (rig, agent) = start_node(Lab::builder(), Mode::Steering);
+    rig.lab.add_external_host(UNUSED_IP.into()).unwrap();
     agent.signal(Signal::SIGSTOP).unwrap();
     rig.source_learns_next_hop(&SHARED.to_string());
     let pid = rig.lab.pid(Daemon::Southbound).unwrap().to_string();
@@ -67,23 +69,24 @@ fn a_southbound_database_that_cannot_write_its_file_is_named_with_its_error() {
         [("daemon-down OVN_Southbound".to_owned(), words)],
         || {},
     );
-    let output = rig.run(&["why", "tenant-1", &NOBODY.to_string()]);
+    let output = rig.run(&["why", "tenant-1", &UNUSED_IP.to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
         output.status.code() == Some(1) && text.contains(words),
         "{text}"
     );
     assert!(!text.contains("ovn-controller runs"), "{text}");
+
     let lifted = Command::new("prlimit")
         .args(["--fsize=unlimited:", "--pid", &pid])
         .status();
     assert!(lifted.unwrap().success());
-    wait_for(&rig, &[], || {});
+    wait_for_incidents(&rig, &[], || {});
 }
 
 #[test]
 fn a_switch_port_in_another_vlan_is_one_incident() {
-    let (rig, _agent) = node(Lab::builder().vlan(100), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder().vlan(100), Mode::Steering);
     rig.lab
         .vsctl(["set", "port", "access0", "tag=200"])
         .unwrap();
@@ -97,14 +100,14 @@ fn a_switch_port_in_another_vlan_is_one_incident() {
         let others = report["open"][0]["figures"]["addresses"]
             .as_array()
             .map(Vec::len);
-        if others == Some(13) && open(&rig) == [format!("no-answer {GATEWAY_IPV4}")] {
+        if others == Some(13) && open_incidents(&rig) == [format!("no-answer {GATEWAY_IPV4}")] {
             Ok(())
         } else {
             Err(report)
         }
     })
     .unwrap();
-    let all = all(&rig);
+    let all = all_incidents(&rig);
     assert!(
         all.iter().all(|incident| incident["cause"] == "no-answer"),
         "{all:?}"
@@ -112,8 +115,8 @@ fn a_switch_port_in_another_vlan_is_one_incident() {
 }
 
 #[test]
-fn a_localnet_pod_that_a_udn_of_its_node_cannot_reach_is_not_called_down() {
-    let (mut rig, _agent) = node(Lab::builder().release(Release::V1_3), Mode::Steering);
+fn a_localnet_pod_that_a_udn_of_its_node_cannot_reach_is_not_reported_as_down() {
+    let (mut rig, _agent) = start_node(Lab::builder().release(Release::V1_3), Mode::Steering);
     rig.lab.add_secondary_localnet("phys").unwrap();
     let pod = rig.lab.pod_netns(Network(u16::MAX));
     for arguments in [
@@ -128,6 +131,7 @@ fn a_localnet_pod_that_a_udn_of_its_node_cannot_reach_is_not_called_down() {
                 .success()
         );
     }
+
     let expected = (
         format!("silent-host {SHARED}"),
         "is behind patch-cluster_udn_phys",

@@ -8,36 +8,35 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    ONE, OTHER, SHARED, arping,
+    MAC_A, MAC_B, SHARED, arping,
     faults::{provoke, send, wait_for_reading},
-    rig::{Holder, LONG_GRACE, Rig, TIMEOUT},
+    rig::{LONG_GRACE, LockHolder, Rig, TIMEOUT},
 };
 
 #[test]
 fn stale_rows_that_a_redirect_covers_raise_no_incident() {
     let rig = Rig::start(2, &[]);
     let _agent = rig.steering_agent_with(&["--steer", LONG_GRACE]);
-    arping(&rig, ONE, SHARED, 1).wait();
+    arping(&rig, MAC_A, SHARED, 1).wait();
     crate::give_followers_rows(&rig);
     // Another agent has the lock, so the followers keep the old MAC.
-    let _holder = Holder::start(&rig, "steal");
-    rig.wait_for_status("a lock that is lost", |status| {
-        if status["mirror_lock"] != "held" {
-            Some(())
-        } else {
-            None
-        }
+    let _holder = LockHolder::start(&rig, "steal");
+    rig.wait_until_status("the loss of the mirror lock", |status| {
+        status["mirror_lock"] != "held"
     });
-    send(&rig, &[arp_announcement(OTHER, SHARED)]);
+    send(&rig, &[arp_announcement(MAC_B, SHARED)]);
     rig.wait_for_status("a redirect", |status| {
         status["redirects"]["br-ex"]["active"].get(0).map(drop)
     });
+
     // Readings are 2 s apart, and routers have 5 s to learn a MAC.
     for number in 1..=6 {
         wait_for_reading(&rig, number);
     }
+
     let (listed, _) = rig.query_json(&["neighbors", &SHARED.to_string()]);
     assert_eq!(listed[0]["others"], 2, "{listed}");
+
     let (report, code) = rig.query_json(&["incidents"]);
     assert_eq!(code, Some(0), "{report}");
 }
@@ -59,7 +58,7 @@ fn routers_that_learn_every_host_that_announces_itself_are_named_with_their_rows
     let key = "binding-table-grows always_learn_from_arp_request".to_owned();
     let words = "rows for 5 gateway routers with always_learn_from_arp_request=true";
     let udn_ports: Vec<_> = rig.lab.udns().map(Network::external_port).collect();
-    // These routers also learn each other host that sends a request meanwhile.
+    // These routers also learn any other host that sends a request in the meantime.
     let (incident, words) = wait_until(TIMEOUT * 2, "the number of the table's rows", || {
         let pace = Duration::from_millis(10);
         let announce = || rig.lab.send_from_outside(&announcements, pace).unwrap();
@@ -77,6 +76,7 @@ fn routers_that_learn_every_host_that_announces_itself_are_named_with_their_rows
     .unwrap();
     let what = incident["what"].as_str().unwrap();
     assert!(what.contains(&Network(5).gateway_router()), "{what}");
+
     let doctor = String::from_utf8(rig.run(&["doctor"]).stdout).unwrap();
     assert_eq!(doctor.matches(&words).count(), 1, "{doctor}");
 }

@@ -9,25 +9,25 @@ use std::{
 use neighsteer_tests::{
     frames::{Mac, arp_announcement, arp_reply, unsolicited_advertisement},
     lab::{GATEWAY_IPV4, Lab, Network},
-    stream::beside,
+    stream::with_background_task,
 };
 
 use crate::{
-    NOBODY, ONE,
-    faults::{Mode, node, provoke, send, send_from_pod, wait_for_reading},
-    get, open,
-    ordinary::run,
+    MAC_A, UNUSED_IP, failing_step,
+    faults::{Mode, provoke, send, send_from_pod, start_node, wait_for_reading},
+    get_from_agent, open_incidents,
+    ordinary::run_on_host,
     rig::{PING, eventually},
-    wait_for, wrong,
+    wait_for_incidents,
 };
 
 #[test]
 fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_finds_the_repair() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let gateway = GATEWAY_IPV4.to_string();
     let host = rig.lab.add_peer_node(1).unwrap();
     let address = |verb| {
-        run(
+        run_on_host(
             &host,
             &["ip", "addr", verb, &format!("{gateway}/32"), "dev", "eth0"],
         )
@@ -37,30 +37,34 @@ fn a_second_mac_for_the_gateway_outlasts_the_alerts_delay_and_ends_once_why_find
     };
     address("add");
     let expected = [format!("address-disputed {gateway}")];
-    wait_for(&rig, &expected, || {
+    wait_for_incidents(&rig, &expected, || {
         rig.lab.clear_mac_bindings().unwrap();
         ping();
     });
+
     // Readings are 2 s apart, and the alert waits for a minute.
     for number in 3..36 {
         ping();
         wait_for_reading(&rig, number);
         assert!(
-            get(&rig, "/metrics")
+            get_from_agent(&rig, "/metrics")
                 .contains("neighsteer_next_hop_incidents{cause=\"address-disputed\"} 1")
         );
     }
-    assert!(wrong(&rig, &["tenant-1", "8.8.8.8", "--passive"]).is_some());
-    assert_eq!(wrong(&rig, &["tenant-1", "fd00:18::1", "--passive"]), None);
+    assert!(failing_step(&rig, &["tenant-1", "8.8.8.8", "--passive"]).is_some());
+    assert_eq!(
+        failing_step(&rig, &["tenant-1", "fd00:18::1", "--passive"]),
+        None
+    );
     address("del");
-    assert_eq!(open(&rig), expected);
-    wait_for(&rig, &[], || drop(rig.run(&["why", "tenant-1", &gateway])));
+    assert_eq!(open_incidents(&rig), expected);
+    wait_for_incidents(&rig, &[], || drop(rig.run(&["why", "tenant-1", &gateway])));
 }
 
 #[test]
 fn no_answer_fails_why_without_a_probe_and_is_an_incident_in_the_status() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
-    let address = NOBODY.to_string();
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
+    let address = UNUSED_IP.to_string();
     let bundle = rig
         .lab
         .directory()
@@ -69,18 +73,18 @@ fn no_answer_fails_why_without_a_probe_and_is_an_incident_in_the_status() {
         .to_string();
     let pod = |is_done: &AtomicBool| {
         while !is_done.load(Ordering::Relaxed) {
-            send_from_pod(&rig, Network(1), &[NOBODY.into()]);
+            send_from_pod(&rig, Network(1), &[UNUSED_IP.into()]);
         }
     };
-    beside(pod, || {
-        wait_for(&rig, &[format!("no-answer {NOBODY}")], || {});
+    with_background_task(pod, || {
+        wait_for_incidents(&rig, &[format!("no-answer {UNUSED_IP}")], || {});
         assert!(rig.run(&["bundle", &bundle]).status.success());
         for flag in ["--passive", &format!("--from={bundle}")] {
             assert_eq!(
-                wrong(&rig, &["tenant-1", &address, flag]).as_deref(),
+                failing_step(&rig, &["tenant-1", &address, flag]).as_deref(),
                 Some("incident")
             );
-            assert_eq!(wrong(&rig, &["tenant-1", "172.18.0.1", flag]), None);
+            assert_eq!(failing_step(&rig, &["tenant-1", "172.18.0.1", flag]), None);
         }
         let status = String::from_utf8(rig.query(&["status"]).output().unwrap().stdout).unwrap();
         assert!(
@@ -92,16 +96,16 @@ fn no_answer_fails_why_without_a_probe_and_is_an_incident_in_the_status() {
 
 #[test]
 fn the_announcements_of_a_host_that_answers_no_solicitation_are_no_reply() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let address = Ipv6Addr::new(0xfd00, 0x18, 0, 0, 0, 0, 0, 9);
-    let frames = vec![unsolicited_advertisement(ONE, address); 3];
+    let frames = vec![unsolicited_advertisement(MAC_A, address); 3];
     for pace in [100, 1_000].map(Duration::from_millis) {
         let host = |is_done: &AtomicBool| {
             while !is_done.load(Ordering::Relaxed) {
                 rig.lab.send_from_outside(&frames, pace).unwrap();
             }
         };
-        beside(host, || {
+        with_background_task(host, || {
             let (report, code) = rig.json_and_code(&["why", "tenant-1", &address.to_string()]);
             assert!(
                 code == Some(1) && report.to_string().contains("only announces"),
@@ -113,7 +117,7 @@ fn the_announcements_of_a_host_that_answers_no_solicitation_are_no_reply() {
 
 #[test]
 fn the_advice_for_a_gateway_outside_the_nodes_subnet_corrects_the_rows() {
-    let (rig, _agent) = node(Lab::builder(), Mode::Steering);
+    let (rig, _agent) = start_node(Lab::builder(), Mode::Steering);
     let hop = "192.0.2.1".parse().unwrap();
     for network in [0, 1, 2].map(Network) {
         rig.nbctl(&[
@@ -128,10 +132,10 @@ fn the_advice_for_a_gateway_outside_the_nodes_subnet_corrects_the_rows() {
     rig.source_learns("192.0.2.1");
     rig.wait_for_bindings(std::net::IpAddr::V4(hop), &[0, 1, 2]);
     provoke(&rig, [(format!("old-mac {hop}"), "arping -A")], || {
-        send(&rig, &[arp_announcement(ONE, hop)])
+        send(&rig, &[arp_announcement(MAC_A, hop)])
     });
     eventually("the new MAC in all rows", || {
-        send(&rig, &[arp_reply(ONE, hop, Mac([0xff; 6]), hop)]);
+        send(&rig, &[arp_reply(MAC_A, hop, Mac([0xff; 6]), hop)]);
         let (listed, _) = rig.query_json(&["neighbors", "192.0.2.1"]);
         if listed[0]["routers"] == 3 {
             Ok(())

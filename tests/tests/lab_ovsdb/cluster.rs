@@ -17,7 +17,7 @@ async fn cluster_member_that_restarts_loses_nothing_and_repeats_nothing() {
         server.kill().unwrap();
         let errors = peer.errors.len();
         peer.until(|peer| peer.errors.len() > errors).await;
-        server.resurrect().unwrap();
+        server.start_again().unwrap();
         let synced = peer.synced;
         // `next_event` checks every change against the cached rows.
         peer.until(|peer| peer.synced > synced).await;

@@ -52,7 +52,7 @@ async fn condition_changed_while_disconnected_applies_after_the_reconnect() {
         .client
         .set_condition("MAC_Binding", ports(["b"]))
         .unwrap();
-    server.resurrect().unwrap();
+    server.start_again().unwrap();
     peer.until(|peer| peer.synced == 2).await;
     assert_eq!(peer.conditions, number);
     assert_eq!(peer.joined_values("logical_port"), "b");

@@ -92,6 +92,6 @@ async fn full_disk_refuses_commits_and_loses_none() {
 
     // The committed rows also survive a restart.
     server.kill().unwrap();
-    server.resurrect().unwrap();
+    server.start_again().unwrap();
     writer::check(&mut peer, &written, southbound(&server)).await;
 }

@@ -44,9 +44,9 @@ async fn leader_that_is_killed_is_replaced_by_the_next_one() {
         cluster.members[former].kill().unwrap();
         writer.wait_for_commits().await;
         // The killed member comes back as a follower of the others.
-        cluster.members[former].resurrect().unwrap();
+        cluster.members[former].start_again().unwrap();
         cluster
-            .until(former, |status| status.contains("Role: follower"))
+            .wait_for_status(former, |status| status.contains("Role: follower"))
             .unwrap();
         writer.wait_for_commits().await;
         let written = writer.stop().await;
@@ -122,7 +122,7 @@ async fn client_waits_until_its_only_remote_becomes_the_leader() {
     )
     .await
     .unwrap();
-    cluster.lead(follower).unwrap();
+    cluster.make_leader(follower).unwrap();
     peer.until(|peer| peer.synced == 1).await;
     peer.datapath().await;
 }
@@ -154,7 +154,7 @@ async fn member_without_a_quorum_is_not_used_until_the_quorum_is_back() {
 
     for (member, server) in cluster.members.iter_mut().enumerate() {
         if member != follower {
-            server.resurrect().unwrap();
+            server.start_again().unwrap();
         }
     }
 

@@ -85,7 +85,7 @@ async fn lock_is_requested_again_after_a_reconnect() {
     wait_for_state(&mut lock, LockState::Held).await;
     server.kill().unwrap();
     wait_for_state(&mut lock, LockState::Unknown).await;
-    server.resurrect().unwrap();
+    server.start_again().unwrap();
     peer.until(|peer| peer.synced == 2).await;
     wait_for_state(&mut lock, LockState::Held).await;
     write(&peer, "one").await.unwrap();

@@ -43,7 +43,7 @@ fn options(server: &DatabaseServer) -> Options {
 
 #[test]
 fn network_that_is_cut_silently_is_noticed_by_the_probe() {
-    let cable = Cable::lay().unwrap();
+    let cable = Cable::new().unwrap();
     let server = server(&cable);
     in_client_namespace(&cable, async || {
         let mut peer = Peer::synced(options(&server)).await;
@@ -56,7 +56,7 @@ fn network_that_is_cut_silently_is_noticed_by_the_probe() {
             "{:?}",
             peer.errors
         );
-        cable.mend().unwrap();
+        cable.reconnect().unwrap();
         writer.wait_for_commits().await;
         let written = writer.stop().await;
         writer::check(&mut peer, &written, options(&server)).await;
@@ -66,7 +66,7 @@ fn network_that_is_cut_silently_is_noticed_by_the_probe() {
 
 #[test]
 fn network_that_resets_connections_costs_only_a_reconnect() {
-    let cable = Cable::lay().unwrap();
+    let cable = Cable::new().unwrap();
     let server = server(&cable);
     in_client_namespace(&cable, async || {
         let mut peer = Peer::synced(options(&server)).await;

@@ -29,7 +29,7 @@ async fn restart_of_the_server_shows_only_what_differs() {
     assert!(error.changed_nothing());
     assert_eq!(peer.rows.len(), 2);
 
-    server.resurrect().unwrap();
+    server.start_again().unwrap();
     // `next_event` checks that no cached row is reported as new.
     peer.until(|peer| peer.synced == 2).await;
     assert_eq!(peer.rows.len(), 2);
@@ -47,7 +47,7 @@ async fn rows_that_changed_while_away_are_the_only_changes_after_the_return() {
     reader.until(|peer| peer.rows.len() == 3).await;
     server.kill().unwrap();
     reader.until(|peer| !peer.errors.is_empty()).await;
-    server.resurrect().unwrap();
+    server.start_again().unwrap();
     let writer = Peer::synced(southbound(&server)).await;
     writer
         .client

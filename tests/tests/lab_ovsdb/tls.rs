@@ -328,7 +328,7 @@ async fn certificate_that_expired_heals_when_it_is_renewed_on_either_side() {
 
     // The server reloads its files only periodically, so a restart is quicker.
     server.kill().unwrap();
-    server.resurrect().unwrap();
+    server.start_again().unwrap();
     peer.until(|peer| has_error(peer, is_refused)).await;
     assert_eq!(peer.synced, 0);
     issue("client", Validity::Valid);

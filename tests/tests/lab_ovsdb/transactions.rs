@@ -261,7 +261,7 @@ async fn transactions_have_a_connection_of_their_own_if_configured() {
             .await;
         server.kill().unwrap();
         peer.until(|peer| peer.errors.len() >= round).await;
-        server.resurrect().unwrap();
+        server.start_again().unwrap();
         peer.until(|peer| peer.synced > round).await;
     }
 }

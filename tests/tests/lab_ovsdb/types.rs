@@ -101,7 +101,7 @@ async fn cache_equals_the_database_after_random_changes_of_every_type() {
     for round in 0..60 {
         if round == 40 {
             server.kill().unwrap();
-            server.resurrect().unwrap();
+            server.start_again().unwrap();
             peer.until(|peer| peer.synced == 2).await;
         }
         let mut operations: Vec<Operation> = Vec::new();

@@ -359,13 +359,11 @@ pub fn no_redirect_overrides_a_static_binding_or_the_flag(version: OvnVersion) {
     rig.lab.insert_static_binding(&port, &ip, &mac).unwrap();
 
     let mut agent = rig.steering_agent_with(&FLAGS);
-    rig.wait_for_status("the static binding", |status| {
-        let rows = status["nodes"]["static_rows"]["rows"].as_u64()?;
-        if rows > masquerade as u64 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the static binding", |status| {
+        let Some(rows) = status["nodes"]["static_rows"]["rows"].as_u64() else {
+            return false;
+        };
+        rows > masquerade as u64
     });
     wire.expect(&[], POD, &before).unwrap();
     wire.stop_controller().unwrap();

@@ -116,14 +116,12 @@ pub fn a_reply_is_relayed_on_a_gateway_vlan_and_from_a_localnet_port(version: Ov
     lab.sync().unwrap();
 
     let _agent = rig.agent(&ASKED);
-    rig.wait_for_status("two ingress ports", |status| {
-        let ports = status["groups"][0]["external_ingress_ports"].as_array()?;
+    rig.wait_until_status("two ingress ports", |status| {
+        let Some(ports) = status["groups"][0]["external_ingress_ports"].as_array() else {
+            return false;
+        };
         let is_synced = status["mirror"]["br-ex"]["synced"] == true;
-        if ports.len() == 2 && status["settled"] == true && is_synced {
-            Some(())
-        } else {
-            None
-        }
+        ports.len() == 2 && status["settled"] == true && is_synced
     });
     let tag = |frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, VLAN], &frame[12..]].concat();
     let replies = |host| {

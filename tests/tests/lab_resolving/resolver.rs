@@ -20,7 +20,7 @@ use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::{
     relay::{ipv4, ipv6},
-    rig::{Holder, PING, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
+    rig::{LockHolder, PING, Rig, STEER, TIMEOUT, eventually, is_request, now_ms},
     scenarios::ASKED,
 };
 
@@ -201,7 +201,7 @@ fn resolves_without_a_working_agent(rig: &Rig, flags: &[&str]) {
     assert_resolves();
 
     let mut agent = start();
-    let holder = Holder::start(rig, "steal");
+    let holder = LockHolder::start(rig, "steal");
     rig.wait_for_lease(false);
     assert_resolves();
     drop(holder);
@@ -332,12 +332,8 @@ pub fn addresses_that_move_while_the_agent_stalls_are_counted_and_follow_the_nex
         announce();
         wait_for_duration("reports that are too old", Duration::from_secs(3));
         agent.signal(Signal::SIGCONT).unwrap();
-        rig.wait_for_status("the count of lost reports", |status| {
-            if status["resolver"]["br-ex"]["lost_mac_changes"].as_u64()? >= 1_000 {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("the count of lost reports", |status| {
+            status["resolver"]["br-ex"]["lost_mac_changes"].as_u64() >= Some(1_000)
         });
         announce();
     });
@@ -368,13 +364,9 @@ fn move_a_thousand_addresses(
 
     rig.lab.sync().unwrap();
     let agent = rig.steering_agent_with(&ASKED);
-    rig.wait_for_status("the eBPF program's reports", |status| {
+    rig.wait_until_status("the eBPF program's reports", |status| {
         let resolver = &status["resolver"]["br-ex"];
-        if resolver["lease"] == true && resolver["broadcast_packet_ins"] == false {
-            Some(())
-        } else {
-            None
-        }
+        resolver["lease"] == true && resolver["broadcast_packet_ins"] == false
     });
     let announcements: Vec<_> = addresses.map(|ip| arp_announcement(NEW, ip)).collect();
     scenario(&rig, &agent, &|| {
@@ -430,12 +422,8 @@ pub fn the_hosts_reply_reaches_the_follower_that_waits_for_it(version: OvnVersio
     let pod = rig.lab.pod_netns(Network(2));
     let socket = pod.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
     socket.send_to(b"first", (address, 9)).unwrap();
-    rig.wait_for_status("the request", |status| {
-        if status["mirror"]["br-ex"]["unanswered"] == 1 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the request", |status| {
+        status["mirror"]["br-ex"]["unanswered"] == 1
     });
 
     // Linux ignores a request whose sender is one of its own addresses, so the test sends the reply.

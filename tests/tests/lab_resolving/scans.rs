@@ -45,12 +45,8 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
     thread::scope(|scope| {
         let (_stop, stopped) = channel();
         scope.spawn(move || control_plane::scan(lab, &stopped).unwrap());
-        rig.wait_for_status("a limit", |status| {
-            if status["limited_routers"] == json!([Network(1).gateway_router()]) {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("a limit", |status| {
+            status["limited_routers"] == json!([Network(1).gateway_router()])
         });
         lab.sync_datapath().unwrap();
         for host in 1..=10 {
@@ -58,13 +54,7 @@ pub fn a_tenant_that_scans_is_limited_so_that_others_can_resolve(version: OvnVer
             let request_count =
                 |status: &Value| status["mirror"]["br-ex"]["counters"]["questions"].as_u64();
             let earlier_count = request_count(&rig.status());
-            rig.wait_for_status("a request", |status| {
-                if request_count(status) > earlier_count {
-                    Some(())
-                } else {
-                    None
-                }
-            });
+            rig.wait_until_status("a request", |status| request_count(status) > earlier_count);
             let host = Ipv4Addr::new(172, 18, 7, host).into();
             lab.add_external_host(host).unwrap();
             let answer = lab.ping(Network(2), host, PING).unwrap();
@@ -123,12 +113,8 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         let (_stop, stopped) = channel();
         // At 10,000 a second, the lab's switch loses this pod's pings with or without a row.
         scope.spawn(move || control_plane::scan_at(lab, 200, &stopped).unwrap());
-        rig.wait_for_status("a limit", |status| {
-            if status["limited_routers"] == json!([Network(1).gateway_router()]) {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("a limit", |status| {
+            status["limited_routers"] == json!([Network(1).gateway_router()])
         });
         lab.sync_datapath().unwrap();
         for _ in 0..2 {
@@ -182,12 +168,8 @@ pub fn a_limited_router_keeps_its_gateway_in_both_families(version: OvnVersion) 
         .unwrap();
     let mut observer = rig.agent(&[]);
     let log = || lab.daemon_log(Daemon::Northbound).unwrap();
-    rig.wait_for_status("a search for limits", |status| {
-        if status["settled"] == true && log().contains(r#""Meter":[{"#) {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a search for limits", |status| {
+        status["settled"] == true && log().contains(r#""Meter":[{"#)
     });
     observer.terminate(TIMEOUT).unwrap();
     assert!(!log().contains(r#"method="transact""#), "{}", log());

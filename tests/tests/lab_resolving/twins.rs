@@ -8,14 +8,14 @@ use neighsteer_tests::twins::{Campaign, Case, Kind, Mode, Node, Summary, diagnos
 
 #[test]
 fn no_pod_reaches_less_or_later_and_the_node_sends_no_more_requests() {
-    let cases = [1, 3].map(Case::of_seed);
+    let cases = [1, 3].map(Case::from_seed);
     let summary = play(Release::LATEST, &[Mode::Auto, Mode::All], &cases);
     assert_eq!(summary.outcomes.len(), 4);
 }
 
 #[test]
 fn on_masters_bridge_no_pod_reaches_less_or_later() {
-    play(Release::Master, &[Mode::Auto], &[Case::of_seed(7)]);
+    play(Release::Master, &[Mode::Auto], &[Case::from_seed(7)]);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn why_and_the_incidents_agree_with_the_pings() {
     ];
     let cases = cases.map(parse_case);
     let found = campaign.diagnose(Mode::Auto, &cases, |_, _| {}).unwrap();
-    assert_eq!(found.false_ones, []);
+    assert_eq!(found.false_diagnoses, []);
     assert!(found.answers[0] >= 2 && found.answers[1] >= 1, "{found}");
 }
 

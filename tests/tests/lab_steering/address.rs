@@ -27,13 +27,11 @@ fn steering_continues_and_status_doctor_and_audit_report_the_mac_mismatch() {
     assert!(!reports_mismatch(&doctor, 0));
 
     set_bridge_mac(OTHER_MAC);
-    rig.wait_for_status("the other address", |status| {
-        let trouble = status["groups"][0]["mac_trouble"].as_str()?;
-        if trouble.contains(OTHER_MAC) && status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the other address", |status| {
+        let Some(trouble) = status["groups"][0]["mac_trouble"].as_str() else {
+            return false;
+        };
+        trouble.contains(OTHER_MAC) && status["settled"] == true
     });
     wait_complete(&rig, 1, &[1, 2]);
     let reply = gateway_reply();
@@ -47,12 +45,8 @@ fn steering_continues_and_status_doctor_and_audit_report_the_mac_mismatch() {
     assert!(reports_mismatch(&["audit"], 1));
 
     set_bridge_mac(&BRIDGE_MAC.to_string());
-    rig.wait_for_status("the routers' address", |status| {
-        if status["groups"][0]["mac_trouble"].is_null() {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the routers' address", |status| {
+        status["groups"][0]["mac_trouble"].is_null()
     });
 
     // `doctor` repeats the agent's incident, which ends a moment after its cause.

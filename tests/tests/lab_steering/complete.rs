@@ -8,7 +8,7 @@ use neighsteer_tests::{
 };
 
 use crate::{
-    rig::{Rig, STEER, bridge, eventually, gateway_reply},
+    rig::{Rig, STEER, eventually, gateway_reply},
     seen::bare_rig,
 };
 
@@ -65,13 +65,11 @@ fn the_complete_set_is_withdrawn_when_a_manager_takes_over_the_bridge() {
     let agent = start_with_complete_flows(&rig, &STEER);
     let flows = rig.lab.manager_flows(0).unwrap();
     let manager = rig.lab.manager(flows, Duration::from_millis(500)).unwrap();
-    rig.wait_for_status("a managed bridge", |status| {
-        let error = bridge(status, "br-ex")?["last_error"].as_str()?.to_owned();
-        if error.contains("managed by OVN-Kubernetes") {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_for_bridge("a managed bridge", |bridge| {
+        let Some(error) = bridge["last_error"].as_str() else {
+            return false;
+        };
+        error.contains("managed by OVN-Kubernetes")
     });
     eventually("a bridge without flows of ours", || {
         let ours = rig.our_flows();

@@ -10,7 +10,7 @@ use neighsteer_tests::lab::wait_until;
 
 use crate::{
     rig::{COOKIE, TIMEOUT, bridge},
-    seen::{bare_rig, number, wait_complete, watching_agent},
+    seen::{bare_rig, bridge_counter, wait_complete, watching_agent},
 };
 
 /// The time between two deletions.
@@ -58,13 +58,9 @@ fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before
             }
         })
         .unwrap();
-        let lost = number(&rig, "flows_lost");
-        rig.wait_for_status("more losses", |status| {
-            if bridge(status, "br-ex")?["flows_lost"].as_u64()? > lost {
-                Some(())
-            } else {
-                None
-            }
+        let lost = bridge_counter(&rig, "flows_lost");
+        rig.wait_for_bridge("more losses", |bridge| {
+            bridge["flows_lost"].as_u64() > Some(lost)
         });
     });
     assert!(agent.log().contains("more than 20 times a second"));
@@ -82,12 +78,8 @@ fn under_contention_repairs_go_on_and_afterwards_the_bridge_is_steered_as_before
         .ofctl_on("br-ex", &["del-flows"], &[&format!("cookie={COOKIE}/-1")])
         .unwrap();
     wait_complete(&rig, 1, &[1]);
-    rig.wait_for_status("flows that do not last", |status| {
-        if status["lasting_flows"]["br-ex"] == "no" {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("flows that do not last", |status| {
+        status["lasting_flows"]["br-ex"] == "no"
     });
     assert_eq!(warnings(), before);
 }

@@ -9,7 +9,7 @@ use neighsteer_tests::{
 
 use crate::{
     rig::{STEER, bridge, eventually, packets},
-    seen::{ORDINARY, bare_rig, complete, number, wait_complete, watching_agent},
+    seen::{ORDINARY, bare_rig, bridge_counter, complete, wait_complete, watching_agent},
 };
 
 #[test]
@@ -40,7 +40,7 @@ fn no_flood_that_is_cleared_by_hand_is_set_again() {
 fn ports_that_come_back_with_another_number_are_followed() {
     let rig = bare_rig(2);
     let _agent = watching_agent(&rig);
-    let flows = usize::try_from(number(&rig, "flows")).unwrap();
+    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for (network, number) in [(Network(1), "71"), (Network::DEFAULT, "72")] {
         let request = format!("ofport_request={number}");
         rig.lab
@@ -110,12 +110,9 @@ fn a_secondary_localnet_is_an_ingress_port_while_it_is_there() {
 fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
     let rig = bare_rig(3);
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "1", ORDINARY]].concat());
-    rig.wait_for_status("the agent to settle", |status| {
-        if status["settled"] == true && bridge(status, "br-ex")?["checks"].as_u64()? > 2 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the agent to settle", |status| {
+        status["settled"] == true
+            && bridge(status, "br-ex").is_some_and(|bridge| bridge["checks"].as_u64() > Some(2))
     });
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.lab
@@ -123,13 +120,9 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
         .unwrap();
     let log = || rig.lab.daemon_log(Daemon::Vswitchd).unwrap_or_default();
     let before = log().len();
-    let checks = number(&rig, "checks");
-    rig.wait_for_status("three checks", |status| {
-        if bridge(status, "br-ex")?["checks"].as_u64()? >= checks + 3 {
-            Some(())
-        } else {
-            None
-        }
+    let checks = bridge_counter(&rig, "checks");
+    rig.wait_for_bridge("three checks", |bridge| {
+        bridge["checks"].as_u64() >= Some(checks + 3)
     });
     let log = log();
     let new = &log[before..];
@@ -157,7 +150,7 @@ fn with_ordinary_flows_a_node_at_rest_is_sent_no_flow_and_no_port_change() {
 fn routers_with_another_address_get_other_flows_and_the_programs_policy_is_swapped() {
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
-    let flows = usize::try_from(number(&rig, "flows")).unwrap();
+    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     let mac = "02:42:ac:12:00:33";
     let reply = |to: &str| arp_reply(GATEWAY_MAC, GATEWAY_IPV4, to.parse().unwrap(), NODE_IPV4);
     rig.lab

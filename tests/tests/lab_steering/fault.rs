@@ -12,12 +12,8 @@ fn the_agent_survives_the_deletion_of_its_bridge() {
     let rig = bare_rig(1);
     let mut agent = watching_agent(&rig);
     rig.lab.vsctl(["del-br", "br-ex"]).unwrap();
-    rig.wait_for_status("a node without the bridge", |status| {
-        if status["settled"] == true && bridge(status, "br-ex").is_none() {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a node without the bridge", |status| {
+        status["settled"] == true && bridge(status, "br-ex").is_none()
     });
     assert_eq!(agent.try_wait().unwrap(), None, "{}", agent.log());
     let state = fs::read_to_string(rig.lab.state_directory().join("state.json")).unwrap();

@@ -1,4 +1,4 @@
-//! Our flows outlast ovnkube-node's `replace-flows`.
+//! The agent's flows survive ovnkube-node's `replace-flows`.
 
 use std::{
     collections::BTreeSet,
@@ -15,11 +15,13 @@ use nix::sys::signal::Signal;
 
 use crate::{
     rig::{FLOWS, LONG_GRACE, Rig, TIMEOUT, eventually, is_planned},
-    seen::{ORDINARY, OURS, number, wait_complete, watching_agent, watching_agent_with},
-    stopping::restart_in_a_stream,
+    seen::{
+        COOKIE_PREFIX, ORDINARY, bridge_counter, wait_complete, watching_agent, watching_agent_with,
+    },
+    stopping::restart_during_stream,
 };
 
-/// Half of the steering lease. In a trial that is shorter, no flow expires.
+/// Half of the steering lease, so that no flow expires during a shorter trial.
 const SLOW_TRIAL: Duration = Duration::from_millis(1_500);
 
 #[test]
@@ -36,7 +38,7 @@ fn with_100_udns_churn_delays_no_connection_and_a_restart_loses_no_packet_on_any
             rig.lab.clear_mac_bindings().unwrap();
             let mut agent = rig.steering_agent();
             rig.connect_under_churn(&[Network(99), Network(100)], 100);
-            restart_in_a_stream(&rig, &mut agent, Network(100));
+            restart_during_stream(&rig, &mut agent, Network(100));
             agent.terminate(TIMEOUT).unwrap();
         }
     }
@@ -53,22 +55,22 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
                 .unwrap()
         };
         replace();
-        let wire = eventually("the gateway's rows", || {
+        let failovers = eventually("the gateway's rows", || {
             lab.clear_mac_bindings()?;
             Failovers::start(lab, None, &[(gateway, GATEWAY_MAC)])
         });
         let agent = watching_agent_with(&rig, &[LONG_GRACE]);
-        let ours = || -> BTreeSet<String> {
+        let our_flows = || -> BTreeSet<String> {
             let flows = lab.flows(BRIDGE).unwrap().into_iter();
             flows
-                .filter(|flow| flow.starts_with(OURS) && !flow.contains(" table=52,"))
+                .filter(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains(" table=52,"))
                 .collect()
         };
-        let outlast = |parts: &[&str], moved: &[_]| {
+        let assert_flows_survive = |parts: &[&str], moved: &[_]| {
             let lost = eventually("a trial in which no lease expires", || {
                 let started = Instant::now();
-                wire.announce(moved)?;
-                let installed = ours();
+                failovers.announce(moved)?;
+                let installed = our_flows();
                 for part in parts {
                     anyhow::ensure!(
                         installed.iter().any(|flow| flow.contains(part)),
@@ -78,9 +80,9 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
 
                 // A stopped agent neither repairs flows nor changes them.
                 agent.signal(Signal::SIGSTOP)?;
-                let before = ours();
+                let before = our_flows();
                 replace();
-                let lost = &before - &ours();
+                let lost = &before - &our_flows();
                 agent.signal(Signal::SIGCONT)?;
 
                 let duration = started.elapsed();
@@ -89,9 +91,9 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
             });
             assert!(lost.is_empty(), "{lost:#?}");
         };
-        outlast(&[" table=54,", " table=59,", "priority=111,"], &[]);
-        wire.stop_controller().unwrap();
-        outlast(&[" table=53,"], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
+        assert_flows_survive(&[" table=54,", " table=59,", "priority=111,"], &[]);
+        failovers.stop_controller().unwrap();
+        assert_flows_survive(&[" table=53,"], &[(gateway, Mac([2, 0xaa, 0, 0, 0, 1]))]);
     }
 }
 
@@ -99,20 +101,20 @@ fn leases_service_flows_and_redirects_outlast_a_replacement_without_a_repair() {
 fn flows_that_end_with_the_switch_or_expire_in_a_stall_do_not_count_as_removed() {
     let mut rig = Rig::on(Lab::builder().start().unwrap());
     let agent = watching_agent(&rig);
-    let have_lasted = |rig: &Rig, rounds: u64| {
+    let assert_none_lost = |rig: &Rig, rounds: u64| {
         rig.wait_for_bridge("our flows again", |bridge| {
             bridge["converged"] == true
                 && bridge["watched"] == true
                 && bridge["flows_added"].as_u64() >= Some(rounds * FLOWS as u64)
         });
-        assert_eq!(number(rig, "flows_lost"), 0);
+        assert_eq!(bridge_counter(rig, "flows_lost"), 0);
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], "yes");
     };
     rig.lab.appctl(Daemon::Vswitchd, &["exit"]).unwrap();
     rig.wait_for_bridge("a lost monitor", |bridge| bridge["watched"] == false);
     rig.lab.restart_daemon(Daemon::Vswitchd).unwrap();
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
-    have_lasted(&rig, 2);
+    assert_none_lost(&rig, 2);
     agent.signal(Signal::SIGSTOP).unwrap();
     eventually("our flows to expire", || match rig.our_flows().len() {
         0 => Ok(()),
@@ -121,14 +123,14 @@ fn flows_that_end_with_the_switch_or_expire_in_a_stall_do_not_count_as_removed()
     agent.signal(Signal::SIGCONT).unwrap();
     wait_complete(&rig, 1, &[1, 2, 3]);
     rig.wait_for_lease(true);
-    have_lasted(&rig, 2);
+    assert_none_lost(&rig, 2);
 }
 
-/// Ordinary flows are also what 0.2.0 leaves.
+/// Also covers an upgrade from 0.2.0, which leaves ordinary flows behind.
 #[test]
 fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
     let rig = Rig::on(Lab::builder().manager(false).start().unwrap());
-    for (flags, verdict, halves) in [
+    for (flags, verdict, vlan_flows) in [
         (&[ORDINARY][..], "off", 0),
         (&[], "yes", 2 * FLOWS),
         (&[ORDINARY], "off", 0),
@@ -137,9 +139,9 @@ fn a_starting_agent_converts_the_flows_that_it_finds_to_its_own_form() {
         wait_complete(&rig, 1, &[1, 2, 3]);
         let mut flows = rig.lab.flows(BRIDGE).unwrap();
         flows.retain(|flow| is_planned(flow) && flow.contains("vlan_tci="));
-        assert_eq!(flows.len(), halves, "{flows:#?}");
+        assert_eq!(flows.len(), vlan_flows, "{flows:#?}");
         assert_eq!(rig.status()["lasting_flows"][BRIDGE], verdict);
-        assert_eq!(number(&rig, "flows_lost"), 0);
+        assert_eq!(bridge_counter(&rig, "flows_lost"), 0);
         agent.kill().unwrap();
     }
 }
@@ -152,14 +154,14 @@ fn the_agent_stands_down_for_ovnkubes_gate_although_its_flows_are_not_overwritte
     rig.wait_for_bridge("standing down", |bridge| bridge["standing_down"] == true);
     let flows = rig.lab.flows(BRIDGE).unwrap();
     assert!(
-        !flows.iter().any(|flow| flow.starts_with(OURS)),
+        !flows.iter().any(|flow| flow.starts_with(COOKIE_PREFIX)),
         "{flows:#?}"
     );
     rig.lab.set_flows(FlowSet::Legacy).unwrap();
     wait_complete(&rig, 1, &[1, 2, 3]);
 }
 
-/// tc offloads no datapath flow that matches only a part of the PCP.
+/// tc cannot offload a datapath flow that matches only part of the VLAN priority (PCP).
 #[test]
 fn datapath_flows_of_tagged_packets_match_the_whole_pcp() {
     let rig = Rig::on(Lab::builder().vlan(100).start().unwrap());

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use crate::{
     rig::{FLOWS, Rig, TIMEOUT, eventually},
-    seen::{OURS, number, watching_agent},
+    seen::{COOKIE_PREFIX, bridge_counter, watching_agent},
 };
 
 /// One IPv4 address has two flows.
@@ -40,7 +40,7 @@ fn seconds_after_a_crash_only_the_fallback_flows_are_left() {
         let fallback = FALLBACK_COOKIE.to_string();
         wait_until(Duration::from_secs(10), "the end of the lease", || {
             let mut flows = rig.lab.flows(BRIDGE).unwrap();
-            flows.retain(|flow| flow.starts_with(OURS) && !flow.contains(&fallback));
+            flows.retain(|flow| flow.starts_with(COOKIE_PREFIX) && !flow.contains(&fallback));
             flows.pop().map_or(Ok(()), Err)
         })
         .unwrap();
@@ -76,7 +76,7 @@ fn after_a_stall_of_ovs_vswitchd_the_flows_come_back_and_do_not_count_as_removed
         other => Err(other),
     });
     rig.wait_for_lease(true);
-    assert_eq!(number(&rig, "flows_lost"), 0);
+    assert_eq!(bridge_counter(&rig, "flows_lost"), 0);
 }
 
 #[test]

@@ -65,13 +65,7 @@ fn has_cookie(rig: &Rig, cookie: &str) -> bool {
 
 fn observe(rig: &Rig) {
     let mut observer = rig.agent(&[]);
-    rig.wait_for_status("the observer to settle", |status| {
-        if status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status("the observer to settle", |status| status["settled"] == true);
     observer.terminate(TIMEOUT).unwrap();
 }
 

@@ -1,6 +1,5 @@
 //! The agent runs next to a manager that replaces all flows, as ovnkube-node does.
 
-use crate::rig::bridge;
 use std::time::Duration;
 
 use neighsteer_tests::{
@@ -9,7 +8,8 @@ use neighsteer_tests::{
 };
 
 use crate::seen::{
-    ORDINARY, OURS, bare_rig, number, wait_complete, watching_agent, watching_agent_with,
+    COOKIE_PREFIX, ORDINARY, bare_rig, bridge_counter, wait_complete, watching_agent,
+    watching_agent_with,
 };
 
 const ROUNDS: u32 = 12;
@@ -18,7 +18,7 @@ const NEVER: Duration = Duration::from_secs(3600);
 
 fn flows_of_others(lab: &Lab) -> Vec<String> {
     let mut flows = lab.flows("br-ex").unwrap();
-    flows.retain(|flow| !flow.contains(OURS));
+    flows.retain(|flow| !flow.contains(COOKIE_PREFIX));
     flows.sort();
     flows
 }
@@ -37,18 +37,16 @@ fn assert_flows_are_restored(min_flows: usize) {
     assert!(theirs.len() >= min_flows, "{}", theirs.len());
 
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
-    let added = number(&rig, "flows_added");
+    let added = bridge_counter(&rig, "flows_added");
     let gaps = Gaps::watch(&rig.lab, "br-ex").unwrap();
     let manager = rig.lab.manager(flows, Duration::from_secs(1)).unwrap();
     // On a busy machine one replacement of thousands of flows takes seconds.
     for round in 1..=ROUNDS {
-        rig.wait_for_status("the next round", |status| {
-            let lost = bridge(status, "br-ex")?["flows_lost"].as_u64()?;
-            if lost >= u64::from(round) * added {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_for_bridge("the next round", |bridge| {
+            let Some(lost) = bridge["flows_lost"].as_u64() else {
+                return false;
+            };
+            lost >= u64::from(round) * added
         });
     }
 
@@ -83,24 +81,19 @@ fn a_manager_that_finds_nothing_to_replace_but_ours_makes_no_endless_passes() {
     const ROUNDS: u64 = 5;
     let rig = bare_rig(2);
     let _agent = watching_agent_with(&rig, &[ORDINARY]);
-    let flows = number(&rig, "flows");
-    let first = number(&rig, "checks");
+    let flows = bridge_counter(&rig, "flows");
+    let first = bridge_counter(&rig, "checks");
 
     for round in 1..=ROUNDS {
-        let before = number(&rig, "checks");
+        let before = bridge_counter(&rig, "checks");
         rig.lab.set_flows(FlowSet::Base).unwrap();
-        rig.wait_for_status("the comparison after the repair", |status| {
-            let bridge = bridge(status, "br-ex")?;
+        rig.wait_for_bridge("the comparison after the repair", |bridge| {
             let repaired = bridge["flows_lost"] == round * flows
                 && bridge["flows_added"] == (round + 1) * flows;
-            if repaired && bridge["checks"].as_u64()? > before {
-                Some(())
-            } else {
-                None
-            }
+            repaired && bridge["checks"].as_u64() > Some(before)
         });
     }
-    let checks = number(&rig, "checks") - first;
+    let checks = bridge_counter(&rig, "checks") - first;
     assert!(checks <= 2 * ROUNDS, "{checks} passes for {ROUNDS} repairs");
     wait_complete(&rig, 1, &[1, 2]);
 }

@@ -46,12 +46,8 @@ fn a_paused_agent_only_counts_frames_and_stays_paused_after_a_restart() {
     assert_eq!(dry["paused"], true);
     assert_eq!(dry["bindings"], serde_json::json!([]));
     let _agent = rig.agent(&[&STEER[..], &["--check-interval", "600"]].concat());
-    rig.wait_for_status("a start that stays paused", |status| {
-        if status["paused"] == true && status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a start that stays paused", |status| {
+        status["paused"] == true && status["settled"] == true
     });
     wait_bare(&rig);
     let next_hop = "172.18.7.7".parse().unwrap();
@@ -114,13 +110,12 @@ fn a_pause_clears_the_flags_on_the_bridge_of_an_uplink() {
         let ports = rig.lab.ofctl_on(UPLINK_BRIDGE, &["dump-ports-desc"], &[]);
         ports.unwrap().matches("NO_FLOOD").count()
     };
-    rig.wait_for_status("a steered uplink's bridge", |status| {
-        let flags = &bridge(status, UPLINK_BRIDGE)?["no_flood_ports"];
-        if status["settled"] == true && *flags == 1 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a steered uplink's bridge", |status| {
+        let Some(bridge) = bridge(status, UPLINK_BRIDGE) else {
+            return false;
+        };
+        let flags = &bridge["no_flood_ports"];
+        status["settled"] == true && *flags == 1
     });
     assert_eq!(no_flood(), 1);
     run_to_completion(&rig, "pause");

@@ -7,7 +7,7 @@ use neighsteer_tests::lab::{AgentProcess, Network};
 use crate::rig::{FLOWS, Rig, STEER, bridge, eventually, is_planned};
 
 /// The start of all our cookies, also those of learnt flows and fallback flows.
-pub const OURS: &str = "cookie=0x6e656967";
+pub const COOKIE_PREFIX: &str = "cookie=0x6e656967";
 
 /// Starts an agent that relies on events alone: its first periodic check is after the test.
 pub fn watching_agent(rig: &Rig) -> AgentProcess {
@@ -19,19 +19,17 @@ pub const ORDINARY: &str = "--no-lasting-flows";
 
 pub fn watching_agent_with(rig: &Rig, flags: &[&str]) -> AgentProcess {
     let agent = rig.agent(&[&STEER[..], &["--check-interval", "600"], flags].concat());
-    rig.wait_for_status("a watched and settled bridge", |status| {
-        let bridge = bridge(status, "br-ex")?;
-        if status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("a watched and settled bridge", |status| {
+        let Some(bridge) = bridge(status, "br-ex") else {
+            return false;
+        };
+        status["settled"] == true && bridge["watched"] == true && bridge["flows"] != 0
     });
     agent
 }
 
 /// Returns a numeric field of br-ex's status.
-pub fn number(rig: &Rig, key: &str) -> u64 {
+pub fn bridge_counter(rig: &Rig, key: &str) -> u64 {
     rig.wait_for_status(key, |status| bridge(status, "br-ex")?[key].as_u64())
 }
 
@@ -74,7 +72,10 @@ pub fn wait_complete(rig: &Rig, ingress: usize, followers: &[u16]) {
 pub fn wait_bare(rig: &Rig) {
     eventually("a bridge without anything of ours", || {
         let all = rig.lab.flows("br-ex").map_err(|error| error.to_string())?;
-        let ours = all.iter().filter(|flow| flow.contains(OURS)).count();
+        let ours = all
+            .iter()
+            .filter(|flow| flow.contains(COOKIE_PREFIX))
+            .count();
         let no_flood = rig
             .lab
             .no_flood_ports()

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::{
     rig::{COOKIE, Rig, STEER, TIMEOUT, bridge, eventually, now_ms, packets},
-    seen::{bare_rig, number, watching_agent},
+    seen::{bare_rig, bridge_counter, watching_agent},
 };
 
 const IPV4: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 50);
@@ -389,7 +389,7 @@ fn addresses_beyond_the_max_are_counted_and_logged() {
     replace_flows(&rig.lab, &flows.collect::<String>());
     let mut agent = watching_agent(&rig);
     wait_for_service_flows(&rig, MAX_SERVICE_ADDRESSES, MAX_SERVICE_ADDRESSES);
-    assert_eq!(number(&rig, "service_addresses_over_max"), 2);
+    assert_eq!(bridge_counter(&rig, "service_addresses_over_max"), 2);
     agent
         .wait_for_log("too many service addresses", TIMEOUT)
         .unwrap();

@@ -2,7 +2,7 @@
 
 use crate::{
     rig::COOKIE,
-    seen::{bare_rig, number, wait_complete, watching_agent},
+    seen::{bare_rig, bridge_counter, wait_complete, watching_agent},
 };
 
 #[test]
@@ -38,12 +38,8 @@ fn the_agent_withdraws_its_flows_while_another_program_steers_and_restores_them_
     );
     assert!(agent.log().contains("standing down"));
 
-    rig.wait_for_status("no mirror", |status| {
-        if status["mirror"] == serde_json::json!({}) {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("no mirror", |status| {
+        status["mirror"] == serde_json::json!({})
     });
     let next_hop = "172.18.7.7".parse().unwrap();
     rig.source_learns_next_hop("172.18.7.7");
@@ -57,7 +53,7 @@ fn the_agent_withdraws_its_flows_while_another_program_steers_and_restores_them_
     wait_complete(&rig, 1, &[1, 2]);
     rig.wait_for_bindings(next_hop, &[0, 1, 2]);
     assert_eq!(
-        number(&rig, "flows_lost"),
+        bridge_counter(&rig, "flows_lost"),
         0,
         "withdrawn flows must not count as lost"
     );

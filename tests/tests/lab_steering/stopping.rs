@@ -23,7 +23,7 @@ use nix::sys::signal::Signal;
 use crate::{
     leaving::on_each_bridge,
     rig::{Rig, STEER, TIMEOUT, eventually, gateway_reply, now_ms},
-    seen::{number, watching_agent},
+    seen::{bridge_counter, watching_agent},
 };
 
 const NEW: Mac = Mac([2, 0xaa, 0, 0, 0, 2]);
@@ -160,7 +160,7 @@ fn after_a_stop_the_routers_get_as_many_copies_of_a_frame_as_without_an_agent() 
 fn a_reload_leaves_the_flags_for_the_next_agent() {
     let rig = Rig::on(Lab::builder().release(Release::V1_3).start().unwrap());
     let agent = watching_agent(&rig);
-    assert_ne!(number(&rig, "flags_changed"), 0);
+    assert_ne!(bridge_counter(&rig, "flags_changed"), 0);
     agent.signal(Signal::SIGHUP).unwrap();
     rig.wait_for_bridge("a start that changes no flag", |bridge| {
         bridge["converged"] == true && bridge["flags_changed"] == 0
@@ -200,7 +200,7 @@ fn a_stop_during_the_start_removes_the_former_agents_flags_and_fallback_flows() 
 }
 
 /// Restarts the agent after a stop and after a crash, and asserts that a pod loses no ping meanwhile.
-pub fn restart_in_a_stream(rig: &Rig, agent: &mut AgentProcess, network: Network) {
+pub fn restart_during_stream(rig: &Rig, agent: &mut AgentProcess, network: Network) {
     let rounds = AtomicU32::new(0);
     let wait_for_more_pings = || {
         let wanted = rounds.load(Ordering::Relaxed) + 20;

@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 
 use crate::{
     leaving::assert_udns_work,
-    rig::{Holder, Rig},
-    seen::{number, wait_complete},
+    rig::{LockHolder, Rig},
+    seen::{bridge_counter, wait_complete},
 };
 
 /// The max time for the agent to stop steering.
@@ -47,9 +47,8 @@ fn agent(rig: &Rig) -> AgentProcess {
 }
 
 fn wait_until_steering(rig: &Rig, followers: &[u16]) {
-    rig.wait_for_status("steering", |status| {
-        let is_steering = status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true;
-        if is_steering { Some(()) } else { None }
+    rig.wait_until_status("steering", |status| {
+        status["settled"] == true && status["resolver"][BRIDGE]["lease"] == true
     });
     wait_complete(rig, 1, followers);
 }
@@ -84,15 +83,15 @@ fn udns_follow_a_failover_while_only_the_agent_has_lost_the_southbound_database_
         rig.lab.set_second_socket(Daemon::Southbound, true).unwrap();
         wait_until_steering(&rig, &[1, 2]);
 
-        let holder = Holder::start(&rig, "steal");
+        let holder = LockHolder::start(&rig, "steal");
         assert_stops_steering(&rig, "holds its lock");
         assert_udns_work(&rig, "the lost lock");
-        let added = number(&rig, "flows_added");
+        let added = bridge_counter(&rig, "flows_added");
         assert!(rig.query(&["pause"]).status().unwrap().success());
         let resumed = rig.query(&["resume"]).output().unwrap();
         let text = String::from_utf8_lossy(&resumed.stdout);
         assert!(text.contains("holds its lock"), "{text}");
-        assert_eq!(number(&rig, "flows_added"), added);
+        assert_eq!(bridge_counter(&rig, "flows_added"), added);
         drop(holder);
         wait_until_steering(&rig, &[1, 2]);
     }
@@ -176,17 +175,12 @@ fn a_restart_of_the_databases_changes_no_flow_also_while_a_router_is_left_out() 
     for server in [Daemon::Northbound, Daemon::Southbound] {
         rig.lab.restart_daemon(server).unwrap();
     }
-    rig.wait_for_status("both connections again", |status| {
+    rig.wait_until_status("both connections again", |status| {
         let is_back = |name: &str| {
             status["databases"][name]["disconnects"] == 1
                 && status["databases"][name]["connected"] == true
         };
-        if is_back("OVN_Northbound") && is_back("OVN_Southbound") && status["mirror_lock"] == "held"
-        {
-            Some(())
-        } else {
-            None
-        }
+        is_back("OVN_Northbound") && is_back("OVN_Southbound") && status["mirror_lock"] == "held"
     });
-    assert_eq!(number(&rig, "flows_deleted"), 0, "{}", agent.log());
+    assert_eq!(bridge_counter(&rig, "flows_deleted"), 0, "{}", agent.log());
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     rig::{Rig, TIMEOUT, eventually, packets},
-    seen::{bare_rig, number, watching_agent},
+    seen::{bare_rig, bridge_counter, watching_agent},
 };
 
 const VLAN: u16 = 117;
@@ -93,7 +93,7 @@ fn decision(rig: &Rig, tag: Option<Tag>) -> &'static str {
 fn adding_changing_and_removing_a_gateway_vlan_swaps_flows_and_policy() {
     let rig = bare_rig(2);
     let agent = watching_agent(&rig);
-    let flows = usize::try_from(number(&rig, "flows")).unwrap();
+    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     for vlan in [Some(VLAN), Some(VLAN + 1), None] {
         let former = swaps(&agent);
         set_gateway_vlan(&rig, vlan);
@@ -121,7 +121,7 @@ fn no_frame_goes_uncounted_while_the_policy_is_swapped() {
     const FRAMES: u64 = 4000;
     let rig = bare_rig(1);
     let agent = watching_agent(&rig);
-    let flows = usize::try_from(number(&rig, "flows")).unwrap();
+    let flows = usize::try_from(bridge_counter(&rig, "flows")).unwrap();
     let counted = || {
         let counters = DECISIONS.map(|decision| packets(&rig, "arp-reply", decision));
         counters.iter().sum::<u64>()

@@ -60,26 +60,18 @@ fn a_new_source_is_chosen_when_the_old_one_is_removed_but_not_at_a_restart() {
     eventually("flows to the next source", || steered_to(&rig, Network(3)));
     let report = gaps.finish().unwrap();
     assert_eq!(report.gaps, 0, "flows are replaced without a gap");
-    rig.wait_for_status(
+    rig.wait_until_status(
         "five new flows that output to the new source, and two for its requests",
         |status| {
-            if bridge(status, UPLINK_BRIDGE)?["flows_added"] == FLOWS + 7 {
-                Some(())
-            } else {
-                None
-            }
+            bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["flows_added"] == FLOWS + 7)
         },
     );
     assert_eq!(source(&rig), Network(3).gateway_router());
 
     // The source stays the same if a router with an earlier name joins, and after a restart.
     rig.lab.move_more_to_uplink(&[1]).unwrap();
-    rig.wait_for_status("three routers on the uplink's bridge", |status| {
-        if bridge(status, UPLINK_BRIDGE)?["no_flood_ports"] == 2 {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("three routers on the uplink's bridge", |status| {
+        bridge(status, UPLINK_BRIDGE).is_some_and(|bridge| bridge["no_flood_ports"] == 2)
     });
     assert_eq!(source(&rig), Network(3).gateway_router());
 

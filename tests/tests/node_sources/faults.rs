@@ -180,7 +180,7 @@ async fn a_hanging_credential_plugin_times_out() {
 #[tokio::test]
 async fn a_dead_watch_times_out() {
     let server = server_with_nodes(&["a"]).await;
-    server.fail(NODES, Verb::Watch, Fault::Mute);
+    server.fail(NODES, Verb::Watch, Fault::SilentWatch);
     let timeouts = Timeouts {
         watch: Duration::from_secs(1),
         pause: Duration::from_millis(200),
@@ -221,7 +221,7 @@ async fn errors_and_malformed_responses_are_retried() {
         server.fail(NODES, Verb::List, Fault::Status(status));
     }
     for body in ["", "<html>", "{}", "{\"metadata\":{},\"items\":[]}"] {
-        server.fail(NODES, Verb::List, Fault::Say(body.to_owned()));
+        server.fail(NODES, Verb::List, Fault::Body(body.to_owned()));
     }
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;
@@ -238,7 +238,7 @@ async fn errors_and_malformed_responses_are_retried() {
         "{\"type\":\"ERROR\",\"object\":{\"code\":500,\"message\":\"etcd is away\"}}",
         "{\"type\":\"ERROR\",\"object\":{\"code\":410}}",
     ] {
-        server.fail(NODES, Verb::Watch, Fault::Say(line.to_owned()));
+        server.fail(NODES, Verb::Watch, Fault::Body(line.to_owned()));
     }
 
     server.cut();

@@ -97,7 +97,7 @@ async fn a_lasting_failure_logs_one_warning() {
 #[tokio::test]
 async fn the_retry_delay_of_the_server_is_respected() {
     let server = server_with_nodes(&["a"]).await;
-    server.fail(NODES, Verb::List, Fault::Later(1));
+    server.fail(NODES, Verb::List, Fault::RetryAfter(1));
     let since = Instant::now();
     let mut feed = follow(&server);
     wait_for_nodes(&mut feed, &["a"]).await;

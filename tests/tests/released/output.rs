@@ -214,12 +214,13 @@ fn commands_and_routes_print_all_that_the_releases_printed() {
     let manifests = lab.manifests().unwrap();
     let peer = lab.add_peer_node(1).unwrap();
     manifests.put(&peer).unwrap();
-    lab.host_resolves(BRIDGE, peer.addresses(), peer.mac())
+    lab.add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
 
     // `neighbors` prints the host's entry for the gateway, which the host otherwise has only by chance.
     let gateway = [GATEWAY_IPV4.into(), GATEWAY_IPV6.into()];
-    lab.host_resolves(BRIDGE, gateway, GATEWAY_MAC).unwrap();
+    lab.add_host_neighbours(BRIDGE, gateway, GATEWAY_MAC)
+        .unwrap();
     let nodes = manifests
         .directory()
         .strip_prefix(lab.directory())

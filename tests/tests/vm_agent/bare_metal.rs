@@ -150,7 +150,7 @@ fn second_card_is_named_once_it_answers_for_the_node(rig: &Rig) {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn traffic_on_all_vlans_and_failovers_of_the_bond_are_no_incident_observing_or_steering() {
-    if vm::is_elsewhere() {
+    if vm::skip_outside_vm() {
         return;
     }
     let seconds = env::var(DURATION_VARIABLE)

@@ -11,7 +11,7 @@ use neighsteer_tests::{
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn each_stale_mac_heals_behind_a_bond() {
-    if vm::is_elsewhere() {
+    if vm::skip_outside_vm() {
         return;
     }
     let rig = Rig::build(Lab::builder().kernel_datapath(), 1, &[0, 1]);

@@ -19,13 +19,13 @@ use neighsteer_tests::{
         Lab, NODE_IPV6, Network, Release, binary, wait_until,
     },
     rig::{COOKIE, Rig, STEER, TIMEOUT, eventually, packets_on},
-    stream::in_a_stream,
+    stream::during_stream,
     vm,
 };
 use serde_json::Value;
 
 fn start() -> Option<Rig> {
-    if vm::is_elsewhere() {
+    if vm::skip_outside_vm() {
         return None;
     }
     // These tests count the frames that take our flows, with and without an agent.
@@ -83,7 +83,7 @@ fn counted(rig: &Rig) -> u64 {
 /// Waits until our flow for Router Advertisements has matched exactly `frames` frames.
 fn wait_until_steered(lab: &Lab, frames: u64) {
     eventually("every frame to take the flow", || {
-        match lab.steered(&[COOKIE, "icmp_type=134"]).unwrap() {
+        match lab.flow_counters(&[COOKIE, "icmp_type=134"]).unwrap() {
             (packets, 1) if packets == frames => Ok(()),
             seen => Err(format!("{seen:?}, not {frames}")),
         }
@@ -108,12 +108,12 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     // Lasting flows would end with their lease, and their counters with them.
     let flags = ["--no-lasting-flows"];
     let mut first = agent(&rig, &flags);
-    let (mut sent, ()) = in_a_stream(lab, &advertisement(), || first.kill().unwrap());
+    let (mut sent, ()) = during_stream(lab, &advertisement(), || first.kill().unwrap());
     wait_until_steered(lab, sent);
     assert_eq!(counted(&rig), sent);
 
     // The next agent takes over the existing flows and program.
-    let (more, mut second) = in_a_stream(lab, &advertisement(), || agent(&rig, &flags));
+    let (more, mut second) = during_stream(lab, &advertisement(), || agent(&rig, &flags));
     sent += more;
     wait_until_steered(lab, sent);
     assert_eq!(counted(&rig), sent);
@@ -123,7 +123,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
     // Without the program, frames are still steered but no longer counted.
     second.kill().unwrap();
     let detach = || rig.datapath(&["detach", &lab.uplink()]);
-    let (more, output) = in_a_stream(lab, &advertisement(), detach);
+    let (more, output) = during_stream(lab, &advertisement(), detach);
     assert!(output.status.success(), "{output:?}");
     wait_until_steered(lab, sent + more);
 }
@@ -131,7 +131,7 @@ fn no_frame_of_a_stream_escapes_the_flows_while_agents_die_start_and_detach() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn no_first_connection_retries_while_ovnkube_keeps_replacing_the_flows() {
-    if vm::is_elsewhere() {
+    if vm::skip_outside_vm() {
         return;
     }
     let builder = Lab::builder().release(Release::V1_3).pods([2, 3]);

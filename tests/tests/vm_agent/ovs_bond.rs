@@ -65,7 +65,7 @@ fn replies_are_steered_counted_and_mirrored_whichever_member_of_a_bond_is_left()
     }
 
     eventually("the replies to have taken our flow", || {
-        match lab.steered(&[COOKIE, "priority=52,arp"]).unwrap() {
+        match lab.flow_counters(&[COOKIE, "priority=52,arp"]).unwrap() {
             (2.., 1) => Ok(()),
             seen => Err(format!("{seen:?}")),
         }

@@ -57,7 +57,7 @@ fn a_pool_to_a_host_of_the_source_needs_no_retry_and_further_use_makes_a_row() {
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn neither_steady_traffic_nor_first_contacts_make_ovs_vswitchd_revalidate() {
-    if !vm::is_elsewhere() {
+    if !vm::skip_outside_vm() {
         busy::assert_few_revalidations(Lab::builder().kernel_datapath());
     }
 }

@@ -17,7 +17,7 @@ const HISTORIES: [&str; 3] = [
 #[test]
 #[ignore = "needs `cargo xtask vm run`"]
 fn on_the_kernels_datapath_no_pod_reaches_less_or_later() {
-    if vm::is_elsewhere() {
+    if vm::skip_outside_vm() {
         return;
     }
     let campaign = Campaign {

@@ -67,7 +67,7 @@ impl KernelBridge {
     /// Starts the bridge, with `settings` for the Open_vSwitch table. Returns `None` outside a
     /// virtual machine.
     pub async fn start(config: BridgeConfig, settings: &[&str]) -> Option<Self> {
-        if vm::is_elsewhere() {
+        if vm::skip_outside_vm() {
             return None;
         }
         make_namespaces();

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::anyhow;
 use neighsteer_tests::{
-    demo::{Progress, say, together},
+    demo::{Progress, report_activity, together},
     lab::{self, Lab, LabError, Versions},
     performance::{Failure, Figure, Run},
 };
@@ -55,7 +55,7 @@ pub(crate) fn run(
     scenarios: BTreeSet<&str>,
     save: impl Fn(&Run),
 ) -> anyhow::Result<Run> {
-    lab::end_labs_on_signals()?;
+    lab::remove_labs_on_signals()?;
     let mut steps = steps(&plan);
     steps.retain(|(scenario, ..)| scenarios.contains(scenario));
     let mut runner = Runner {
@@ -86,7 +86,7 @@ pub(crate) fn run(
         lab::limit(None);
         if let Err(error) = result {
             let error = format!("{error:#}");
-            say(format_args!("not measured: {error}"));
+            report_activity(format_args!("not measured: {error}"));
             runner.run.failures.push(Failure {
                 section: scenario.to_owned(),
                 what,
@@ -168,7 +168,7 @@ impl Runner<'_> {
         let lab = match self.lab.take().filter(|lab| lab.state().udns == udns) {
             Some(lab) => lab,
             None => {
-                say("starting OVN");
+                report_activity("starting OVN");
                 let pods = active_udns(udns).max(together::UDNS).min(udns);
                 // The figures are about the first and the last UDNs of the fan-out.
                 let builder = Lab::builder().udns(udns).shuffle(false);

@@ -8,7 +8,7 @@ use super::{
     scene::Scene,
 };
 use crate::{
-    kubernetes::{node::Node, shape::POD, user::Ran, wait::until},
+    kubernetes::{node::Node, shape::POD, user::CommandOutput, wait::until},
     lab::GATEWAY_IPV4,
 };
 
@@ -53,7 +53,7 @@ pub(super) fn read_elsewhere(scene: &Scene) -> Result<()> {
 fn compare(scene: &Scene, node: &Node, command: &str, code: i32) -> Result<()> {
     let name = &node.name;
     let command = format!("{command} --output json");
-    let answer = |ran: Ran| ran.ending_with(code)?.json().map(comparable);
+    let answer = |ran: CommandOutput| ran.ending_with(code)?.json().map(comparable);
     let live = answer(scene.on_node(node, &command)?)?;
     let line =
         format!("unshare --mount --net sh -ec '{RUN_ISOLATED}' ~/case/{name}.tar.gz {command}");

@@ -12,7 +12,7 @@ use crate::{
     kubernetes::{
         network::{HOST_INTERFACE, without_cable},
         shape::{POD, TENANT},
-        user::Ran,
+        user::CommandOutput,
         wait::until,
     },
     lab::{GATEWAY_IPV4, GATEWAY_MAC},
@@ -132,7 +132,7 @@ pub(super) fn unreachable_node(scene: &Scene) -> Result<()> {
     until_healthy(scene)
 }
 
-fn why_gateway(scene: &Scene) -> Result<Ran> {
+fn why_gateway(scene: &Scene) -> Result<CommandOutput> {
     scene.plugin(&format!("why {}/{} {GATEWAY_IPV4}", POD.0, POD.1))
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{docs, false_alarm};
 use crate::{
-    kubernetes::{cluster::Cluster, node::Node, shape::TENANT, user::Ran, wait::until},
+    kubernetes::{cluster::Cluster, node::Node, shape::TENANT, user::CommandOutput, wait::until},
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_IPV6, Network},
 };
 
@@ -29,7 +29,7 @@ impl Scene<'_> {
     }
 
     /// Runs `kubectl neighsteer`.
-    pub(super) fn plugin(&self, arguments: &str) -> Result<Ran> {
+    pub(super) fn plugin(&self, arguments: &str) -> Result<CommandOutput> {
         self.cluster
             .user
             .attempt(&format!("kubectl neighsteer {arguments}"))
@@ -54,7 +54,7 @@ impl Scene<'_> {
     }
 
     /// Runs `neighsteer` in the pod of a node's agent.
-    pub(super) fn on_node(&self, node: &Node, arguments: &str) -> Result<Ran> {
+    pub(super) fn on_node(&self, node: &Node, arguments: &str) -> Result<CommandOutput> {
         let pod = self.pod_name(node)?;
         self.cluster
             .user

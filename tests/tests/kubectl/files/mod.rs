@@ -18,7 +18,7 @@ use serde_json::json;
 use sha1::{Digest as _, Sha1};
 use tempfile::TempDir;
 
-use crate::plugin::{Ended, binary};
+use crate::plugin::{PluginOutput, binary};
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sample");
 const WORKER_1: &str = "ovnk_database_store/ovnkube-node-7xk2p";
@@ -70,7 +70,7 @@ impl Case {
         command
     }
 
-    fn check(&self, from: &str) -> Ended {
+    fn check(&self, from: &str) -> PluginOutput {
         let mut command = self.command(binary(), &format!("check --from {from}"));
         command.output().unwrap().into()
     }
@@ -260,7 +260,7 @@ fn a_sosreport_adds_its_log_and_its_flows() {
         .command(program, "audit --from sos.tar.xz")
         .output()
         .unwrap();
-    Ended::from(audit).expect(2, &["`kubectl neighsteer check --from` judges"]);
+    PluginOutput::from(audit).expect(2, &["`kubectl neighsteer check --from` judges"]);
     case.write("sos.tar.xz", &xz[..xz.len() / 2]);
     case.check(".").expect(
         1,
@@ -331,8 +331,8 @@ fn ten_times_the_nodes_take_about_ten_times_as_long_in_the_same_memory() {
         .unwrap();
         let cpu = cpu_time(child.id()).unwrap();
         let all = format!("{nodes} of {nodes} nodes in need");
-        Ended::from(child.wait_with_output().unwrap())
-            .fits(1, &[&all])
+        PluginOutput::from(child.wait_with_output().unwrap())
+            .check(1, &[&all])
             .unwrap();
         println!("| {nodes} nodes | {cpu:?} | {} KiB |", bytes >> 10);
         (cpu, bytes)

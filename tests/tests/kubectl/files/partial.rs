@@ -122,7 +122,7 @@ fn a_namesake_with_only_a_southbound_file_is_not_an_older_copy() {
     );
     case.check("n")
         .expect(1, &[UNKNOWN, "two nodes have this name"]);
-    assert!(case.check("n").fits(1, &["copy is newer"]).is_err());
+    assert!(case.check("n").check(1, &["copy is newer"]).is_err());
 }
 
 #[test]

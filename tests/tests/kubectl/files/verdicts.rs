@@ -6,7 +6,7 @@ use flate2::read::GzDecoder;
 use serde_json::json;
 
 use super::{Case, WORKER_1, WORKER_2, record};
-use crate::plugin::Ended;
+use crate::plugin::PluginOutput;
 
 #[test]
 fn in_local_gateway_mode_only_egress_ips_depend_on_the_meter() {
@@ -109,5 +109,5 @@ fn a_bundle_without_the_meter_is_judged_by_the_rate_of_ovn_kubernetes() {
         &["worker-7 br-ex 3 nothing 8 ~195 22", "rate is assumed"],
     );
     let mut audit = case.command(neighsteer_tests::lab::binary().unwrap(), "audit --from n");
-    Ended::from(audit.output().unwrap()).expect(1, &["25 packets a second (assumed"]);
+    PluginOutput::from(audit.output().unwrap()).expect(1, &["25 packets a second (assumed"]);
 }

@@ -30,13 +30,7 @@ fn a_host_interface_is_tracked_when_it_is_added_and_renamed() {
         "--check-interval",
         "3600",
     ]);
-    rig.wait_for_status("an agent that waits", |status| {
-        if status["mode"] == "dpu-host" {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status("an agent that waits", |status| status["mode"] == "dpu-host");
     assert!(attached(&rig).is_empty());
 
     let ip = |arguments: &str| {

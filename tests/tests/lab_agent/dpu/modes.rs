@@ -126,15 +126,11 @@ fn a_dpu_finds_its_hosts_node_by_the_name_in_open_vswitch() {
     for (name, has_node_object) in [("host-6", false), ("host-7", true)] {
         let id = format!("external_ids:host-k8s-nodename={name}");
         rig.lab.vsctl(["set", "Open_vSwitch", ".", &id]).unwrap();
-        rig.wait_for_status("the host's name", |status| {
+        rig.wait_until_status("the host's name", |status| {
             let is_unknown = status["nodes"]["warnings"]
                 .to_string()
                 .contains("no node has this chassis");
-            if status["node"] == name && is_unknown != has_node_object {
-                Some(())
-            } else {
-                None
-            }
+            status["node"] == name && is_unknown != has_node_object
         });
     }
 }
@@ -148,7 +144,7 @@ fn check(case: Case) {
     let manifests = rig.lab.manifests().unwrap();
     manifests.put(&peer).unwrap();
     rig.lab
-        .host_resolves(BRIDGE, peer.addresses(), peer.mac())
+        .add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
         .unwrap();
     let agent = start(&rig, case, &manifests.directory().display().to_string());
     let uplink = rig.lab.uplink();
@@ -221,13 +217,11 @@ fn start(rig: &Rig, case: Case, nodes: &str) -> AgentProcess {
         flags.extend(STEER);
     }
     let agent = rig.agent(&flags);
-    rig.wait_for_status("an agent of that mode", |status| {
-        let gate = status["steering_gate"].as_bool()?;
-        if status["mode"] == case.mode && gate == case.gate {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("an agent of that mode", |status| {
+        let Some(gate) = status["steering_gate"].as_bool() else {
+            return false;
+        };
+        status["mode"] == case.mode && gate == case.gate
     });
     agent
 }

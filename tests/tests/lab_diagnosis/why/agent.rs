@@ -99,7 +99,7 @@ fn audit_and_bindings_find_nothing_while_a_request_or_a_row_is_in_flight() {
 
     // Without the resolver's lease, a request makes a learnt flow. The manager would replace our flows.
     rig.lab.pause_manager().unwrap();
-    let holder = neighsteer_tests::rig::Holder::start(&rig, "steal");
+    let holder = neighsteer_tests::rig::LockHolder::start(&rig, "steal");
     expect(0, &["no findings"], || {
         // `audit` traces a reply from this address.
         ping(&rig, 1, "172.18.0.2", false);

@@ -22,7 +22,7 @@ use neighsteer::{
 };
 use neighsteer_tests::{
     lab::{EXTERNAL_INTERFACE, FlowSet, Lab, Network, wait_until},
-    stream::beside,
+    stream::with_background_task,
     tools::stdout,
 };
 
@@ -129,5 +129,5 @@ fn with_host(rig: &Rig, (address, vlan): (Ipv4Addr, u16), frames: &[Vec<u8>], te
             }
         }
     };
-    beside(respond, test);
+    with_background_task(respond, test);
 }

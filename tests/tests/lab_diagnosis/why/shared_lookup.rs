@@ -17,12 +17,8 @@ const HOST: &str = "172.18.0.9";
 fn node(flags: &[&str], state: &str) -> (Rig, AgentProcess) {
     let rig = Rig::build(Lab::builder().release(Release::Master), 2, &[0, 1]);
     let agent = rig.steering_agent_with(&[&STEER, flags].concat());
-    rig.wait_for_status(state, |status| {
-        if status["shared_lookup"]["br-ex"]["state"] == state {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status(state, |status| {
+        status["shared_lookup"]["br-ex"]["state"] == state
     });
     rig.lab.add_external_host(HOST.parse().unwrap()).unwrap();
     ping(&rig, 0, HOST, true);

@@ -12,7 +12,7 @@ use neighsteer_tests::{
     control_plane::wait_for_refill,
     lab::{Daemon, EXTERNAL_INTERFACE, FlowSet, Lab, Network, packet_socket},
     responder::{reply, with_responders},
-    stream::beside,
+    stream::with_background_task,
     tools::stdout,
 };
 use nix::{
@@ -99,7 +99,7 @@ fn broadcasts_to_find_a_firewall(
 
     let firewall = [(OTHER, address)];
     let delay = Duration::from_millis(400);
-    let run = || beside(count, || run_why(rig, &format!("tenant-1 {address}")));
+    let run = || with_background_task(count, || run_why(rig, &format!("tenant-1 {address}")));
     let (broadcasts, output) = with_responders(&rig.lab, &firewall, delay, run).unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("2 hosts answer"), "{text}");

@@ -102,7 +102,7 @@ fn flows_that_lose_packets_or_flood_them_are_named_and_a_check_not_made_is_unkno
         command.args(rig.lab.agent_flags()).output().unwrap()
     };
 
-    let mut capabilities = Pod::of_the_chart().capabilities();
+    let mut capabilities = Pod::steering().capabilities();
     expect(0, &["172.18.0.1 answers from"], || {
         with_capabilities(&capabilities)
     });

@@ -78,8 +78,8 @@ impl<T, S> DerefMut for OnServer<T, S> {
 
 impl<T: Subject> OnServer<T> {
     /// Restarts a killed server and reconnects the test's client.
-    pub async fn resurrect(&mut self) {
-        self.server.resurrect().unwrap();
+    pub async fn start_again(&mut self) {
+        self.server.start_again().unwrap();
         self.writer = T::writer(self.server.remote()).await;
     }
 }

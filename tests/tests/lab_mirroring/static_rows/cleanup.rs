@@ -66,15 +66,13 @@ fn an_agent_with_the_gate_off_and_keep_rows_deletes_no_row() {
 
     for flags in [&["--keep-rows", "--nodes", directory][..], &["--keep-rows"]] {
         let mut keeper = nodes.rig.agent(flags);
-        nodes.rig.wait_for_status("rows that are known", |status| {
-            let rows = &status["nodes"]["static_rows"];
-            let known = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
-            if known && rows["rows"].as_u64()? > 0 {
-                Some(())
-            } else {
-                None
-            }
-        });
+        nodes
+            .rig
+            .wait_until_status("rows that are known", |status| {
+                let rows = &status["nodes"]["static_rows"];
+                let known = status["nodes"]["keep_rows"] == true && rows["synced"] == true;
+                known && rows["rows"].as_u64() > Some(0)
+            });
         assert_eq!(nodes.written(), nodes.wanted(), "{flags:?}");
         stdout(&mut nodes.rig.query(&["pause"]));
         stdout(&mut nodes.rig.query(&["resume"]));

@@ -52,13 +52,9 @@ fn doctor_names_the_agents_flags_that_have_no_effect() {
     // The flows of a frozen agent expire, and the routers then need the fan-out.
     let nodes = Nodes::on(Rig::on(Lab::builder().udns(1).start().unwrap()), 1);
     let agent = nodes.agent(&["--datapath", "none"]);
-    nodes.rig.wait_for_status("steering", |status| {
-        if status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
-    });
+    nodes
+        .rig
+        .wait_until_status("steering", |status| status["settled"] == true);
     let missing = nodes.rig.lab.directory().join("no-manifests");
     let assert_only_error = |flags: &[&str], check: &str, reason: &str| {
         let (code, checks) = doctor(&nodes.rig, &[&STEER[..], flags].concat());

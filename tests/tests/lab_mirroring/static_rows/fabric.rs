@@ -13,15 +13,11 @@ use crate::rig::{Rig, TIMEOUT};
 
 /// Waits until the agent steers, has read `known` nodes, and has no static binding left to write.
 fn wait_until_idle(nodes: &Nodes, known: usize) {
-    nodes.rig.wait_for_status("an idle agent", |status| {
+    nodes.rig.wait_until_status("an idle agent", |status| {
         let source = &status["nodes"]["source"];
         let rows = &status["nodes"]["static_rows"];
         let is_idle = rows["synced"] == true && rows["waiting"] == false && rows["in_flight"] == 0;
-        if status["settled"] == true && source["nodes"]["known"] == known && is_idle {
-            Some(())
-        } else {
-            None
-        }
+        status["settled"] == true && source["nodes"]["known"] == known && is_idle
     });
     nodes.rig.lab.sync().unwrap();
 }
@@ -89,12 +85,8 @@ fn an_observer_finds_no_old_mac_in_a_node_object_behind_such_a_fabric() {
     let addresses = add_far_node(&nodes);
     let directory = nodes.manifests.directory().to_str().unwrap();
     let _agent = nodes.rig.agent(&["--nodes", directory]);
-    nodes.rig.wait_for_status("both nodes", |status| {
-        if status["nodes"]["source"]["nodes"]["known"] == 2 {
-            Some(())
-        } else {
-            None
-        }
+    nodes.rig.wait_until_status("both nodes", |status| {
+        status["nodes"]["source"]["nodes"]["known"] == 2
     });
     // The pings take longer than `old-mac` needs to open.
     ping_all(lab, Network::DEFAULT, addresses, 50);
@@ -143,7 +135,7 @@ fn mirror_all_copies_a_node_only_if_it_gets_no_static_bindings() {
         rig.wait_for_bindings(ip, &[0, 1, 2]);
     }
 
-    rig.lab.host_resolves(BRIDGE, addresses, mac).unwrap();
+    rig.lab.add_host_neighbours(BRIDGE, addresses, mac).unwrap();
     for ip in addresses {
         rig.ping(Network::DEFAULT, ip);
     }

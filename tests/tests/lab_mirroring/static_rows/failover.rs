@@ -75,13 +75,7 @@ fn failovers(status: &Value) -> usize {
 fn wait_for_failover_incidents(nodes: &Nodes) {
     nodes
         .rig
-        .wait_for_status("two failover incidents", |status| {
-            if failovers(status) == 2 {
-                Some(())
-            } else {
-                None
-            }
-        });
+        .wait_until_status("two failover incidents", |status| failovers(status) == 2);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 
 use neighsteer_tests::{
     lab::{FlowSet, GATEWAY_IPV4, Network},
-    stream::beside,
+    stream::with_background_task,
 };
 use serde_json::Value;
 
@@ -75,7 +75,7 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         }
         (answered, lost)
     };
-    let ((answered, lost), ()) = beside(pings, || {
+    let ((answered, lost), ()) = with_background_task(pings, || {
         // ovnkube-node starts again with its own gate on.
         rig.lab.set_flows(FlowSet::Steering).unwrap();
         wait_for_standing_down(rig, true);
@@ -88,12 +88,8 @@ fn a_node_goes_to_ovn_kubernetes_own_steering_and_back_without_a_lost_neighbour(
         let nodes_source = nodes.manifests.directory().to_str().unwrap();
         agent = rig.agent(&["--nodes", nodes_source]);
         wait_for_standing_down(rig, true);
-        rig.wait_for_status("rows that are known", |status| {
-            if status["nodes"]["static_rows"]["synced"] == true {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("rows that are known", |status| {
+            status["nodes"]["static_rows"]["synced"] == true
         });
 
         agent.terminate(TIMEOUT).unwrap();

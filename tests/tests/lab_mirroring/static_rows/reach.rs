@@ -114,11 +114,11 @@ fn without_node_data_the_agent_steers_and_mirrors_and_deletes_no_row() {
     nodes.rig.lab.add_external_host(host).unwrap();
     nodes
         .rig
-        .wait_for_status("steering without nodes", |status| {
+        .wait_until_status("steering without nodes", |status| {
             let source = &status["nodes"]["source"];
             let waits = source["synced"] == false && source["last_error"].is_string();
             let steers = status["settled"] == true && status["mirror"]["br-ex"]["synced"] == true;
-            if waits && steers { Some(()) } else { None }
+            waits && steers
         });
     assert!(
         nodes
@@ -220,14 +220,10 @@ fn a_node_that_claims_our_chassis_or_addresses_of_others_takes_nobodys_rows_away
     let mut broadcast = claiming(broadcast, &["172.18.255.255", "172.18.0.3"]);
     broadcast["metadata"]["name"] = "bbb".into();
     nodes.manifests.write("bbb", &broadcast).unwrap();
-    nodes.rig.wait_for_status("warnings of both", |status| {
+    nodes.rig.wait_until_status("warnings of both", |status| {
         let warnings = status["nodes"]["warnings"].to_string();
         let both = ["the chassis of this node", "172.18.255.255"];
-        if both.iter().all(|part| warnings.contains(part)) {
-            Some(())
-        } else {
-            None
-        }
+        both.iter().all(|part| warnings.contains(part))
     });
     nodes.wait_for_static_rows();
     nodes.assert_masquerade_rows_unchanged();

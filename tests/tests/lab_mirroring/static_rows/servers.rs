@@ -40,13 +40,9 @@ fn a_node_that_joins_while_the_northbound_server_is_away_is_reached_by_the_mirro
     nodes.rig.lab.kill_daemon(Daemon::Northbound).unwrap();
     let new = nodes.rig.lab.add_peer_node(2).unwrap();
     nodes.manifests.put(&new).unwrap();
-    nodes.rig.wait_for_status("the new node", |status| {
+    nodes.rig.wait_until_status("the new node", |status| {
         let is_down = status["databases"]["OVN_Northbound"]["connected"] == false;
-        if is_down && status["nodes"]["source"]["nodes"]["known"] == 3 {
-            Some(())
-        } else {
-            None
-        }
+        is_down && status["nodes"]["source"]["nodes"]["known"] == 3
     });
     for address in new.addresses() {
         nodes.rig.ping(Network(3), address);

@@ -41,7 +41,7 @@ impl Nodes {
                 manifests.put(&peer).unwrap();
                 if number == 1 {
                     rig.lab
-                        .host_resolves(BRIDGE, peer.addresses(), peer.mac())
+                        .add_host_neighbours(BRIDGE, peer.addresses(), peer.mac())
                         .unwrap();
                 }
                 peer

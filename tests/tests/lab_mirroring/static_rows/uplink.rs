@@ -70,7 +70,7 @@ fn a_follower_that_becomes_the_source_keeps_its_rows_right_and_gets_no_new_one()
     nodes
         .rig
         .lab
-        .host_resolves(UPLINK_BRIDGE, first.addresses(), first_mac)
+        .add_host_neighbours(UPLINK_BRIDGE, first.addresses(), first_mac)
         .unwrap();
 
     let _agent = nodes.agent(&[]);

@@ -165,14 +165,10 @@ fn rows_that_are_kept_over_a_reboot_stop_no_northd_when_their_port_goes() {
         let rows = nodes.written().len();
         nodes
             .rig
-            .wait_for_status("rows that are watched", |status| {
+            .wait_until_status("rows that are watched", |status| {
                 let rows_status = &status["nodes"]["static_rows"];
                 let known = rows_status["synced"] == true && rows_status["ours"] == rows;
-                if known && status["nodes"]["lock"] == "held" {
-                    Some(())
-                } else {
-                    None
-                }
+                known && status["nodes"]["lock"] == "held"
             });
         // Waits until northd has followed.
         nodes.rig.lab.remove_udn(removed).unwrap();

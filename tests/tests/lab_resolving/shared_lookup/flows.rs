@@ -39,13 +39,7 @@ fn only_a_steering_agent_in_the_default_mode_has_flows_on_br_int() {
     }
 
     let mut observer = rig.agent(&[]);
-    rig.wait_for_status("the observer to settle", |status| {
-        if status["settled"] == true {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status("the observer to settle", |status| status["settled"] == true);
     rig.run(&["agent", "--dry-run", "--steer"]);
     rig.run(&["doctor", "--steer"]);
     assert_eq!(lookup_flows(&rig), [""; 0]);
@@ -125,12 +119,10 @@ fn deleted_flows_come_back_but_not_before_those_of_ovn() {
     rig.lab.kill_daemon(Daemon::Controller).unwrap();
     rig.lab.ofctl_on("br-int", &["del-flows"], &[]).unwrap();
     let assert_empty = |number: u8| {
-        rig.wait_for_status("a lookup that is not active", |status| {
-            if status["shared_lookup"][BRIDGE]["state"].as_str()? != "active" {
-                Some(())
-            } else {
-                None
-            }
+        rig.wait_until_status("a lookup that is not active", |status| {
+            status["shared_lookup"][BRIDGE]["state"]
+                .as_str()
+                .is_some_and(|state| state != "active")
         });
         // A mirrored row proves that the agent has run since the deletion.
         let next_hop = format!("172.18.7.{number}");

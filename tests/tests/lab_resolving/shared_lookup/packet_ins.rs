@@ -12,7 +12,7 @@ use std::{
 use neighsteer_tests::{
     frames::hex,
     lab::{BRIDGE, Daemon, Lab, Network},
-    stream::beside,
+    stream::with_background_task,
     tools::stdout,
 };
 
@@ -69,7 +69,7 @@ fn a_slow_stream_gets_its_row_beside_a_fast_one_and_their_payload_is_not_recorde
             scope.spawn(|| stream(&second, &hosts[..1], SLOW, &sent, stop));
         });
     };
-    beside(streams, || {
+    with_background_task(streams, || {
         eventually("a row for each stream", || {
             match [1, 2].map(|network| row_count(&rig, Network(network), &hosts)) {
                 [2, 1] => Ok(()),
@@ -130,7 +130,7 @@ fn deleted_meters_and_a_restart_of_ovn_controller_cause_no_flood_of_packet_ins()
     };
     let messages = |rig: &Rig| rig.lab.coverage("rconn_sent").unwrap();
     let before = messages(&rig);
-    beside(
+    with_background_task(
         |stop| stream(&pod, &hosts, FAST, &sent, stop),
         || {
             send_more(1_000);

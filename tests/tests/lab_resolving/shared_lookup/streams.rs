@@ -9,7 +9,7 @@ use std::{
 
 use neighsteer_tests::{
     lab::{BRIDGE, Daemon, Lab, Network, OvnVersion, wait_until},
-    stream::beside,
+    stream::with_background_task,
     tools::stdout,
 };
 
@@ -69,7 +69,7 @@ fn lost_during(rig: &mut Rig, hosts: &[IpAddr], event: impl FnOnce(&mut Rig)) ->
         }
         missing
     };
-    let (mut missing, ()) = beside(stream, || {
+    let (mut missing, ()) = with_background_task(stream, || {
         wait_until(ESTABLISHED, "the streams' rows", || {
             let rows = row_count(rig, Network(1), hosts);
             if rows == hosts.len() {

@@ -23,14 +23,10 @@ const GATEWAYS: [IpAddr; 2] = [IpAddr::V4(GATEWAY_IPV4), IpAddr::V6(GATEWAY_IPV6
 /// Deletes the rows of all followers in one transaction, as ovn-northd does when they have aged.
 fn delete_followers_rows(rig: &Rig, address: IpAddr) {
     // A monitor does not report a row that is inserted and deleted between two updates.
-    rig.wait_for_status("the agent to see all rows", |status| {
+    rig.wait_until_status("the agent to see all rows", |status| {
         let rows = rig.lab.all_mac_bindings().unwrap().into_iter();
         let external = rows.filter(|row| row.logical_port.starts_with("rtoe-"));
-        if status["mirror"]["br-ex"]["rows"] == external.count() {
-            Some(())
-        } else {
-            None
-        }
+        status["mirror"]["br-ex"]["rows"] == external.count()
     });
     let conditions = json!([
         ["ip", "==", address.to_string()],
@@ -125,13 +121,7 @@ pub fn one_update_of_the_source_restores_the_rows_of_all_followers(version: OvnV
         let writes = &status["mirror"]["br-ex"]["counters"]["writes"];
         writes["put_back"].as_u64()
     };
-    rig.wait_for_status("six rows put back", |status| {
-        if put_back(status)? == 6 {
-            Some(())
-        } else {
-            None
-        }
-    });
+    rig.wait_until_status("six rows put back", |status| put_back(status) == Some(6));
 
     // The cooldown prevents a second restore so soon. This time, the update of the source's row
     // brings the rows back.

@@ -72,12 +72,8 @@ fn add_tunnel_peers(lab: &Lab) {
 
 fn start_agent(rig: &Rig) -> AgentProcess {
     let agent = crate::agent(rig, &[neighsteer_tests::rig::LONG_GRACE]);
-    rig.wait_for_status("the mirror to know its rows", |status| {
-        if status["mirror"][BRIDGE]["synced"] == true {
-            Some(())
-        } else {
-            None
-        }
+    rig.wait_until_status("the mirror to know its rows", |status| {
+        status["mirror"][BRIDGE]["synced"] == true
     });
     agent
 }
@@ -196,7 +192,7 @@ fn tunnels_in_failover(lab: &Lab, failovers: &Failovers<'_>, has_agent: bool) ->
 
 /// Prints a count without the agent and with it, and fails if the agent adds more than `max_added`.
 fn compare(what: &str, max_added: u64, count: impl Fn(&Costs) -> u64) {
-    if vm::is_elsewhere() {
+    if vm::skip_outside_vm() {
         return;
     }
     let [without, with] = COSTS.each_ref().map(count);

@@ -4,7 +4,7 @@ use std::thread;
 
 use neighsteer_tests::{
     busy::{BusyNode, PODS, Phases},
-    demo::say,
+    demo::report_activity,
     lab::Lab,
     performance::{Figure, variant},
 };
@@ -28,11 +28,11 @@ pub(crate) fn lab(plan: &Plan) -> anyhow::Result<Lab> {
 pub(crate) fn measure(lab: &Lab, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     // New routers announce their addresses on OVN's timer, which must not count for the baseline.
     thread::sleep(node::ANNOUNCEMENTS);
-    say(variant::LEGACY);
+    report_activity(variant::LEGACY);
     let phases = BusyNode::new(lab, LIVE_FLOWS, true)?.measure(SECONDS)?;
     add_figures(variant::LEGACY, phases, figures);
 
-    say(variant::DEFAULT);
+    report_activity(variant::DEFAULT);
     let busy = BusyNode::new(lab, LIVE_FLOWS, false)?;
     let _agent = node::agent(lab, &[])?;
     node::wait_for_shared_lookup(lab)?;

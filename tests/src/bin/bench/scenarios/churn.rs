@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use neighsteer_tests::{
-    demo::say,
+    demo::report_activity,
     lab::{Family, GATEWAY_IPV4, Lab, Network},
     performance::Figure,
 };
@@ -32,7 +32,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
     // The mirrors take turns, because a machine's speed drifts.
     for number in 1..=plan.rounds {
         for (kind, samples) in &mut variants {
-            say(format_args!("{}, round {number}", kind.name()));
+            report_activity(format_args!("{}, round {number}", kind.name()));
             round(lab, *kind, samples)?;
         }
     }

@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use neighsteer_tests::{
-    demo::{Addresses, arp_reply, known_neighbours, new_neighbours, say},
+    demo::{Addresses, arp_reply, known_neighbours, new_neighbours, report_activity},
     frames::who_has,
     lab::{BRIDGE, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, Trace, wait_until},
     performance::{Figure, variant},
@@ -33,9 +33,9 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
 /// One round is enough: resubmits do not vary, and CPU time is a sum over 50 frames.
 fn round(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     let variant = kind.name();
-    say(variant);
+    report_activity(variant);
     let has_agent = kind == Kind::Default;
-    let addresses = Addresses::of_run(if has_agent { 101 } else { 1 });
+    let addresses = Addresses::for_run(if has_agent { 101 } else { 1 });
     let trace = arp_reply(lab, &addresses)?;
     let new = new_neighbours(lab, &addresses, false)?;
     let udns = lab.state().udns;

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     control_plane,
-    demo::{say, wait_until_idle},
+    demo::{report_activity, wait_until_idle},
     frames::arp_announcement,
     lab::{
         BRIDGE, EXTERNAL_INTERFACE, GATEWAY_IPV4, GATEWAY_MAC, Lab, LabError, Network,
@@ -57,7 +57,7 @@ type Samples = Vec<Option<Duration>>;
 
 pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
     for kind in KINDS {
-        say(kind.name());
+        report_activity(kind.name());
         let samples = round(lab, kind).context(kind.name())?;
         figures.push(figure(kind.name(), lab.state().udns, &samples));
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use neighsteer_tests::{
-    demo::{say, wait_until_idle},
+    demo::{report_activity, wait_until_idle},
     lab::{BRIDGE, Lab, Namespace, Network, wait_until},
     performance::{Figure, variant},
     rig::TIMEOUT,
@@ -19,7 +19,7 @@ pub(crate) fn measure(lab: &Lab, _plan: &Plan, figures: &mut Vec<Figure>) -> any
     let udns = lab.state().udns;
     let mut hosts = 1..=u8::MAX;
     let mut measure_outages = |variant: &str, client: &Namespace, rounds: usize| {
-        say(variant);
+        report_activity(variant);
         let mut seconds = Vec::new();
         for host in hosts.by_ref().take(rounds) {
             wait_until_idle(lab)?;

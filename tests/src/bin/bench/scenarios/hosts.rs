@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use neighsteer_tests::{
-    demo::{say, wait_until_idle},
+    demo::{report_activity, wait_until_idle},
     lab::{GATEWAY_IPV4, GATEWAY_IPV6, GATEWAY_MAC, Lab, Network, TCP_RETRY},
     performance::Figure,
     responder::reply,
@@ -52,7 +52,7 @@ pub(crate) fn measure(lab: &Lab, _: &Plan, figures: &mut Vec<Figure>) -> anyhow:
 
     // Daemons do not give memory back, so the mirror that needs least is first.
     for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
-        say(kind.name());
+        report_activity(kind.name());
         let mirror = Mirror::start(lab, kind, AGE_S)?;
         let mut round = Round {
             lab,

@@ -8,7 +8,7 @@ use std::{
 
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
-    demo::say,
+    demo::report_activity,
     lab::{
         AgentProcess, BRIDGE, Daemon, FlowSet, Lab, LabError, Network, OvnVersion, Release,
         STEERING, node_manifest, wait_until,
@@ -57,12 +57,12 @@ pub(crate) fn measure(
         )
     };
     let (mac, ipv4, ipv6) = node(0);
-    lab.host_resolves(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
+    lab.add_host_neighbours(BRIDGE, [ipv4.into(), ipv6.into()], mac)?;
     let mut agent = start_agent()?;
     wait_for_static_rows(lab, &mut agent, 0)?;
     lab.sync()?;
 
-    say(format_args!("writing {rows} rows"));
+    report_activity(format_args!("writing {rows} rows"));
     let start = Instant::now();
     manifests.write("others", &node_list(nodes))?;
     wait_for_static_rows(lab, &mut agent, rows)?;
@@ -75,7 +75,7 @@ pub(crate) fn measure(
     }
     add("static-followed", "s", start.elapsed().as_secs_f64());
 
-    say("restarting the agent");
+    report_activity("restarting the agent");
     agent.terminate(Duration::from_secs(30))?;
     let mut agent = start_agent()?;
     wait_for_static_rows(lab, &mut agent, rows)?;

@@ -10,7 +10,7 @@ use std::{
 use neighsteer::ids::Mac;
 use neighsteer_tests::{
     control_plane,
-    demo::{say, together, wait_until_idle},
+    demo::{report_activity, together, wait_until_idle},
     frames::arp_reply,
     lab::{BRIDGE_MAC, GATEWAY_IPV4, Lab, NODE_IPV4, Network, TCP_RETRY},
     performance::{Figure, variant},
@@ -94,11 +94,11 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
             for kind in KINDS {
                 let mirror = kind.name();
                 let load = load.name();
-                say(format_args!("{mirror}, load: {load}, round {round}"));
+                report_activity(format_args!("{mirror}, load: {load}, round {round}"));
                 pings.round(kind, count)?;
             }
             if load == Load::Nothing {
-                say(format_args!(
+                report_activity(format_args!(
                     "{}, {TOGETHER}, round {round}",
                     variant::OVN_ALONE
                 ));

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use neighsteer_tests::{
-    demo::say,
+    demo::report_activity,
     lab::{AgentProcess, Daemon, Lab},
     performance::{Figure, variant},
 };
@@ -37,7 +37,7 @@ pub(crate) fn cases(plan: &Plan) -> anyhow::Result<Vec<Case>> {
             0 => udns.to_string(),
             _ => format!("{udns} with services"),
         };
-        say(format_args!("starting OVN, UDNs: {name}"));
+        report_activity(format_args!("starting OVN, UDNs: {name}"));
         let builder = Lab::builder().udns(udns).version(plan.ovn);
         let lab = builder.release(plan.ovnkube).start()?;
         let addresses: Vec<_> = (1..=services)
@@ -89,7 +89,7 @@ fn window(
     mut agents: Vec<AgentProcess>,
     length: Duration,
 ) -> anyhow::Result<Vec<Figure>> {
-    say(variant);
+    report_activity(variant);
     let mut switches = Vec::new();
     for Case { lab, .. } in cases {
         switches.push((

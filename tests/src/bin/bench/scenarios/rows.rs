@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Context as _;
 use neighsteer_tests::{
-    demo::{say, wait_until_idle},
+    demo::{report_activity, wait_until_idle},
     lab::{Lab, Network, cpu_time},
     performance::Figure,
 };
@@ -35,7 +35,7 @@ pub(crate) fn measure(lab: &Lab, plan: &Plan, figures: &mut Vec<Figure>) -> anyh
 
         // Daemons do not give memory back, so the mirror that needs least is first.
         for kind in [Kind::Asked, Kind::Default, Kind::Reference] {
-            say(format_args!("{}, {neighbours} neighbours", kind.name()));
+            report_activity(format_args!("{}, {neighbours} neighbours", kind.name()));
             let mut mirror = Mirror::start(lab, kind, age)?;
             wait_until_idle(lab)?;
             let values = node::under_load(

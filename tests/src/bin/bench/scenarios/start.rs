@@ -10,7 +10,7 @@ use std::{
 use anyhow::Context as _;
 use neighsteer::{datapath::read::counters, ids::Mac};
 use neighsteer_tests::{
-    demo::{say, wait_until_idle, wait_until_steered},
+    demo::{report_activity, wait_until_idle, wait_until_steered},
     frames::arp_announcement,
     lab::{Daemon, FlowSet, GATEWAY_IPV4, GATEWAY_MAC, Lab, Network, wait_until},
     performance::{Figure, variant},
@@ -46,7 +46,7 @@ fn measure_without_and_with_rows(
     figures.extend(measure_starts(lab, plan, pins, 0)?);
     let routers = lab.state().udns + 1;
     let neighbours = (ROWS / routers).clamp(1, 1_000);
-    say("writing rows");
+    report_activity("writing rows");
     insert_source_rows(lab, neighbours)?;
     // The agent copies only rows that pods use.
     Reference::start(lab, LONG_AGE_S)?.settle()?;
@@ -79,7 +79,7 @@ fn insert_source_rows(lab: &Lab, count: u16) -> anyhow::Result<()> {
 fn measure_starts(lab: &Lab, plan: &Plan, pins: &Path, rows: usize) -> anyhow::Result<Vec<Figure>> {
     let mut samples = [const { Vec::new() }; 3];
     for round in 1..=plan.rounds.max(3) {
-        say(format_args!("{rows} rows, start {round}"));
+        report_activity(format_args!("{rows} rows, start {round}"));
         lab.set_flows(FlowSet::Base)?;
         let _ = neighsteer::datapath::detach(&lab.uplink(), pins);
         wait_until_idle(lab)?;

@@ -4,7 +4,7 @@ use std::{thread, time::Duration};
 
 use anyhow::ensure;
 use neighsteer_tests::{
-    demo::say,
+    demo::report_activity,
     lab::{Daemon, Lab, Network, cpu_time, wait_until},
     performance::{Figure, variant},
 };
@@ -26,7 +26,7 @@ pub(crate) fn measure(mut lab: Lab, plan: &Plan, figures: &mut Vec<Figure>) -> a
     lab.stop_daemon(Daemon::Northd)?;
     let large = format!("{0} networks on {0} nodes", plan.zone);
     for (variant, size) in [(variant::PLAIN_LAB, 0), (&large, plan.zone)] {
-        say(variant);
+        report_activity(variant);
         for network in 1..=size {
             transact(&lab, transit_switch(Network(network), size))?;
         }

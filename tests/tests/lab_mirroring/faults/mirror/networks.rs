@@ -8,7 +8,7 @@ const FOLLOWERS: usize = 20;
 
 /// Runs a test in the namespace at the agent's end.
 fn run_across_cable(test: impl AsyncFnOnce(MirrorOnServer, &Cable) + Send) {
-    let cable = Cable::lay().unwrap();
+    let cable = Cable::new().unwrap();
     let builder = DatabaseServer::builder(DatabaseServer::SOUTHBOUND);
     let server = builder.inside(&cable.server, cable.address()).start();
     let server = server.unwrap();
@@ -44,7 +44,7 @@ fn changes_during_a_silent_network_outage_are_mirrored_afterwards() {
         mirror
             .run_until("probe without an answer", |mirror| mirror.lost > 0)
             .await;
-        cable.mend().unwrap();
+        cable.reconnect().unwrap();
         let rows = mirror.converge().await;
         for row in follower_rows(&rows, FOLLOWERS, "10.0.0.1") {
             assert_eq!(row.mac.unwrap().to_string(), "02:00:00:00:00:11");

@@ -27,7 +27,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
         mirror
             .run_until("lost connection", |mirror| mirror.lost > lost)
             .await;
-        mirror.resurrect().await;
+        mirror.start_again().await;
         let rows = mirror.converge().await;
         let wanted = (round as usize + 1) * 20 * FOLLOWERS;
         let mirrored = rows.iter().filter(|row| &*row.port != SOURCE).count();
@@ -40,7 +40,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_what_is_missing
     mirror
         .run_until("lost connection", |mirror| !mirror.status().synced)
         .await;
-    mirror.resurrect().await;
+    mirror.start_again().await;
     let after = mirror.converge().await;
     assert_eq!(
         mirror.status().counters.writes.total(),
@@ -87,7 +87,7 @@ async fn writes_planned_before_a_disconnect_do_not_undo_later_changes() {
         .run_until("lost connection", |mirror| mirror.lost > 0)
         .await;
     // Before the mirror runs again, the source's MAC changes and a follower's row is deleted.
-    mirror.resurrect().await;
+    mirror.start_again().await;
     let deletion = delete(&follower_port(3), "10.0.0.2");
     mirror
         .write(&[relearn("10.0.0.1", "02:00:00:00:00:22"), deletion])
@@ -152,7 +152,7 @@ async fn a_follower_added_while_the_server_is_down_gets_its_rows_after_the_resta
     mirror.group.followers = followers;
     mirror.regroup();
     mirror.run_for(Duration::from_millis(200)).await;
-    mirror.resurrect().await;
+    mirror.start_again().await;
     let rows = mirror.converge().await;
     for ip in ips {
         assert_eq!(follower_rows(&rows, FOLLOWERS, ip).len(), FOLLOWERS);

@@ -25,7 +25,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no
             .run_until("lost connection", |agent| agent.lost > lost)
             .await;
         committed = agent.status().counters.transactions;
-        agent.resurrect().await;
+        agent.start_again().await;
     }
 
     agent.converge().await;
@@ -34,7 +34,7 @@ async fn a_server_that_is_killed_amid_writes_and_comes_back_gets_the_rest_and_no
     agent
         .run_until("lost connection", |agent| !agent.status().synced)
         .await;
-    agent.resurrect().await;
+    agent.start_again().await;
     agent
         .run_until("connection", |agent| agent.status().synced)
         .await;
@@ -87,7 +87,7 @@ async fn after_a_server_outage_only_the_net_changes_of_nodes_are_written() {
 
     agent.nodes.remove(&node_ip(50));
     agent.set_mac(NODES + 1, 0);
-    agent.resurrect().await;
+    agent.start_again().await;
     agent
         .run_until("connection", |agent| agent.status().synced)
         .await;

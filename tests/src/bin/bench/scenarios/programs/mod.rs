@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use aya::{Ebpf, TestRun, TestRunOptions, programs::SchedClassifier};
 use neighsteer_common::{Policy, abi};
 use neighsteer_tests::{
-    demo::say,
+    demo::report_activity,
     frames::{self, BRIDGE_MAC, HOST_IP, HOST_IP6, HOST_MAC, NODE_IP, NODE_IP6, tcp},
     kernel::{self, BENCH, Programs, SHIPPED},
     performance::{Figure, variant},
@@ -26,7 +26,7 @@ const TAG: u32 = 0x50;
 const RUNS_PER_ROUND: u32 = 100_000;
 
 pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<()> {
-    if let Some(reason) = kernel::missing() {
+    if let Some(reason) = kernel::unsupported_reason() {
         anyhow::bail!("{reason}");
     }
     let policy = Policy {
@@ -59,7 +59,7 @@ pub(crate) fn measure(plan: &Plan, figures: &mut Vec<Figure>) -> anyhow::Result<
     ];
     figures.extend(compare("program-xdp", &xdp, None, rounds)?);
     for (name, frame) in test_frames() {
-        say(format_args!("veth pair, {name}"));
+        report_activity(format_args!("veth pair, {name}"));
         let rounds = if plan.quick { 3 } else { 7 };
         figures.extend(veth::measure(name, &frame, rounds)?);
     }
@@ -110,7 +110,7 @@ where
 {
     let mut figures = Vec::new();
     for (name, frame) in test_frames() {
-        say(format_args!("{chart}, {name}"));
+        report_activity(format_args!("{chart}, {name}"));
         let mut best = vec![Duration::MAX; programs.len()];
         for _ in 0..rounds {
             for (best, (_, program)) in best.iter_mut().zip(programs) {
