@@ -24,9 +24,10 @@ impl<T: fmt::Display> fmt::Display for Check<T> {
         let check = self.check.to_string();
         let check = if check == "gates" { "steering" } else { &check };
         write!(f, "{check}: {}", self.found)?;
-        self.advice
-            .iter()
-            .try_for_each(|advice| write!(f, "; to do: {advice}"))
+        if let Some(advice) = &self.advice {
+            write!(f, "; to do: {advice}")?;
+        }
+        Ok(())
     }
 }
 

@@ -162,8 +162,9 @@ impl Problem<String> {
 impl<T: fmt::Display> fmt::Display for Problem<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.found)?;
-        self.advice
-            .iter()
-            .try_for_each(|advice| write!(f, "; to do: {advice}"))
+        if let Some(advice) = &self.advice {
+            write!(f, "; to do: {advice}")?;
+        }
+        Ok(())
     }
 }

@@ -22,17 +22,17 @@ impl Text {
     /// Escapes the control characters in `text`, and cuts it at 2,000 bytes.
     pub fn new(text: impl AsRef<str>) -> Self {
         let mut safe = String::new();
-        for letter in text.as_ref().chars() {
+        for character in text.as_ref().chars() {
             if safe.len() >= MAX_TEXT {
                 safe.push('…');
                 break;
             }
             // These characters reorder, hide or break a line.
-            let is_format = matches!(letter, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
-            if letter.is_control() || is_format {
-                safe.extend(letter.escape_default());
+            let is_format = matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
+            if character.is_control() || is_format {
+                safe.extend(character.escape_default());
             } else {
-                safe.push(letter);
+                safe.push(character);
             }
         }
         Self(safe.into())

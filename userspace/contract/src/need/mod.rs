@@ -18,11 +18,11 @@ use crate::{
 
 const LIMIT: usize = RESUBMIT_LIMIT as usize;
 /// The percentage of a limit from which a bridge is near it.
-const NEAR: usize = 80;
+const NEAR_PERCENT: usize = 80;
 /// The usual resubmits of one router's copy of a reply or an announcement.
-const USUAL_COPY: usize = 65;
+const RESUBMITS_PER_ROUTER: usize = 65;
 /// The usual resubmits of one localnet port's copy of a broadcast.
-const USUAL_LOCALNET_COPY: usize = 20;
+const RESUBMITS_PER_LOCALNET_PORT: usize = 20;
 /// A bridge needs healing if the meter cannot take a failover of this many addresses, as of a small load balancer.
 const FEW_ADDRESSES: usize = 4;
 /// What helps against the resubmits of localnet ports.
@@ -164,13 +164,13 @@ impl Meter {
 
 impl Cost {
     fn estimate(routers: usize, localnet_ports: usize) -> Self {
-        let of_localnets = localnet_ports.saturating_mul(USUAL_LOCALNET_COPY);
+        let localnet_resubmits = localnet_ports.saturating_mul(RESUBMITS_PER_LOCALNET_PORT);
         let resubmits = routers
-            .saturating_mul(USUAL_COPY)
-            .saturating_add(of_localnets);
+            .saturating_mul(RESUBMITS_PER_ROUTER)
+            .saturating_add(localnet_resubmits);
         Self {
             resubmits,
-            room: Some(LIMIT.saturating_sub(resubmits) / USUAL_COPY),
+            room: Some(LIMIT.saturating_sub(resubmits) / RESUBMITS_PER_ROUTER),
         }
     }
 
@@ -207,13 +207,13 @@ impl Load {
                 ports,
             )
         });
-        let of_routers = costs.clone().filter(|(_, routers, _)| *routers > 0);
-        let room = of_routers.filter_map(|(cost, ..)| cost.room).min();
+        let vlans_with_routers = costs.clone().filter(|(_, routers, _)| *routers > 0);
+        let room = vlans_with_routers.filter_map(|(cost, ..)| cost.room).min();
         if let Some((cost, _, ports)) = costs.max_by_key(|(cost, ..)| cost.resubmits)
             && cost.resubmits > 0
         {
             load.frames = Some(Cost {
-                room: room.filter(|_| copies > 0),
+                room: if copies > 0 { room } else { None },
                 ..cost
             });
             if Cost::estimate(0, ports).resubmits > cost.resubmits / 2 {
@@ -264,21 +264,28 @@ impl Load {
 
     /// Each address that moves takes one packet of the meter for each router.
     fn addresses_at_once(&self) -> Option<usize> {
-        let capacity = self.setup.meter.capacity().filter(|_| !self.is_steered())?;
+        if self.is_steered() {
+            return None;
+        }
+        let capacity = self.setup.meter.capacity()?;
         capacity.checked_div(self.routers)
     }
 
     /// The meter's capacity, if the pods' ordinary traffic depends on it.
     fn capacity_for_pods(&self) -> Option<usize> {
-        self.setup
-            .meter
-            .capacity()
-            .filter(|_| !self.setup.is_local_gateway)
+        if self.setup.is_local_gateway {
+            return None;
+        }
+        self.setup.meter.capacity()
     }
 
-    /// A request over the limit costs no packet. In shared gateway mode it shows that the limits that do are near.
+    /// Returns the cost of a request for the node's address, in shared gateway mode only. No packet
+    /// is lost if that request exceeds the limit, but other frames are then near their limits too.
     fn limiting_request(&self) -> Option<Cost> {
-        self.node_request.filter(|_| !self.setup.is_local_gateway)
+        if self.setup.is_local_gateway {
+            return None;
+        }
+        self.node_request
     }
 
     fn step(&self, answer: Answer) -> Step {
@@ -298,13 +305,14 @@ impl Load {
     fn answer(&self) -> Answer {
         let capacity = self.capacity_for_pods();
         let frames = self.frames.map(Cost::limit);
-        let has_lost = self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
+        let has_meter_loss =
+            self.observed.meter_loss && self.routers > 1 && !self.setup.is_local_gateway;
         let is_curable = self.localnet_advice.is_none();
         let is_close = |cost: Option<Cost>| cost.is_some_and(|cost| cost.limit() != Limit::Below);
         if self.is_steered() {
             Answer::Steered
         } else if capacity.is_some_and(|capacity| self.routers > capacity)
-            || has_lost
+            || has_meter_loss
             || frames == Some(Limit::Over) && is_curable
         {
             Answer::Yes
@@ -341,7 +349,7 @@ impl Load {
 /// Whether `used` is at least 80 % of `limit`.
 #[must_use]
 pub const fn is_near(used: usize, limit: usize) -> bool {
-    used.saturating_mul(100) >= limit.saturating_mul(NEAR)
+    used.saturating_mul(100) >= limit.saturating_mul(NEAR_PERCENT)
 }
 
 impl fmt::Display for Answer {
@@ -361,8 +369,9 @@ impl fmt::Display for Answer {
 impl<T: fmt::Display> fmt::Display for Need<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.summary)?;
-        self.reasons
-            .iter()
-            .try_for_each(|reason| write!(f, "; {reason}"))
+        for reason in self.reasons.iter() {
+            write!(f, "; {reason}")?;
+        }
+        Ok(())
     }
 }

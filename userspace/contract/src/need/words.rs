@@ -97,7 +97,8 @@ impl Load {
                 "addresses"
             };
             return format!(
-                "{meter} counts an announcement once for each gateway router, so at most {addresses} {family} {noun} can move at once"
+                "{meter} counts an announcement once for each gateway router, so at most \
+                 {addresses} {family} {noun} can move at once"
             );
         }
         let capacity = setup.meter.capacity().unwrap_or_default();

@@ -161,23 +161,26 @@ pub struct Connection {
 /// answers.
 #[must_use]
 pub fn in_both_folders(remotes: Vec<Remote>, ovs_run_directory: &Path) -> Vec<Remote> {
-    let beside = |remote: &Remote| match remote {
-        Remote::Unix(path) => {
-            let folder = path.parent()?;
-            let is_default = OVN_RUN_DIRECTORIES
-                .iter()
-                .any(|default| folder == Path::new(default));
-            let name = path.file_name().filter(|_| is_default)?;
-            let folders = [ovs_run_directory, Path::new(OPENSHIFT_RUN_DIRECTORY)];
-            Some(folders.map(|folder| Remote::Unix(folder.join(name))))
-        }
-        _ => None,
+    let is_default = |folder: &Path| {
+        OVN_RUN_DIRECTORIES
+            .iter()
+            .any(|default| folder == Path::new(default))
     };
-    let both = remotes.into_iter().flat_map(|remote| {
+
+    let mut candidates = Vec::new();
+    for remote in remotes {
+        if let Remote::Unix(path) = &remote
+            && path.parent().is_some_and(is_default)
+            && let Some(name) = path.file_name()
+        {
+            for folder in [ovs_run_directory, Path::new(OPENSHIFT_RUN_DIRECTORY)] {
+                candidates.push(Remote::Unix(folder.join(name)));
+            }
+        }
         // The original comes last, so that an error names it if no socket answers.
-        beside(&remote).into_iter().flatten().chain([remote])
-    });
-    both.collect()
+        candidates.push(remote);
+    }
+    candidates
 }
 
 #[cfg(test)]

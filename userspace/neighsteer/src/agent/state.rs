@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::{ids::Mac, plain_file, topology::Incumbents};
 
 /// The size limit of the state file, in bytes. A thousand ports take a few tens of KB.
-const LIMIT: u64 = 64 << 20;
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// The version of the file's format. A later release may add fields, but must keep the shape and
 /// meaning of existing ones: after a rollback, this release reads those it knows and writes the
@@ -107,7 +107,9 @@ impl StateFile {
     /// If this user may not read the file.
     pub fn open(directory: &Path) -> Result<Self, StateError> {
         let path = directory.join("state.json");
-        let (state, damage) = match plain_file::read(&path, LIMIT).and_then(|text| parse(&text)) {
+        let (state, damage) = match plain_file::read(&path, MAX_FILE_BYTES)
+            .and_then(|text| parse(&text))
+        {
             Ok(state) => (Some(state), None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (None, None),
             Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
@@ -276,7 +278,7 @@ fn parse(text: &[u8]) -> io::Result<(State, Value)> {
 /// know. Unknown fields of an FDB entry are dropped with the entry. Those of a bridge always stay:
 /// they may record changes that only their release can undo.
 fn with_unknown_fields(state: &State, former: &Value) -> serde_json::Result<Value> {
-    fn keep(ours: &mut Value, former: &Value) {
+    fn copy_unknown(ours: &mut Value, former: &Value) {
         match (ours, former) {
             (Value::Object(ours), Value::Object(former)) => {
                 for (key, value) in former {
@@ -290,25 +292,26 @@ fn with_unknown_fields(state: &State, former: &Value) -> serde_json::Result<Valu
                         .iter()
                         .find(|candidate| entry(candidate) == entry(ours))
                     {
-                        keep(ours, former);
+                        copy_unknown(ours, former);
                     }
                 }
             }
             _ => {}
         }
     }
+
     let empty = serde_json::to_value(BridgeState::default())?;
     let mut document = serde_json::to_value(state)?;
-    keep(&mut document, former);
+    copy_unknown(&mut document, former);
     let former = former.get("bridges").and_then(Value::as_object);
     let bridges = document.get_mut("bridges").and_then(Value::as_object_mut);
     if let (Some(bridges), Some(former)) = (bridges, former) {
         for (name, former) in former {
             let bridge = bridges.entry(name).or_insert_with(|| empty.clone());
             for (key, ours) in bridge.as_object_mut().into_iter().flatten() {
-                keep(ours, former.get(key).unwrap_or(&Value::Null));
+                copy_unknown(ours, former.get(key).unwrap_or(&Value::Null));
             }
-            keep(bridge, former);
+            copy_unknown(bridge, former);
         }
         bridges.retain(|_, bridge| *bridge != empty);
     }
@@ -394,12 +397,12 @@ mod tests {
         let ports = BTreeSet::from(["rtoe-GR_blue".into()]);
         file.set_static_ports(ports.clone()).unwrap();
 
-        let again = StateFile::open(directory.path()).unwrap();
-        assert_eq!(again.damage(), None);
-        assert!(again.paused());
-        assert_eq!(again.sources(), sources);
-        assert_eq!(again.static_ports(), ports);
-        assert_eq!(again.bridge("br-ex"), changed());
+        let reopened = StateFile::open(directory.path()).unwrap();
+        assert_eq!(reopened.damage(), None);
+        assert!(reopened.paused());
+        assert_eq!(reopened.sources(), sources);
+        assert_eq!(reopened.static_ports(), ports);
+        assert_eq!(reopened.bridge("br-ex"), changed());
     }
 
     #[test]
@@ -423,11 +426,11 @@ mod tests {
         assert!(next.state().bridges.is_empty());
     }
 
-    /// Opens a damaged file, puts it aside and goes on; what was said.
+    /// Opens a damaged file, renames it and checks that a new one works. Returns the warning.
     fn put_aside(directory: &Path) -> String {
         let path = directory.join("state.json");
         let kind = fs::symlink_metadata(&path).unwrap().file_type();
-        // A look changes nothing.
+        // Opening the file does not rename it.
         let file = StateFile::open(directory).unwrap();
         let damage = file.damage().unwrap();
         assert!(path.exists());
@@ -444,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_put_aside_and_what_that_means_is_said() {
+    fn a_damaged_file_is_renamed_and_the_consequences_are_reported() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
         for damaged in [
@@ -507,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_is_recorded_for_no_bridge_and_pauses_this_run_alone() {
+    fn a_failed_write_discards_a_bridge_record_but_keeps_the_pause_in_memory() {
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state");
         fs::create_dir(&state).unwrap();
@@ -518,7 +521,7 @@ mod tests {
         assert_eq!(file.bridge("br-ex"), BridgeState::default());
         assert!(file.set_paused(true).is_err());
         assert!(file.paused());
-        // What is to be undone needs no new record.
+        // Undoing a recorded change works without a write.
         file.record("br-a", changed()).unwrap();
         file.settle("br-a", BridgeState::default());
         assert_eq!(file.bridge("br-a"), BridgeState::default());

@@ -27,7 +27,7 @@ impl WriteRate {
         let full_at = self.full_at.map_or(now, |at| at.max(now)) + self.interval;
         self.full_at = Some(full_at);
         let delay = (full_at - now).saturating_sub(self.interval * self.burst);
-        if !delay.is_zero() { Some(delay) } else { None }
+        if delay.is_zero() { None } else { Some(delay) }
     }
 }
 

@@ -274,14 +274,14 @@ pub(crate) mod monitor {
         pub fn list(&self, known: Known<'_>) -> Vec<Listed> {
             self.entries(known)
                 .into_iter()
-                .map(|it| it.listed)
+                .map(|entry| entry.listed)
                 .collect()
         }
 
         /// Records one read of the bridges' FDBs and of ovn-controller's meters, as evidence for incidents.
         #[deprecated = "the agent drives the monitor itself"]
-        pub fn looked(&mut self, look: SwitchStats, rows: &Rows) {
-            self.apply_switch_stats(look, rows);
+        pub fn looked(&mut self, stats: SwitchStats, rows: &Rows) {
+            self.apply_switch_stats(stats, rows);
         }
 
         /// Records which gateway routers a traced fan-out did not reach, in place of the previous result.

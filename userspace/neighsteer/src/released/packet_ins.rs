@@ -70,7 +70,10 @@ impl PacketIns {
 
     /// Opens packet-in connections to these bridges in the background, and closes those to all others.
     pub(crate) fn listen(&mut self, bridges: &BTreeSet<Arc<str>>) {
-        for (_, (listener, _)) in self.listeners.extract_if(.., |it, _| !bridges.contains(it)) {
+        for (_, (listener, _)) in self
+            .listeners
+            .extract_if(.., |bridge, _| !bridges.contains(bridge))
+        {
             listener.abort();
         }
         self.down.retain(|bridge| bridges.contains(bridge));

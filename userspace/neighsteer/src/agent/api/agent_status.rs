@@ -245,9 +245,9 @@ pub(crate) fn node_name(
     nodes: Option<&NodeBindings>,
 ) -> String {
     let node_object = || Some(nodes?.own_name(model?.topology())?.to_string());
-    let of_switch = || model?.node_name(None).map(str::to_owned);
+    let name_in_ovs = || model?.node_name(None).map(str::to_owned);
     let name = config.nodes.name.clone().or_else(node_object);
-    name.or_else(of_switch).unwrap_or_else(host_name)
+    name.or_else(name_in_ovs).unwrap_or_else(host_name)
 }
 
 pub(crate) fn host_name() -> String {
@@ -412,13 +412,16 @@ mod tests {
     fn the_plugin_reads_each_of_its_fields_from_the_status() {
         fn assert_within(part: &Value, whole: &Value) {
             match part {
-                Value::Object(fields) => fields
-                    .iter()
-                    .for_each(|(name, field)| assert_within(field, whole.get(name).expect(name))),
-                Value::Array(items) => items
-                    .iter()
-                    .enumerate()
-                    .for_each(|(index, item)| assert_within(item, &whole[index])),
+                Value::Object(fields) => {
+                    for (name, field) in fields {
+                        assert_within(field, whole.get(name).expect(name));
+                    }
+                }
+                Value::Array(items) => {
+                    for (index, item) in items.iter().enumerate() {
+                        assert_within(item, &whole[index]);
+                    }
+                }
                 // A list of which the plugin keeps only the length.
                 _ if let Some(items) = whole.as_array() => assert_eq!(*part, items.len()),
                 _ => assert_eq!(part, whole),

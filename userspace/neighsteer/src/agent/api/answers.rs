@@ -20,8 +20,8 @@ pub(crate) type Neighbor = neighbors::Neighbor<Arc<str>, Vec<Arc<str>>>;
 
 pub(crate) fn mirror_mode<T: From<String>>(mode: &ModeStatus) -> status::MirrorMode<T> {
     status::MirrorMode {
-        setting: word(mode.setting).into(),
-        in_use: word(mode.in_use).into(),
+        setting: variant_name(mode.setting).into(),
+        in_use: variant_name(mode.in_use).into(),
         why: mode.why.clone().into(),
         packet_ins: mode.packet_ins,
         expected_probes: mode.expected_probes,
@@ -73,7 +73,7 @@ pub(crate) fn bridge_audit<F: Display>(
     verdict: audit::Verdict<String>,
 ) -> audit::Audit<String, F> {
     let lookups = bridge.lookups.iter().map(|frame| audit::Lookups {
-        frame: word(frame.frame),
+        frame: variant_name(frame.frame),
         lookups: frame.lookups.try_into().unwrap_or(u32::MAX),
         over_limit: frame.over_limit,
         routers: frame.routers.try_into().unwrap_or(u32::MAX),
@@ -92,9 +92,13 @@ pub(crate) fn bridge_audit<F: Display>(
 
 pub(crate) fn why_step(check: &Check) -> why::Step<String> {
     why::Step {
-        part: word(check.part),
+        part: variant_name(check.part),
         outcome: Some(why_outcome(check.outcome)),
-        is_right: (check.outcome != Outcome::Unknown).then_some(check.outcome != Outcome::Wrong),
+        is_right: match check.outcome {
+            Outcome::Note | Outcome::Ok => Some(true),
+            Outcome::Wrong => Some(false),
+            Outcome::Unknown => None,
+        },
         found: check.found.clone(),
         advice: check.advice.clone(),
     }
@@ -110,7 +114,7 @@ pub(crate) const fn why_outcome(outcome: Outcome) -> why::Outcome {
 }
 
 /// The JSON string of an enum's variant; empty if the variant is not serialized as a string.
-fn word(variant: impl Serialize) -> String {
+fn variant_name(variant: impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(Value::String(word)) => word,
         _ => String::new(),

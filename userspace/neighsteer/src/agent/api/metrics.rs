@@ -302,6 +302,7 @@ impl Samples {
         for group in &status.groups {
             samples.add(ROUTERS, [&group.bridge], (group.followers.len() + 1) as f64);
         }
+
         for bridge in &status.steering {
             let name = [&*bridge.bridge];
             let is_steering = status.steering_gate
@@ -326,6 +327,7 @@ impl Samples {
             samples.add(CONNECTED, [name], f64::from(database.connected));
             samples.add(DISCONNECTS, [name], database.disconnects as f64);
         }
+
         for (bridge, mirror) in &status.mirror {
             let bridge = [&**bridge];
             samples.add(BINDINGS, bridge, mirror.bindings as f64);
@@ -353,7 +355,8 @@ impl Samples {
         for (bridge, resolver) in status.resolver.iter().flatten() {
             samples.add_resolver(bridge, resolver);
         }
-        if let Some((cpu_seconds, memory)) = process() {
+
+        if let Some((cpu_seconds, memory)) = process_usage() {
             samples.add(CPU, [], cpu_seconds);
             samples.add(MEMORY, [], memory);
         }
@@ -462,16 +465,20 @@ impl Collector for Samples {
 }
 
 /// This process' CPU time (s) and resident memory (bytes).
-fn process() -> Option<(f64, f64)> {
+fn process_usage() -> Option<(f64, f64)> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // Skip the command name, which may contain spaces and parentheses.
     let fields = stat.rsplit_once(')')?.1.split_whitespace();
     let fields: Vec<f64> = fields.map(|field| field.parse().unwrap_or(0.0)).collect();
     // Fields 14, 15 (ticks of 10 ms) and 24 (pages) of proc(5); `fields` starts at field 3.
-    let [user, system, pages] = [11, 12, 21].map(|field| fields.get(field).copied().unwrap_or(0.0));
-    let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
-    let page = f64::from(u32::try_from(page).ok()?);
-    Some(((user + system) / 100.0, pages * page))
+    let field = |index: usize| fields.get(index).copied().unwrap_or(0.0);
+    let user = field(11);
+    let system = field(12);
+    let pages = field(21);
+
+    let page_size = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok()??;
+    let page_size = f64::from(u32::try_from(page_size).ok()?);
+    Some(((user + system) / 100.0, pages * page_size))
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (bridge, reason) in &status.suspended {
         let found = format!(
-            "bridge {bridge} is not steered, and ARP and NDP fan out, because the agent cannot mirror: {reason}"
+            "bridge {bridge} is not steered, and ARP and NDP fan out, because the agent cannot \
+             mirror: {reason}"
         );
         problems.push(
             Problem::new(found).with_advice("remove that cause; steering then resumes by itself"),
@@ -44,7 +45,8 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         let found = format!("database {name} is disconnected");
         problems.push(Problem::caused(&found, database.last_error.as_ref()));
     }
-    problems.extend(status.steering.iter().flat_map(of_bridge));
+
+    problems.extend(status.steering.iter().flat_map(bridge_problems));
     for group in &status.groups {
         let reasons = group
             .no_drop
@@ -61,14 +63,21 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
             "no bridge is steered; `neighsteer topology` says what was left out, and why"
         }));
     }
-    problems.extend(status.mirror_lock.and_then(|lock| of_lock("mirror", lock)));
+
+    problems.extend(
+        status
+            .mirror_lock
+            .and_then(|lock| lock_problem("mirror", lock)),
+    );
     for (bridge, mirror) in &status.mirror {
         if lacks_packet_ins(mirror) && status.settled {
             problems.push(Problem::new(format!(
-                "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that resolve one neighbour at the same time wait for each other"
+                "bridge {bridge} accepts no OpenFlow connection for packet-ins: followers that \
+                 resolve one neighbour at the same time wait for each other"
             )));
         }
     }
+
     for datapath in status
         .datapath
         .iter()
@@ -77,7 +86,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
         let found = format!("the eBPF program is not attached to {}", datapath.interface);
         problems.push(Problem::caused(&found, datapath.error.as_ref()));
     }
-    problems.extend(status.nodes.iter().flat_map(of_nodes));
+    problems.extend(status.nodes.iter().flat_map(node_problems));
     for (bridge, sentence) in &status.not_checked {
         problems.push(Problem::new(format!("bridge {bridge}: {sentence}")));
     }
@@ -90,7 +99,7 @@ pub(crate) fn problems(status: &AgentStatus) -> Vec<Problem> {
     problems
 }
 
-fn of_bridge(steering: &BridgeSteering) -> Vec<Problem> {
+fn bridge_problems(steering: &BridgeSteering) -> Vec<Problem> {
     let bridge = &steering.bridge;
     let mut problems = Vec::new();
     if !steering.converged {
@@ -99,7 +108,8 @@ fn of_bridge(steering: &BridgeSteering) -> Vec<Problem> {
     }
     if let foreign @ 1.. = steering.foreign_flows.len() {
         problems.push(Problem::new(format!(
-            "bridge {bridge} is left to another program, which has {} with the same match and priority as ours",
+            "bridge {bridge} is left to another program, which has {} with the same match and \
+             priority as ours",
             count(foreign, "flow")
         )));
     }
@@ -120,19 +130,21 @@ fn lacks_packet_ins(mirror: &mirror::Status) -> bool {
     }
 }
 
-fn of_lock(what: &str, lock: LockState) -> Option<Problem> {
+fn lock_problem(what: &str, lock: LockState) -> Option<Problem> {
     Some(Problem::new(match lock {
         LockState::Waiting => format!(
-            "another client, such as a second agent of this chassis, holds the OVSDB lock for the {what}; this agent waits for it"
+            "another client, such as a second agent of this chassis, holds the OVSDB lock for the \
+             {what}; this agent waits for it"
         ),
         LockState::Stolen => format!(
-            "another client took the OVSDB lock for the {what}; this agent writes nothing there until it has the lock again"
+            "another client took the OVSDB lock for the {what}; this agent writes nothing there \
+             until it has the lock again"
         ),
         LockState::Unknown | LockState::Held => return None,
     }))
 }
 
-fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
+fn node_problems(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     let mut problems = Vec::new();
     if let Some(source) = &nodes.source {
         let mut add =
@@ -149,10 +161,12 @@ fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
             ));
         }
     }
+
     let rows = &nodes.static_rows;
     if rows.held > 0 {
         problems.push(Problem::new(format!(
-            "the agent retries {} later, because the database refused the write or another program overwrote it",
+            "the agent retries {} later, because the database refused the write or another \
+             program overwrote it",
             count(rows.held, "static binding")
         )));
     }
@@ -172,6 +186,7 @@ fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
             count(rows.unreadable, "static binding")
         )));
     }
+
     let own_node_unknown = Warning::OwnNodeUnknown.to_string();
     for warning in &nodes.warnings {
         problems.push(if *warning == own_node_unknown {
@@ -183,6 +198,6 @@ fn of_nodes(nodes: &NodeBindingsStatus) -> Vec<Problem> {
     if let Some(error) = &nodes.state_error {
         problems.push(Problem::caused("no static binding is written", Some(error)));
     }
-    problems.extend(of_lock("static bindings", nodes.lock));
+    problems.extend(lock_problem("static bindings", nodes.lock));
     problems
 }

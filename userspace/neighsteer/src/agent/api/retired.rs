@@ -7,19 +7,25 @@ use serde_json::{Value, json};
 
 use crate::mirror::{Histogram, Status};
 
-pub(super) fn groups<S: Serializer>(all: &[impl Serialize], to: S) -> Result<S::Ok, S::Error> {
+pub(super) fn groups<S: Serializer>(
+    all: &[impl Serialize],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     let fields = json!({ "steering_mark": null, "no_mark": null });
-    to.collect_seq(all.iter().map(|group| With(group, &fields)))
+    serializer.collect_seq(all.iter().map(|group| WithDefaults(group, &fields)))
 }
 
-pub(super) fn datapath<S: Serializer>(all: &[impl Serialize], to: S) -> Result<S::Ok, S::Error> {
+pub(super) fn datapath<S: Serializer>(
+    all: &[impl Serialize],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     let fields = json!({ "steering_mark": null });
-    to.collect_seq(all.iter().map(|datapath| With(datapath, &fields)))
+    serializer.collect_seq(all.iter().map(|datapath| WithDefaults(datapath, &fields)))
 }
 
 pub(super) fn mirror<S: Serializer>(
     all: &BTreeMap<String, Status>,
-    to: S,
+    serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let writes = json!({
         "new_binding": 0, "mac_change": 0, "refresh": 0, "fill": 0, "put_back": 0, "backfill": 0,
@@ -39,17 +45,20 @@ pub(super) fn mirror<S: Serializer>(
             "transaction_rows": Histogram::default(),
         },
     });
-    to.collect_map(all.iter().map(|(bridge, one)| (bridge, With(one, &fields))))
+    serializer.collect_map(
+        all.iter()
+            .map(|(bridge, status)| (bridge, WithDefaults(status, &fields))),
+    )
 }
 
 /// A value, and the fields to add if it lacks them.
-struct With<'a, T>(&'a T, &'a Value);
+struct WithDefaults<'a, T>(&'a T, &'a Value);
 
-impl<T: Serialize> Serialize for With<'_, T> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl<T: Serialize> Serialize for WithDefaults<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = serde_json::to_value(self.0).map_err(S::Error::custom)?;
         add_missing(&mut json, self.1);
-        json.serialize(to)
+        json.serialize(serializer)
     }
 }
 

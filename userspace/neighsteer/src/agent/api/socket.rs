@@ -229,10 +229,11 @@ impl Control {
                 Some(listener.with_context(|| format!("cannot listen on {}", path.display()))?)
             }
         };
+
         let (sender, calls) = mpsc::channel(MAX_CALLS);
         let caller = Caller(sender);
         let socket_caller = caller.clone();
-        let (probed, probes) = mpsc::channel(MAX_CALLS);
+        let (probe_sender, probes) = mpsc::channel(MAX_CALLS);
         let mut serving = JoinSet::new();
         serving.spawn(async move {
             while listener.is_none() {
@@ -240,7 +241,7 @@ impl Control {
                 listener = listen(&path).ok();
             }
             if let Some(listener) = listener {
-                serve(listener, socket_caller, probed).await;
+                serve(listener, socket_caller, probe_sender).await;
             }
         });
         Ok(Self {
@@ -301,18 +302,21 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Accepts the socket's clients, and passes each command to the driver.
-async fn serve(listener: UnixListener, caller: Caller, probed: mpsc::Sender<Probe>) {
+async fn serve(listener: UnixListener, caller: Caller, probe_sender: mpsc::Sender<Probe>) {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let answered = timeout(
                     REQUEST_TIMEOUT + TIMEOUT,
-                    answer(stream, caller.clone(), probed.clone()),
+                    answer(stream, caller.clone(), probe_sender.clone()),
                 );
                 tokio::spawn(async move {
                     let _slot = slot;
-                    if let Err(error) = answered.await.unwrap_or_else(|late| Err(late.into())) {
+                    if let Err(error) = answered
+                        .await
+                        .unwrap_or_else(|timed_out| Err(timed_out.into()))
+                    {
                         tracing::debug!(%error, "control client left without an answer");
                     }
                 });
@@ -325,7 +329,11 @@ async fn serve(listener: UnixListener, caller: Caller, probed: mpsc::Sender<Prob
     }
 }
 
-async fn answer(stream: UnixStream, caller: Caller, probed: mpsc::Sender<Probe>) -> io::Result<()> {
+async fn answer(
+    stream: UnixStream,
+    caller: Caller,
+    probe_sender: mpsc::Sender<Probe>,
+) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut line = String::new();
     let mut reader = BufReader::new(reader.take(MAX_REQUEST_BYTES));
@@ -336,7 +344,7 @@ async fn answer(stream: UnixStream, caller: Caller, probed: mpsc::Sender<Probe>)
         Ok(Request { command }) => caller.send(command).await?,
         Err(error) => match serde_json::from_str(&line) {
             Ok(Message::Settings) => serde_json::to_value(SETTINGS.get())?,
-            Ok(Message::Probed(probe)) => probed.try_send(probe).is_ok().into(),
+            Ok(Message::Probed(probe)) => probe_sender.try_send(probe).is_ok().into(),
             Err(_) => serde_json::json!({ "error": error.to_string() }),
         },
     };
@@ -389,14 +397,15 @@ pub(crate) async fn send<T: DeserializeOwned>(
         }
         Err(source) => return Err(ControlError::Connect { path, source }),
     };
+
     let exchange = async {
         stream.write_all(&as_line(request)?).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
         Ok(serde_json::from_slice::<serde_json::Value>(&answer)?)
     };
-    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in 5 s"));
-    match timeout(TIMEOUT, exchange).await.unwrap_or_else(late) {
+    let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in 5 s"));
+    match timeout(TIMEOUT, exchange).await.unwrap_or_else(timed_out) {
         Ok(value) => match value.get("error").and_then(serde_json::Value::as_str) {
             Some(reason) => Err(ControlError::Refused {
                 path,

@@ -144,11 +144,13 @@ impl Mirrors {
 
     /// The neighbours that sources have learnt since the last call while followers wait for them, with their bridges.
     pub(crate) fn take_resolved(&mut self) -> Vec<(Arc<str>, IpAddr, Mac)> {
-        let resolved = self.set.mirrors.iter_mut().flat_map(|(bridge, mirror)| {
-            let resolved = mirror.take_resolved().into_iter();
-            resolved.map(|(ip, mac)| (Arc::clone(bridge), ip, mac))
-        });
-        resolved.collect()
+        let mut resolved = Vec::new();
+        for (bridge, mirror) in &mut self.set.mirrors {
+            for (ip, mac) in mirror.take_resolved() {
+                resolved.push((Arc::clone(bridge), ip, mac));
+            }
+        }
+        resolved
     }
 
     /// The mirrors, each with its bridge.
@@ -160,7 +162,12 @@ impl Mirrors {
     #[doc(hidden)]
     pub fn set_shared_lookup(&mut self, active: &BTreeSet<Arc<str>>, used: &[(Arc<str>, IpAddr)]) {
         for (bridge, mirror) in &mut self.set.mirrors {
-            mirror.set_shared_lookup(active.contains(bridge).then_some(used), self.clock.now());
+            let pairs = if active.contains(bridge) {
+                Some(used)
+            } else {
+                None
+            };
+            mirror.set_shared_lookup(pairs, self.clock.now());
         }
     }
 
@@ -251,9 +258,11 @@ impl Mirrors {
     /// When [`Mirrors::pump`] is due again; `None` if nothing is scheduled, or while a lock is used but not held.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        let next = self.set.mirrors.values().filter_map(Mirror::next_deadline);
-        let next = next.min().filter(|_| self.writing.may_write())?;
-        Some(self.clock.instant(next))
+        if !self.writing.may_write() {
+            return None;
+        }
+        let deadlines = self.set.mirrors.values().filter_map(Mirror::next_deadline);
+        Some(self.clock.instant(deadlines.min()?))
     }
 
     /// Waits until a transaction finishes or the lock changes; forever if neither is expected.

@@ -181,7 +181,9 @@ impl NodeBindings {
         let name = model
             .node_name(self.config.name.as_deref())
             .map(str::to_owned);
-        std::mem::replace(&mut self.name, name) != self.name
+        let has_changed = self.name != name;
+        self.name = name;
+        has_changed
     }
 
     /// The IPv4 address of this DPU's host, from this node's Node object.
@@ -237,6 +239,7 @@ impl NodeBindings {
             }
         }
         let inventory = self.feed.as_ref().and_then(NodeFeed::inventory);
+
         let own = OwnNode {
             name: self.name.as_deref(),
             masquerade: &self.config.settings.masquerade,
@@ -248,10 +251,11 @@ impl NodeBindings {
             wanted
         };
         if let Some(wanted) = wanted {
-            self.note_warnings(&wanted);
+            self.log_new_warnings(&wanted);
             self.wanted = Some(wanted);
         }
-        self.choose(&targets, northd_version(rows).map(|version| &**version));
+
+        self.choose_strategy(&targets, northd_version(rows).map(|version| &**version));
         let mode = match &self.strategy {
             _ if !steering || self.feed.is_none() => Mode::Withdraw,
             Some((Strategy::Static, _)) => Mode::Write,
@@ -289,7 +293,7 @@ impl NodeBindings {
     ) {
         let gateway = Gateway::of(group);
         let failovers: Vec<_> = self.probes.failovers.active().collect();
-        // With BGP and no overlay every node is a next hop, whose MAC is no fabric's for that.
+        // With BGP and no overlay every node is a next hop. Its MAC must not count as a gateway's.
         let nodes = self.of_bridge(&group.bridge);
         let is_node = |hop: &IpAddr| nodes.is_some_and(|nodes| nodes.bindings.contains_key(hop));
         let gateways: Vec<_> = gateway.next_hops().filter(|hop| !is_node(hop)).collect();
@@ -298,7 +302,7 @@ impl NodeBindings {
                 .observe(&group.bridge, gateways.into_iter(), &failovers, resolved);
     }
 
-    fn choose(&mut self, targets: &[Target], version: Option<&str>) {
+    fn choose_strategy(&mut self, targets: &[Target], version: Option<&str>) {
         let Some(wanted) = &self.wanted else { return };
         let count = rows_wanted(targets, wanted);
         let current = self.strategy.as_ref().map(|(strategy, _)| *strategy);
@@ -323,11 +327,14 @@ impl NodeBindings {
             let written = self.rows.written(bridge);
             not_mirrored.retain(|ip| written.contains(ip) || bindings.own.contains(ip));
         }
-        let unresolved = self.confirmations.unresolved(bridge);
-        let is_static = *strategy == Strategy::Static;
+        let asked = if *strategy == Strategy::Static {
+            self.confirmations.unresolved(bridge).collect()
+        } else {
+            BTreeSet::new()
+        };
         NodeIps {
             not_mirrored,
-            asked: unresolved.filter(|_| is_static).collect(),
+            asked,
         }
     }
 
@@ -361,15 +368,18 @@ impl NodeBindings {
         let can_write = self.rows.can_write();
         let has_other_macs = self
             .rows
-            .pass_macs_to(&mut self.confirmations, &mut self.probes.failovers)
-            | std::mem::take(&mut self.has_new_confirmations);
-        std::mem::replace(&mut self.could_write, can_write) != can_write || has_other_macs
+            .pass_macs_to(&mut self.confirmations, &mut self.probes.failovers);
+        let has_new_confirmations = std::mem::take(&mut self.has_new_confirmations);
+        let connection_changed = self.could_write != can_write;
+        self.could_write = can_write;
+        connection_changed || has_other_macs || has_new_confirmations
     }
 
     /// Logs the warnings that the previous plan did not have.
-    fn note_warnings(&self, wanted: &WantedBindings) {
-        let former = self.wanted.as_ref().map(|wanted| &wanted.warnings);
-        let known = |warning: &&Warning| former.is_some_and(|former| former.contains(*warning));
+    fn log_new_warnings(&self, wanted: &WantedBindings) {
+        let previous = self.wanted.as_ref().map(|wanted| &wanted.warnings);
+        let known =
+            |warning: &&Warning| previous.is_some_and(|previous| previous.contains(*warning));
         let mut new = wanted.warnings.iter().filter(|warning| !known(warning));
         for warning in new.by_ref().take(MAX_LOGGED_WARNINGS) {
             tracing::warn!(kind = warning.kind(), %warning, "a node's addresses need attention");
@@ -392,15 +402,20 @@ impl NodeBindings {
             .in_the_way()
             .into_iter()
             .map(|row| row.to_string());
+        let why = self.strategy.as_ref().map(|(strategy, why)| {
+            match self.confirmations.unconfirmed() {
+                count @ 1.. if *strategy == Strategy::Static => format!(
+                    "{why}; addresses that get no static bindings until they resolve to the MAC \
+                     of their Node object: {count}"
+                ),
+                _ => why.to_string(),
+            }
+        });
+
         NodeBindingsStatus {
             source: self.feed.as_ref().map(NodeFeed::status),
             strategy: self.strategy.as_ref().map(|(strategy, _)| *strategy),
-            why: self.strategy.as_ref().map(|(strategy, why)| match self.confirmations.unconfirmed() {
-                count @ 1.. if *strategy == Strategy::Static => format!(
-                    "{why}; addresses that get no static bindings until they resolve to the MAC of their Node object: {count}"
-                ),
-                _ => why.to_string(),
-            }),
+            why,
             keep_rows: self.config.keep_rows,
             withdraws: self.feed.is_none() && self.has_inherited,
             warnings: warnings

@@ -27,7 +27,7 @@ use crate::{
     topology::BridgeGroup,
 };
 
-const RENEW: Duration = Duration::from_millis(redirect::RENEW_MS);
+const RENEW_INTERVAL: Duration = Duration::from_millis(redirect::RENEW_MS);
 /// The least time between writes once [`WRITE_BURST`] is used up.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_BURST: u32 = 10;
@@ -90,7 +90,8 @@ impl Redirector {
         for (name, bridge) in &mut self.bridges {
             if !has_group(name) || !is_steered(name) {
                 bridge.writer = None;
-                self.events.extend(of(name, bridge.redirects.withdraw()));
+                self.events
+                    .extend(with_bridge(name, bridge.redirects.withdraw()));
             }
         }
         self.bridges.retain(|name, _| has_group(name));
@@ -129,7 +130,7 @@ impl Redirector {
             return;
         };
         let events = redirects.update(group, routing, announcements, rows, self.clock.now().at);
-        self.events.extend(of(&group.bridge, events));
+        self.events.extend(with_bridge(&group.bridge, events));
         let flows = redirect::flows(group, &redirects.active());
         if *writer.borrow() != flows {
             writer.send_replace(flows);
@@ -148,7 +149,7 @@ impl Redirector {
             () = if_any(deadline.map(sleep_until)) => {}
             Some((name, report)) = self.reports.recv() => match (self.bridges.get_mut(&name), report) {
                 (Some(bridge), Report::InUse(macs)) => bridge.redirects.count_packets(&macs),
-                (Some(bridge), Report::Failed) => self.events.extend(of(&name, bridge.redirects.withdraw())),
+                (Some(bridge), Report::Failed) => self.events.extend(with_bridge(&name, bridge.redirects.withdraw())),
                 (None, _) => {}
             },
             Some(ended) = self.tasks.join_next() => ended.unwrap_or_else(pass_on_panic),
@@ -171,13 +172,14 @@ impl Redirector {
 
     /// The redirects by bridge.
     pub(crate) fn status(&self) -> BTreeMap<String, Status> {
-        let bridges = self.bridges.iter();
-        let bridges = bridges.map(|(name, bridge)| (name.to_string(), bridge.redirects.status()));
-        bridges.collect()
+        self.bridges
+            .iter()
+            .map(|(name, bridge)| (name.to_string(), bridge.redirects.status()))
+            .collect()
     }
 }
 
-fn of(bridge: &Arc<str>, events: Vec<Event>) -> impl Iterator<Item = (Arc<str>, Event)> {
+fn with_bridge(bridge: &Arc<str>, events: Vec<Event>) -> impl Iterator<Item = (Arc<str>, Event)> {
     events.into_iter().map(|event| (Arc::clone(bridge), event))
 }
 
@@ -201,7 +203,7 @@ impl Writer {
             let error = match table.await {
                 Ok(table) => {
                     failures = 0;
-                    match self.keep(table).await {
+                    match self.maintain_flows(table).await {
                         Ok(()) => return,
                         Err(error) => error,
                     }
@@ -220,7 +222,7 @@ impl Writer {
 
     /// Writes the flows when they change, when one is deleted, and before they time out; reports the old MACs in use.
     /// Deletes the flows and returns once the sender of `wanted` is dropped.
-    async fn keep(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
+    async fn maintain_flows(&mut self, mut table: RewriteTable) -> Result<(), SwitchError> {
         let mut packets = BTreeMap::new();
         let mut renewal = Instant::now();
         let mut rate = WriteRate::new(WRITE_INTERVAL, WRITE_BURST);
@@ -237,10 +239,11 @@ impl Writer {
                     }
                 }
                 () = sleep_until(renewal), if !was_empty => {
-                    let now = table.packets().await?;
-                    let in_use = now.iter().filter(|(mac, count)| **count > 0 && packets.get(*mac) != Some(*count));
+                    let counts = table.packets().await?;
+                    let in_use = counts.iter().filter(|(mac, count)| **count > 0 && packets.get(*mac) != Some(*count));
                     self.report(Report::InUse(in_use.map(|(mac, _)| *mac).collect())).await;
-                    (packets, renewal) = (now, Instant::now() + RENEW);
+                    packets = counts;
+                    renewal = Instant::now() + RENEW_INTERVAL;
                 }
             }
             if let Some(wait) = rate.delay(Instant::now()) {
@@ -249,7 +252,8 @@ impl Writer {
             let flows = self.wanted.borrow_and_update().clone();
             table.write(flows).await?;
             if was_empty {
-                (packets, renewal) = (BTreeMap::new(), Instant::now() + RENEW);
+                packets = BTreeMap::new();
+                renewal = Instant::now() + RENEW_INTERVAL;
             }
         }
     }

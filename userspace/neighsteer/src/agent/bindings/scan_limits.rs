@@ -41,7 +41,7 @@ const RETRY: Backoff = Backoff {
 #[derive(Debug)]
 pub(crate) struct Scans {
     pub(crate) scanners: Scanners,
-    seconds: Interval,
+    ticker: Interval,
     last_tick: Instant,
     wanted: watch::Sender<Routers>,
     written: watch::Receiver<Routers>,
@@ -62,7 +62,7 @@ impl Scans {
         let written = watch::Sender::default();
         let mut scans = Self {
             scanners: Scanners::default(),
-            seconds: interval(Duration::from_secs(1)),
+            ticker: interval(Duration::from_secs(1)),
             written: written.subscribe(),
             is_writing: Arc::default(),
             wanted,
@@ -73,11 +73,11 @@ impl Scans {
             sending: JoinSet::new(),
         };
         scans
-            .seconds
+            .ticker
             .set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wanted = scans.wanted.subscribe();
         let is_writing = Arc::clone(&scans.is_writing);
-        scans.task.spawn(keep(
+        scans.task.spawn(maintain_limits(
             config.clone(),
             chassis.to_owned(),
             wanted,
@@ -93,7 +93,7 @@ impl Scans {
     /// If the task has ended.
     pub(crate) async fn due(&mut self) -> anyhow::Result<()> {
         tokio::select! {
-            _ = self.seconds.tick() => Ok(()),
+            _ = self.ticker.tick() => Ok(()),
             ended = self.task.join_next() => anyhow::bail!("the task that limits scans has ended: {ended:?}"),
         }
     }
@@ -147,7 +147,7 @@ impl Scans {
 
 /// The task that writes the `wanted` limits, retries after failures, and publishes the result in
 /// `written`.
-async fn keep(
+async fn maintain_limits(
     config: Config,
     chassis: String,
     mut wanted: watch::Receiver<Routers>,
@@ -170,12 +170,12 @@ async fn keep(
             }
         };
         failures = 0;
-        let former = written.send_replace(limited.clone());
+        let previous = written.send_replace(limited.clone());
         is_writing.store(false, Ordering::SeqCst);
-        for router in limited.difference(&former) {
+        for router in limited.difference(&previous) {
             tracing::warn!(%router, a_second = RATE, "rate-limiting a router's ARP requests: too many are unanswered");
         }
-        for router in former.difference(&limited) {
+        for router in previous.difference(&limited) {
             tracing::info!(%router, "a router's ARP requests are no longer rate-limited");
         }
         // OVN-Kubernetes sets its own policy again whenever it writes a router.

@@ -122,30 +122,32 @@ impl Followed {
     ) -> anyhow::Result<Batch> {
         let database = self.database.name();
         let remotes = self.remotes();
-        let mut last = None;
+        let mut last_error = None;
         // Each round tries the n remotes in random order, so 2n - 1 attempts in a row include all
         // of them.
         let mut fatal_errors = 0;
-        let enough = 2 * self.remotes.len() - 1;
+        let max_fatal_errors = 2 * self.remotes.len() - 1;
         // Some remotes are only places where the socket may be: a failure counts once each has been tried.
         let mut failures = 0_usize;
-        let places = self.remotes.len();
+        let remote_count = self.remotes.len();
+
         let waited = timeout(max_wait, async {
-            while fatal_errors < enough {
+            while fatal_errors < max_fatal_errors {
                 match self.next().await? {
                     Event::Synced(batch) => return Ok(Some(batch)),
                     Event::Changes(_) => {}
                     Event::Disconnected { error } => {
-                        fatal_errors = if is_final(&error, is_awaited) {
+                        fatal_errors = if is_fatal(&error, is_awaited) {
                             fatal_errors + 1
                         } else {
                             0
                         };
                         failures = failures.saturating_add(1);
-                        if is_awaited && failures == places && fatal_errors < enough {
+                        if is_awaited && failures == remote_count && fatal_errors < max_fatal_errors
+                        {
                             tracing::warn!(database, remotes, %error, "waiting up to {max_wait:?} for a database");
                         }
-                        last = Some(error);
+                        last_error = Some(error);
                     }
                 }
             }
@@ -154,7 +156,7 @@ impl Followed {
         if let Some(batch) = waited.await.unwrap_or(Ok(None))? {
             return Ok(batch);
         }
-        let Some(error) = last else {
+        let Some(error) = last_error else {
             anyhow::bail!("database {database} at {remotes} gave no answer in {max_wait:?}");
         };
         Err(error).context(format!("cannot read database {database} at {remotes}"))
@@ -199,7 +201,7 @@ fn chassis(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<(String,
 
 /// Waits until `system-id` or `ovn-remote` differs from `ids`, but at least `SLOW_START`. On a new node, OVN's
 /// start-up may set them after the agent has started.
-async fn other_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
+async fn wait_for_new_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<()> {
     sleep(SLOW_START).await;
     let mut ovs = Followed::open_vswitch(connection);
     loop {
@@ -211,7 +213,7 @@ async fn other_ids(connection: &Connection, ids: &ChassisIds) -> anyhow::Result<
     }
 }
 
-fn is_final(error: &SessionError, is_awaited: bool) -> bool {
+fn is_fatal(error: &SessionError, is_awaited: bool) -> bool {
     use ovsdb::ConnectError::{NoPermission, NoTlsFiles, SocketMissing};
     match error {
         SessionError::Connect(SocketMissing { .. }) => !is_awaited,
@@ -267,7 +269,7 @@ impl Databases {
             };
             tokio::select! {
                 started = started => return started,
-                changed = other_ids(connection, &ids) => changed?,
+                changed = wait_for_new_ids(connection, &ids) => changed?,
             }
         }
     }
@@ -298,9 +300,15 @@ impl Databases {
 
         let statics = TableRequest::new(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS);
         let database = Database::Northbound;
-        let at = connection.northbound.clone();
+        let northbound_remotes = connection.northbound.clone();
         let tables = Routing::monitored(request(database, &chassis)).table(no_rows(statics));
-        let mut northbound = Followed::start(database, at, tables, tls, writes_static_rows);
+        let mut northbound = Followed::start(
+            database,
+            northbound_remotes,
+            tables,
+            tls,
+            writes_static_rows,
+        );
 
         let bindings = TableRequest::new(MAC_BINDING, MAC_BINDING_COLUMNS);
         let table = rows::Table::DatapathBinding;
@@ -325,7 +333,10 @@ impl Databases {
     /// Moves the southbound connection if these Open_vSwitch changes set a new `ovn-remote`, as
     /// ovn-controller does. Ignores a missing or invalid value, and does nothing with `--ovn-sb`.
     pub fn follow_ovn_remote(&mut self, changes: &[Change]) {
-        let ids = external_ids(changes).filter(|_| self.follow_ovn_remote);
+        if !self.follow_ovn_remote {
+            return;
+        }
+        let ids = external_ids(changes);
         let Some(text) = ids.as_ref().and_then(|ids| ids.get("ovn-remote")) else {
             return;
         };
@@ -380,7 +391,7 @@ mod tests {
     use super::*;
     use crate::ovsdb::{Atom, Datum, Row};
 
-    /// What a change of the Open_vSwitch row brings; `None`: it goes.
+    /// Returns a change that sets `ovn-remote` in the Open_vSwitch row; `None` deletes the row.
     fn ovs_row(remote: Option<&str>) -> Change {
         let new = remote.map(|remote| {
             let ids = [(
@@ -419,11 +430,11 @@ mod tests {
         given.follow_ovn_remote(&[ovs_row(Some("unix:/a"))]);
         assert_eq!(given.southbound.remotes(), "unix:/nowhere");
         let mut followed = databases(true);
-        // A row that is recreated goes and comes.
+        // A recreated row arrives as a delete and an insert.
         followed.follow_ovn_remote(&[ovs_row(None), ovs_row(Some("unix:/a,tcp:b:1"))]);
         assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
-        for nothing in [ovs_row(Some("garbage")), ovs_row(Some("")), ovs_row(None)] {
-            followed.follow_ovn_remote(&[nothing]);
+        for ignored in [ovs_row(Some("garbage")), ovs_row(Some("")), ovs_row(None)] {
+            followed.follow_ovn_remote(&[ignored]);
             assert_eq!(followed.southbound.remotes(), "unix:/a,tcp:b:1");
         }
     }

@@ -144,7 +144,8 @@ where
             LockState::Held => tracing::info!(lock, "this agent holds the chassis' database lock"),
             LockState::Waiting => tracing::warn!(
                 lock,
-                "another client has the lock (another agent, or a former connection of this one); waiting for it"
+                "another client has the lock (another agent, or a former connection of this one); \
+                 waiting for it"
             ),
             LockState::Stolen => tracing::warn!(
                 lock,

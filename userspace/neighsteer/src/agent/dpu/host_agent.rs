@@ -27,7 +27,7 @@ use neighsteer_common::{NodeAddresses, Policy};
 /// The IPv4 routes of this network namespace.
 const ROUTES: &str = "/proc/thread-self/net/route";
 /// `RTF_UP`.
-const UP: u32 = 1;
+const ROUTE_IS_UP: u32 = 1;
 
 /// The interfaces that lead to the DPU: the configured ones, or else that of the IPv4 default route.
 ///
@@ -53,7 +53,8 @@ fn default_interface(routes: &str) -> Option<&str> {
             return None;
         };
         let flags = u32::from_str_radix(flags, 16).ok()?;
-        let is_default = destination == "00000000" && mask == "00000000" && flags & UP != 0;
+        let is_default =
+            destination == "00000000" && mask == "00000000" && flags & ROUTE_IS_UP != 0;
         let metric: u32 = metric.parse().ok()?;
         if is_default {
             Some((metric, interface))
@@ -86,6 +87,7 @@ pub(crate) async fn run(
     let host = &config.connection.host;
     let first = interfaces(host)?;
     systemd::ready();
+
     let mut attachments = Attachments::from_config(&config);
     let start = async {
         let mut watch = LinkWatch::start()
@@ -102,6 +104,7 @@ pub(crate) async fn run(
         () = &mut shutdown => return Ok(()),
         error = control.reject_while_starting() => return Err(error),
     };
+
     let mut check = interval(config.check_interval);
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -139,13 +142,13 @@ pub(crate) async fn run(
     }
 }
 
-/// Those of `interfaces` that exist and have a MAC, each with an eBPF policy that has this MAC as the gateway routers'
+/// Returns the `interfaces` that exist and have a MAC, each with an eBPF policy that has this MAC as the gateway routers'
 /// shared MAC.
 fn present(interfaces: &[Arc<str>], links: &LinkTable) -> impl Iterator<Item = (Arc<str>, Behind)> {
-    let there = links
+    let existing = links
         .values()
         .filter(|link| interfaces.contains(&link.name));
-    there.filter_map(|link| {
+    existing.filter_map(|link| {
         let policy = Policy {
             bridge_mac: link.mac?.0,
             gateway_vlan: None,

@@ -37,7 +37,7 @@ pub struct HostSide {
     /// discards its reading.
     awaited: BTreeSet<Arc<str>>,
     /// Known interfaces to read again. Their previous readings apply until then.
-    again: BTreeSet<Arc<str>>,
+    to_reread: BTreeSet<Arc<str>>,
     /// Whether the groups cannot be rebuilt yet, because an interface has not been read.
     has_unknown: bool,
 }
@@ -127,21 +127,21 @@ impl HostSide {
             indexes: BTreeMap::new(),
             reader: JoinSet::new(),
             awaited: BTreeSet::new(),
-            again: BTreeSet::new(),
+            to_reread: BTreeSet::new(),
             has_unknown: false,
         })
     }
 
-    /// Starts reading sysfs for the unknown interfaces and those in `again`, unless a read is under
+    /// Starts reading sysfs for the unknown interfaces and those in `to_reread`, unless a read is under
     /// way. Returns whether any interface is unknown.
     fn read_unknown(&mut self, rows: &Rows) -> bool {
         let mut names = external_interfaces(rows);
         let representors = &mut self.dpu.representors;
         representors.retain(|name| names.contains(name));
         self.has_unknown = names.iter().any(|name| !representors.knows(name));
-        names.retain(|name| !representors.knows(name) || self.again.contains(name));
+        names.retain(|name| !representors.knows(name) || self.to_reread.contains(name));
         if !names.is_empty() && self.reader.is_empty() {
-            self.again.clear();
+            self.to_reread.clear();
             self.awaited.clone_from(&names);
             let root = self.sysfs.clone();
             let read = move |name: Arc<str>| (Arc::clone(&name), sysfs::read(&root, &name));
@@ -191,8 +191,8 @@ impl HostSide {
         let readings = self.dpu.representors.readings();
         let doubtful =
             readings.filter(|(_, reading)| reading.is_err() || plain && **reading == Ok(None));
-        self.again = doubtful.map(|(name, _)| Arc::clone(name)).collect();
-        !self.again.is_empty()
+        self.to_reread = doubtful.map(|(name, _)| Arc::clone(name)).collect();
+        !self.to_reread.is_empty()
     }
 
     /// Sets the host's address, which comes from its Node object. Returns whether it has changed.
@@ -224,10 +224,10 @@ impl HostSide {
         let representors = &mut self.dpu.representors;
         let configured: Vec<Arc<str>> = representors.configured().names().cloned().collect();
         for name in configured {
-            let has_name = self.links.iter().find(|(_, link)| link.name == name);
+            let by_name = self.links.iter().find(|(_, link)| link.name == name);
             let last = self.indexes.get(&name);
             let last = last.and_then(|index| self.links.get_key_value(index));
-            let Some((index, link)) = has_name.or(last) else {
+            let Some((index, link)) = by_name.or(last) else {
                 // The interface is gone. The next one with the configured name takes its place.
                 self.indexes.remove(&name);
                 representors.rename(&name, &name);
@@ -284,7 +284,7 @@ mod tests {
         assert!(HostSide::of(&host).is_none());
     }
 
-    /// The host's half, and the rows of a bridge with `pf0hpf`.
+    /// Returns a `HostSide` that reads `sysfs`, and the rows of a bridge with `pf0hpf`.
     fn reading(sysfs: &Path) -> (HostSide, Rows) {
         let host = HostSide::of(&HostConfig {
             mode: NodeMode::Dpu,
@@ -375,7 +375,7 @@ mod tests {
         assert_eq!(found(&host, &ports).as_deref(), Some("host0"));
         host.links_changed(table(&[(2, "p0")]));
         assert_eq!(found(&host, &ports).as_deref(), Some("rep0-0"), "gone");
-        // Another interface that has the index of the former one is not it.
+        // Another interface that reuses the ifindex is not the representor.
         host.links_changed(table(&[(2, "p0"), (3, "host0")]));
         assert_eq!(found(&host, &ports).as_deref(), Some("rep0-0"));
         host.links_changed(table(&[(2, "p0"), (3, "host0"), (9, "rep0-0")]));
@@ -385,7 +385,7 @@ mod tests {
         assert_eq!(
             found(&host, &["p0", "host1", "rep0-0"]).as_deref(),
             Some("rep0-0"),
-            "its name goes before its past"
+            "the configured name takes precedence over the last ifindex"
         );
     }
 }

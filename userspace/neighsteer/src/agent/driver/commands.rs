@@ -29,11 +29,13 @@ impl Driver {
             Command::Pause => serde_json::to_value(self.pause(true))?,
             Command::Resume => serde_json::to_value(self.pause(false))?,
             Command::Nodes => {
-                let groups = self.model.topology().groups.iter();
-                let known = groups.filter_map(|group| {
-                    Some((&group.bridge, self.nodes.as_ref()?.node_ips(&group.bridge)))
-                });
-                serde_json::to_value(known.into_iter().collect::<BTreeMap<_, _>>())?
+                let mut node_ips = BTreeMap::new();
+                if let Some(nodes) = &self.nodes {
+                    for group in &self.model.topology().groups {
+                        node_ips.insert(&group.bridge, nodes.node_ips(&group.bridge));
+                    }
+                }
+                serde_json::to_value(node_ips)?
             }
             Command::Neighbours => {
                 let known = Known {
@@ -42,9 +44,10 @@ impl Driver {
                     nodes: self.nodes.as_ref(),
                 };
                 let entries = self.neighbours.entries(known).into_iter();
-                let neighbors = entries
-                    .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record));
-                serde_json::to_value(neighbors.into_iter().collect::<Vec<_>>())?
+                let neighbors: Vec<_> = entries
+                    .map(|entry| neighbor(entry.listed, entry.routers_not_read, entry.record))
+                    .collect();
+                serde_json::to_value(neighbors)?
             }
             Command::Incidents => {
                 let incidents = &self.neighbours.incidents;
@@ -135,7 +138,9 @@ impl Driver {
 pub(super) fn log_pause(paused: bool) {
     if paused {
         tracing::warn!(
-            "paused: the agent removes its flows, and those of its no-flood flags and FDB entries that ovnkube-node does not need, and neither mirrors nor heals until `neighsteer resume`"
+            "paused: the agent removes its flows, and those of its no-flood flags and FDB entries \
+             that ovnkube-node does not need, and neither mirrors nor heals until `neighsteer \
+             resume`"
         );
     } else {
         tracing::info!("resumed: the agent steers and heals again, as far as its settings say so");

@@ -22,7 +22,8 @@ impl Driver {
                         "reconnected to a database"
                     );
                 }
-                (status.connected, status.synced) = (true, true);
+                status.connected = true;
+                status.synced = true;
                 self.rows_changed(database, &batch);
                 match (database, &mut self.mirrors, &mut self.nodes) {
                     (Database::Southbound, Some(mirrors), _) => mirrors.synced(),

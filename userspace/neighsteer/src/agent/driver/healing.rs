@@ -79,6 +79,7 @@ impl Driver {
                 outputs.push((Arc::clone(&group.bridge), output));
             }
         }
+
         for (bridge, output) in outputs {
             for frame in output.frames {
                 if let Frame::Probe(ip, _) | Frame::Request(ip) = frame
@@ -87,6 +88,7 @@ impl Driver {
                     mirror.note_own_request(ip, frame != Frame::Request(ip), now);
                 }
             }
+
             let mut unreachable = BTreeSet::new();
             for outcome in output.outcomes {
                 match outcome {
@@ -96,9 +98,9 @@ impl Driver {
                         self.probe_ended(&bridge, ip, mac, false);
                     }
                     Outcome::Resolved(ip, mac) => {
-                        self.resolved(&bridge, ip, mac, unreachable.contains(&ip));
+                        self.apply_resolved_mac(&bridge, ip, mac, unreachable.contains(&ip));
                     }
-                    Outcome::Repaired(repair) => self.repaired(&bridge, repair),
+                    Outcome::Repaired(repair) => self.report_repair(&bridge, repair),
                 }
             }
             self.request_probes();
@@ -141,7 +143,13 @@ impl Driver {
     }
 
     /// Treats the MAC that healing has found like an announced one.
-    fn resolved(&mut self, bridge: &Arc<str>, ip: IpAddr, mac: Mac, is_old_mac_dead: bool) {
+    fn apply_resolved_mac(
+        &mut self,
+        bridge: &Arc<str>,
+        ip: IpAddr,
+        mac: Mac,
+        is_old_mac_dead: bool,
+    ) {
         let Some((mirror, now)) = self.mirror_of(bridge) else {
             return;
         };
@@ -159,7 +167,7 @@ impl Driver {
         }
     }
 
-    fn repaired(&mut self, bridge: &Arc<str>, repair: Repair) {
+    fn report_repair(&mut self, bridge: &Arc<str>, repair: Repair) {
         self.neighbours.note_repair(Arc::clone(bridge), repair);
         if self.repairs.log(bridge, &repair)
             && let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)

@@ -165,7 +165,7 @@ impl Driver {
                 call = self.control.next() => call?.answer(|command| self.call(command)),
                 Ok(()) = self.steering.changed() => self.steering_changed(),
                 _ = check.tick() => {
-                    lock::still_there(&self.config.connection.ovs_run_directory)?;
+                    lock::ensure_not_deleted(&self.config.connection.ovs_run_directory)?;
                     self.read_host_again();
                     self.survey_again();
                     self.attachments.check();

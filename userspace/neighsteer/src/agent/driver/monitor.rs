@@ -20,6 +20,7 @@ impl Driver {
         }
         self.neighbours.redirects = self.redirector.status();
         self.hold_back_incidents();
+
         let topology = self.model.topology();
         let known = Known {
             topology,
@@ -47,6 +48,7 @@ impl Driver {
             southbound,
             mode_of,
         );
+
         if let (Some(reporter), Some(nodes)) = (&self.reporter, &self.nodes)
             && !update.incidents.is_empty()
             && let Some(node) = nodes.own_name(topology)

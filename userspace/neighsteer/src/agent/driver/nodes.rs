@@ -53,10 +53,13 @@ impl Driver {
                 ]
             });
         }
+
         let failovers = &mut nodes.probes.failovers;
         for (bridge, ip) in failovers.addresses().cloned().collect::<Vec<_>>() {
-            let group = self.model.topology().group(&bridge).into_iter();
-            for (mac, at) in group.flat_map(|group| self.neighbours.claims(group, ip)) {
+            let Some(group) = self.model.topology().group(&bridge) else {
+                continue;
+            };
+            for (mac, at) in self.neighbours.claims(group, ip) {
                 failovers.claim(&bridge, ip, mac, at);
             }
         }

@@ -46,6 +46,7 @@ impl Driver {
             }
         }
         self.sources = groups;
+
         for skipped in &topology.skipped {
             tracing::debug!(object = %skipped.object, reason = %skipped.reason, "a router, port or bridge is left out of the topology");
         }
@@ -76,6 +77,7 @@ impl Driver {
             });
         }
         self.check_node_macs();
+
         let groups = &self.model.topology().groups;
         for bridge in groups.iter().map(|group| &group.bridge) {
             if duties.mirrors(bridge) != self.duties.mirrors(bridge) {
@@ -87,6 +89,7 @@ impl Driver {
         let followers = mirrored().flat_map(|group| &group.followers);
         let followers = followers.map(|router| Arc::clone(&router.name)).collect();
         self.scans.scanners.retain(&followers);
+
         let members = mirrored().map(|group| {
             let members = nodes::members(group, &self.config, self.nodes.as_ref());
             (Arc::clone(&group.bridge), members)
@@ -106,6 +109,7 @@ impl Driver {
             mirrors.set_modes(modes);
             mirrors.regroup(members);
         }
+
         let wanted = desired_of(&self.model, &duties, &self.suspended);
         if **self.desired.borrow() != wanted {
             self.desired.send_replace(Arc::new(wanted));

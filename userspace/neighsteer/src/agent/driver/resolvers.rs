@@ -33,16 +33,27 @@ impl Driver {
         }
     }
 
-    fn mirror_report(&mut self, bridge: &str, report: &Report) -> Option<()> {
-        let mirrors = self.mirrors.as_mut()?;
-        let group = self.model.topology().group(bridge)?;
+    fn mirror_report(&mut self, bridge: &str, report: &Report) {
+        let Some(mirrors) = &mut self.mirrors else {
+            return;
+        };
+        let Some(group) = self.model.topology().group(bridge) else {
+            return;
+        };
         let now = mirrors.now();
-        let scanners = self.config.limit_scans.then_some(&mut self.scans.scanners);
-        for (ip, mac) in report.apply(group, mirrors.of_bridge_mut(bridge)?, scanners, now) {
+        let Some(mirror) = mirrors.of_bridge_mut(bridge) else {
+            return;
+        };
+
+        let scanners = if self.config.limit_scans {
+            Some(&mut self.scans.scanners)
+        } else {
+            None
+        };
+        for (ip, mac) in report.apply(group, mirror, scanners, now) {
             self.resolvers
                 .row_event(Some(bridge), RowEvent::Known(ip, mac));
         }
-        Some(())
     }
 
     /// Passes each mirror the MACs that the eBPF program has seen for its neighbours, so that `MAC_Binding` rows are
@@ -62,11 +73,13 @@ impl Driver {
     /// Passes the addresses of deleted `MAC_Binding` rows to the resolvers, which drop their cached
     /// replies.
     pub(super) fn report_deleted_rows(&self, changes: &[Change]) {
-        let deleted = changes.iter();
-        let deleted = deleted.filter(|change| change.new.is_none() && &*change.table == TABLE);
-        let rows =
-            deleted.filter_map(|change| BindingRow::parse(change.uuid, change.old.as_ref()?).ok());
-        for ip in rows.map(|row| row.ip).collect::<BTreeSet<_>>() {
+        let addresses: BTreeSet<_> = changes
+            .iter()
+            .filter(|change| change.new.is_none() && &*change.table == TABLE)
+            .filter_map(|change| BindingRow::parse(change.uuid, change.old.as_ref()?).ok())
+            .map(|row| row.ip)
+            .collect();
+        for ip in addresses {
             self.resolvers.row_event(None, RowEvent::Deleted(ip));
         }
     }

@@ -14,10 +14,12 @@ impl Driver {
     }
 
     pub(super) fn serve_lookup(&self) {
-        let groups = self
-            .groups_with_followers()
-            .filter(|_| self.config.lookup_is_off().is_none());
-        let groups = shared_lookup::groups(groups, self.model.rows());
+        let groups = if self.config.lookup_is_off().is_none() {
+            shared_lookup::groups(self.groups_with_followers(), self.model.rows())
+        } else {
+            shared_lookup::Groups::new()
+        };
+
         // A former agent's flows stay until the first comparison of the bridges.
         let is_starting = self.model.topology().groups.iter().any(|group| {
             self.duties.expects_steering(&group.bridge) && !self.duties.mirrors(&group.bridge)

@@ -64,6 +64,7 @@ pub(crate) async fn run_with(
         return host_agent::run(config, why, shutdown).await;
     }
     config.nodes.check()?;
+
     tokio::pin!(shutdown);
     let ovs_run_directory = &config.connection.ovs_run_directory;
     let mut control = tokio::select! {
@@ -82,6 +83,7 @@ pub(crate) async fn run_with(
     let mut host = HostSide::of(node);
     http::start(&config, why, &mut control);
     systemd::ready();
+
     let switch = config.switch();
     let start = async {
         let links = match &mut host {
@@ -101,6 +103,7 @@ pub(crate) async fn run_with(
         if let Err(error) = model.check_bridges() {
             tracing::warn!(%error, "nothing is observed or steered until a bridge has an uplink");
         }
+
         let inherited = nodes::inherited(&config, &model, &state).await;
         ensure_unmanaged(&model, &config, &switch).await?;
         warn_if_cannot_drop(&model, &config);
@@ -109,6 +112,7 @@ pub(crate) async fn run_with(
         attachments.attach_first().await;
         anyhow::Ok((databases, model, routing, attachments, links, inherited))
     };
+
     let mut is_stopping = false;
     let give_up = async {
         shutdown.as_mut().await;
@@ -164,8 +168,14 @@ pub(crate) async fn run_with(
     let reporter = config.nodes.source.as_ref().map(sources::reporter);
     let reporter = reporter.transpose()?.flatten();
     let manages_static_rows = manages_static_rows || !inherited.ports.is_empty();
-    let start_nodes = || NodeBindings::start(&config, &databases, &state, clock, inherited);
-    let nodes = manages_static_rows.then(start_nodes).transpose()?;
+    let nodes = if manages_static_rows {
+        Some(NodeBindings::start(
+            &config, &databases, &state, clock, inherited,
+        )?)
+    } else {
+        None
+    };
+
     let followed = [&databases.ovs, &databases.northbound, &databases.southbound];
     let connected = DatabaseStatus {
         synced: true,
@@ -204,6 +214,7 @@ pub(crate) async fn run_with(
         health_checks: HealthChecks::new(),
         suspended: Suspended::new(),
     };
+
     if driver.state.paused() {
         commands::log_pause(true);
     }

@@ -91,7 +91,7 @@ impl Driver {
         self.health_checks.left_out = left_out.collect();
     }
 
-    /// Sends a heartbeat if one is due, and reconciles if a bridge's obstacle has come or gone.
+    /// Sends a heartbeat if one is due, and reconciles if a bridge was suspended or resumed.
     pub(super) fn update_suspension(&mut self) {
         let Some(mirrors) = &mut self.mirrors else {
             return;
@@ -121,6 +121,7 @@ impl Driver {
                 suspended.insert(Arc::clone(&group.bridge), obstacle);
             }
         }
+
         let former = std::mem::replace(&mut self.suspended, suspended);
         if former.keys().eq(self.suspended.keys()) {
             return false;
@@ -153,11 +154,10 @@ impl Driver {
             .get(&group.bridge)?
             .routers_outside(group);
         let left_out = self.health_checks.left_out.get(&group.bridge);
-        if !outside.is_subset(left_out.unwrap_or(&BTreeSet::new())) {
-            Some(Obstacle::UnknownRouter(lost))
-        } else {
-            None
+        if outside.is_subset(left_out.unwrap_or(&BTreeSet::new())) {
+            return None;
         }
+        Some(Obstacle::UnknownRouter(lost))
     }
 
     /// A disconnected database without which the agent does not see new routers.

@@ -49,7 +49,7 @@ impl Evidence {
             let paths = maps.open().map_err(|error| chain(&error))?;
             #[expect(
                 deprecated,
-                reason = "its successor is unsafe, for a rule that `Paths` keeps: it owns one descriptor for life"
+                reason = "the replacement is unsafe; `Paths` never changes its descriptor"
             )]
             let paths = AsyncFd::with_interest(paths, Interest::READABLE);
             self.open = Some((maps, paths.map_err(|error| chain(&error))?));

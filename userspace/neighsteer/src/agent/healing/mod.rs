@@ -98,6 +98,7 @@ impl Healers {
                         status: Status::default(),
                     }
                 });
+
             let reason = bridge
                 .evidence
                 .follow(group, attachments, wanted == State::Active)
@@ -144,9 +145,9 @@ impl Healers {
     pub(crate) async fn ready(&mut self) {
         let may_read = self.clock.now().at >= self.next_read;
         let deadlines = self.bridges.values().filter_map(|bridge| bridge.due);
-        let due = deadlines
-            .chain(Some(self.next_read).filter(|_| !may_read))
-            .min();
+        let next_read = if may_read { None } else { Some(self.next_read) };
+        let due = deadlines.chain(next_read).min();
+
         let input = poll_fn(|context| {
             let mut poll = Poll::Pending;
             for bridge in self.bridges.values_mut() {
@@ -170,10 +171,13 @@ impl Healers {
 
     /// Runs a group's healer if it has work, and sends its frames.
     pub(crate) fn run(&mut self, group: &BridgeGroup, sources: Sources<'_>) -> Option<Output> {
-        // The time comes before the reports, so that no probe times out whose reply is unread.
+        // Read the clock before the reports, so that a probe with an unread reply cannot time out.
         let now = self.clock.now().at;
         let bridge = self.bridges.get_mut(&group.bridge)?;
-        bridge.due.filter(|due| *due <= now)?;
+        if bridge.due? > now {
+            return None;
+        }
+
         let mut reports = bridge.evidence.take_reports();
         if !reports.is_empty() {
             self.next_read = now.after(READ_INTERVAL_MS);
@@ -195,6 +199,7 @@ impl Healers {
                 PathReport::Announcement(ip, mac) => healer.reply(ip, mac, true, now),
             }
         }
+
         let output = healer.poll(&node, now);
         bridge.probed = healer.probed();
         let sees_replies = bridge.evidence.set_probed(&bridge.probed);
@@ -206,6 +211,7 @@ impl Healers {
                 healer.confirm(false, now);
             }
         }
+
         for outcome in &output.outcomes {
             if let Outcome::Repaired(repair) = outcome {
                 bridge.status.count_repair(*repair);

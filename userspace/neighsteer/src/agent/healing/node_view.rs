@@ -54,10 +54,11 @@ impl<'a> Sources<'a> {
                 .known
                 .mirrors
                 .and_then(|mirrors| mirrors.of_bridge(&group.bridge)),
-            bindings: self
-                .monitor
-                .bindings(group, self.known)
-                .filter(|_| self.has_southbound),
+            bindings: if self.has_southbound {
+                self.monitor.bindings(group, self.known)
+            } else {
+                None
+            },
             has_all_rows: OnceCell::new(),
             egress_ips: OnceCell::new(),
         }

@@ -9,7 +9,7 @@ use std::{
 use neighsteer_ovn::node_checks::Urgency;
 
 use super::{
-    counters::{BridgeReading, Counted, claimed},
+    counters::{BridgeReading, Counted, sender_counts},
     frame_log::Events,
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(super) struct Bridge {
     pub(super) gateway: Gateway,
     /// The addresses of services, as last read.
     services: Arc<BTreeSet<IpAddr>>,
-    /// The addresses with unanswered requests. Each has whether `services` was read since.
+    /// The addresses with unanswered requests. The value is true if `services` was read since.
     unanswered: BTreeMap<IpAddr, bool>,
     pub(super) next_hops: NextHops,
     pub(super) neighbors: NeighborTable,
@@ -115,7 +115,11 @@ impl Bridge {
         (read_at, now): (Millis, Now),
     ) {
         self.host = reading.host;
-        let destinations = reading.destinations.filter(|_| self.blind_spot.is_none());
+        let destinations = if self.blind_spot.is_none() {
+            reading.destinations
+        } else {
+            None
+        };
         self.destinations.read(destinations.unwrap_or_default());
         self.gateway = self
             .configured
@@ -123,10 +127,11 @@ impl Bridge {
             .with_service_addresses(Arc::clone(&self.services))
             .with_routes(&self.next_hops)
             .with_host_addresses(reading.host_addresses);
-        // If nothing can be read, nothing is known.
+        // Forget all neighbours if no interface could be read.
         if reading.interfaces.is_empty() {
             self.neighbors = NeighborTable::default();
         }
+
         let mut counted = BTreeMap::new();
         let mut senders = Vec::new();
         for (interface, mut new) in reading.interfaces {
@@ -137,20 +142,23 @@ impl Bridge {
                 now,
             );
             let claims = std::mem::take(&mut new.senders).into_iter().map(|sender| {
-                claimed(
-                    &sender,
-                    (sender.direction == Direction::Ingress).then_some(&interface),
-                )
+                let port = if sender.direction == Direction::Ingress {
+                    Some(&interface)
+                } else {
+                    None
+                };
+                sender_counts(&sender, port)
             });
             senders.push((Arc::clone(&interface), claims.collect()));
             counted.insert(interface, new);
         }
         self.own.interfaces = reading.host_interfaces;
-        let of_host = self
+        let host_frames = self
             .host_traffic
             .remove(group, &self.own.interfaces, &mut senders);
+
         let mut incoming = Vec::new();
-        let mut leaving = Vec::new();
+        let mut outgoing = Vec::new();
         let mut frames = 0;
         let mut behind_uplink = Vec::new();
         for (interface, senders) in senders {
@@ -163,7 +171,7 @@ impl Bridge {
             for sender in senders {
                 match sender.port {
                     Some(_) => incoming.push(sender),
-                    None if is_uplink => leaving.push(sender),
+                    None if is_uplink => outgoing.push(sender),
                     None => {}
                 }
             }
@@ -171,23 +179,28 @@ impl Bridge {
             let total = counted.get(&interface).map_or(0, Counted::frames);
             let before = self.counted.get(&interface).map_or(total, Counted::frames);
             let new = total.checked_sub(before).unwrap_or(total);
-            frames += new.saturating_sub(of_host.get(&interface).copied().unwrap_or_default());
+            frames += new.saturating_sub(host_frames.get(&interface).copied().unwrap_or_default());
         }
-        let (merged, more_frames) = self.uplink.read(group, behind_uplink);
-        let senders = incoming.into_iter().chain(merged).chain(leaving);
+        let (merged, uplink_frames) = self.uplink.read(group, behind_uplink);
+        let senders = incoming.into_iter().chain(merged).chain(outgoing);
+
         // Without the uplink's senders, every request would look unanswered.
         let is_complete = group
             .counted_interfaces()
             .all(|name| counted.contains_key(name));
-        let requested = reading.requests.filter(|_| is_complete);
-        let requested = requested.map(|counts| UplinkCounts::requests(group, counts));
+        let requested = match reading.requests {
+            Some(counts) if is_complete => Some(UplinkCounts::requests(group, counts)),
+            _ => None,
+        };
         self.neighbors.read_requests(requested.as_deref());
-        self.neighbors.read(senders, frames + more_frames, read_at);
+        self.neighbors
+            .read(senders, frames + uplink_frames, read_at);
         self.neighbors.follow_repairs(bindings, &self.host, read_at);
         self.own
             .read_identity((group, &self.gateway), nodes, read_at);
         self.own
             .read(&self.neighbors, &self.gateway, group.bridge_mac, read_at);
+
         let uplink = group
             .counted_interfaces()
             .filter_map(|name| counted.get(name));

@@ -80,16 +80,18 @@ impl Counted {
     pub(super) fn last_frame(&self) -> Option<Millis> {
         let counters = self.counters.iter();
         let incoming = counters.filter(|counter| counter.direction == Direction::Ingress);
-        incoming.map(|counter| at(counter.last_seen_ns)).max()
+        incoming
+            .map(|counter| millis_from_ns(counter.last_seen_ns))
+            .max()
     }
 }
 
 /// Converts a timestamp of the eBPF programs from ns to ms.
-pub(super) const fn at(ns: u64) -> Millis {
+pub(super) const fn millis_from_ns(ns: u64) -> Millis {
     Millis(ns / 1_000_000)
 }
 
-pub(super) fn claimed(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts {
+pub(super) fn sender_counts(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts {
     SenderCounts {
         place: VlanAddress {
             vlan: sender.vlan,
@@ -99,9 +101,9 @@ pub(super) fn claimed(sender: &Sender, port: Option<&Arc<str>>) -> SenderCounts 
         is_proxied: sender.is_proxied,
         port: port.cloned(),
         frames: [sender.asked, sender.answered, sender.announced],
-        first: at(sender.first_seen_ns),
-        last: at(sender.last_seen_ns),
-        last_answer: (sender.last_answer_ns > 0).then(|| at(sender.last_answer_ns)),
+        first: millis_from_ns(sender.first_seen_ns),
+        last: millis_from_ns(sender.last_seen_ns),
+        last_answer: (sender.last_answer_ns > 0).then(|| millis_from_ns(sender.last_answer_ns)),
     }
 }
 
@@ -114,17 +116,24 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             checks: datapath::checks(interface, bpffs)?,
         })
     };
-    // These may wait long for RTNL. They come first, so that `now_ns` is the time of the counters.
-    let all = Host::read();
+
+    // Netlink reads may wait long for the RTNL lock. They come first, so that `now_ns` is the time of the counters.
+    let namespace = Host::read();
     let hosts = bridges.iter().map(|(bridge, interfaces)| {
         let host = netlink::neighbours(bridge).unwrap_or_else(|error| {
             tracing::debug!(%bridge, %error, "the host's neighbours are not read");
             BTreeMap::new()
         });
-        let beside = all.beside(bridge, interfaces.uplink.iter().chain(&interfaces.others));
-        (host, beside, links(&interfaces.links).unwrap_or_default())
+        let host_interfaces =
+            namespace.other_interfaces(bridge, interfaces.uplink.iter().chain(&interfaces.others));
+        (
+            host,
+            host_interfaces,
+            links(&interfaces.links).unwrap_or_default(),
+        )
     });
     let hosts: Vec<_> = hosts.collect();
+
     let now_ns = read::now_ns();
     let bridges = bridges.into_iter().zip(hosts);
     let bridges = bridges.map(|((bridge, interfaces), (host, host_interfaces, links))| {
@@ -138,6 +147,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             [only] => destinations(only, bpffs),
             _ => None,
         };
+
         let mut interfaces = Vec::new();
         let mut uplink_error = None;
         for name in uplink.iter().chain(&others) {
@@ -156,7 +166,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
             interfaces,
             error: uplink_error,
             host,
-            host_addresses: all.addresses(&bridge),
+            host_addresses: namespace.addresses(&bridge),
             host_interfaces,
             requests,
             destinations,
@@ -164,6 +174,7 @@ pub(super) fn read_all(bridges: BTreeMap<Arc<str>, Interfaces>, bpffs: &Path) ->
         };
         (bridge, reading)
     });
+
     Reading {
         bridges: bridges.collect(),
         now_ns,
@@ -180,7 +191,7 @@ fn requests(uplink: &str, bpffs: &Path) -> Option<Vec<RequestCounts>> {
             address: counted.address,
         },
         requests: counted.requests,
-        last: at(counted.last_seen_ns),
+        last: millis_from_ns(counted.last_seen_ns),
     });
     Some(counts.collect())
 }
@@ -207,21 +218,25 @@ fn destinations(uplink: &str, bpffs: &Path) -> Option<Vec<Destination>> {
     let destinations = read.ok()?.into_iter().map(|read| {
         let all = read.attempts;
         let expected = read.expected;
-        let answered_by = (all.answered_by != [0; 6]).then_some(Mac(all.answered_by));
+        let answered_by = if all.answered_by == [0; 6] {
+            None
+        } else {
+            Some(Mac(all.answered_by))
+        };
         Destination {
             all: Attempts {
                 address: Ipv6Addr::from(all.address).to_canonical(),
                 mac: Mac(all.mac),
                 count: all.count.into(),
-                first: at(all.first_ns),
-                last: at(all.last_ns),
+                first: millis_from_ns(all.first_ns),
+                last: millis_from_ns(all.last_ns),
                 has_answered: answered_by.is_some(),
-                silent_since: read.silent_ns.map(at),
+                silent_since: read.silent_ns.map(millis_from_ns),
             },
             expected: (
                 expected.count.into(),
-                at(expected.first_ns),
-                at(expected.last_ns),
+                millis_from_ns(expected.first_ns),
+                millis_from_ns(expected.last_ns),
             ),
             has_echoes: expected.echoes > 0,
             answered_by,

@@ -21,11 +21,11 @@ use crate::{
 pub(crate) fn ovn_directories(connection: &Connection) -> BTreeSet<PathBuf> {
     let southbound = connection.southbound.iter().flatten();
     let sockets = connection.northbound.iter().chain(southbound);
-    let beside = sockets.filter_map(|remote| match remote {
+    let socket_directories = sockets.filter_map(|remote| match remote {
         Remote::Unix(path) => path.parent().map(PathBuf::from),
         Remote::Tcp { .. } | Remote::Ssl { .. } => None,
     });
-    let directories = beside.chain([connection.ovs_run_directory.clone()]);
+    let directories = socket_directories.chain([connection.ovs_run_directory.clone()]);
     // In a pod, one directory may have two names.
     directories
         .map(|path| path.canonicalize().unwrap_or(path))
@@ -95,10 +95,10 @@ impl DaemonClient {
                     is_visible = true;
                     match control.with_timeout(self.timeout).connect().await {
                         Ok(session) => self.query(session).await,
-                        Err(error) => state_after(&error),
+                        Err(error) => state_from_error(&error),
                     }
                 }
-                Err(error) => state_after(&error),
+                Err(error) => state_from_error(&error),
             };
             if state != DaemonState::Gone {
                 return state;
@@ -127,7 +127,7 @@ impl DaemonClient {
         let mut errors = replies.iter().filter_map(|reply| reply.as_ref().err());
         if replies.iter().any(Result::is_ok) {
             DaemonState::Works
-        } else if errors.any(|error| state_after(error) == DaemonState::Stalled) {
+        } else if errors.any(|error| state_from_error(error) == DaemonState::Stalled) {
             DaemonState::Stalled
         } else {
             DaemonState::Unknown
@@ -141,15 +141,16 @@ impl DaemonClient {
                 Ok(reply) if state == DaemonState::Works => state = DaemonState::of_reply(&reply),
                 // A version without this command has still answered.
                 Ok(_) | Err(UnixCtlError::Command { .. }) => {}
-                Err(error) => return state_after(&error),
+                Err(error) => return state_from_error(&error),
             }
         }
-        (self.session, self.has_answered) = (Some(session), true);
+        self.session = Some(session);
+        self.has_answered = true;
         state
     }
 }
 
-fn state_after(error: &UnixCtlError) -> DaemonState {
+fn state_from_error(error: &UnixCtlError) -> DaemonState {
     match error {
         UnixCtlError::Timeout { .. } => DaemonState::Stalled,
         UnixCtlError::SocketMissing { .. } | UnixCtlError::Closed { .. } => DaemonState::Gone,

@@ -16,20 +16,24 @@ pub(crate) struct Entry {
 impl Neighbours {
     /// The neighbours of all bridges: each address that a host claims or a router has a row for.
     pub(crate) fn entries(&self, known: Known<'_>) -> Vec<Entry> {
-        let entries = self.inspections(known).flat_map(|inspection| {
-            let all = inspection.evidence.group.followers.len() + 1;
-            let routers_not_read = inspection.bindings.map_or(all, Bindings::routers_not_read);
-            let bridge = self.bridges.get(&inspection.evidence.group.bridge);
-            let records = bridge.map(|bridge| inspection.records(&bridge.destinations));
-            records
-                .into_iter()
-                .flatten()
-                .map(move |(listed, record)| Entry {
+        let mut entries = Vec::new();
+        for inspection in self.inspections(known) {
+            let group = inspection.evidence.group;
+            let Some(bridge) = self.bridges.get(&group.bridge) else {
+                continue;
+            };
+            let routers = group.followers.len() + 1;
+            let routers_not_read = inspection
+                .bindings
+                .map_or(routers, Bindings::routers_not_read);
+            for (listed, record) in inspection.records(&bridge.destinations) {
+                entries.push(Entry {
                     listed,
                     routers_not_read,
                     record,
-                })
-        });
-        entries.collect()
+                });
+            }
+        }
+        entries
     }
 }

@@ -4,48 +4,57 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use neighsteer_ovn::node_checks::{Input, Read, Unchecked};
 
-use super::{Known, Neighbours, Reading, bindings, counters::at, services, southbound::Southbound};
+use super::{Known, Neighbours, Reading, bindings, counters::millis_from_ns, services};
 use crate::{
     agent::bindings::node_ips::NodeBindings,
     diagnosis::incidents::{Bindings, BlindSpot, Diagnosis, Finding, Incident, RowCounts},
     plan::ServiceScope,
     time::Millis,
-    topology::BridgeGroup,
 };
 
 impl Neighbours {
     /// Applies the counters, and updates the incidents. Returns those that started or ended, within the log's rate
     /// limit.
     pub(crate) fn apply_counters(&mut self, reading: Reading, known: Known<'_>) -> Vec<Incident> {
-        let read_at = at(reading.now_ns);
+        let read_at = millis_from_ns(reading.now_ns);
         let now = self.clock.now();
         self.note_stall(now.at);
         let inventory = known.nodes.and_then(NodeBindings::inventory);
         let own_name = known.nodes.and_then(|nodes| nodes.own_name(known.topology));
         let nodes = inventory.as_deref().map(|all| (all, own_name.as_ref()));
-        for (name, mut of_bridge) in reading.bridges {
+        for (name, mut bridge_reading) in reading.bridges {
             let (Some(bridge), Some(group)) =
                 (self.bridges.get_mut(&name), known.topology.group(&name))
             else {
                 continue;
             };
-            let is_unread = of_bridge.requests.is_none() || !self.sees_egress;
-            bridge.blind_spot = is_unread
-                .then_some(BlindSpot::NoProgram)
-                .or_else(|| BlindSpot::of(known.topology, group));
-            of_bridge
-                .requests
-                .take_if(|_| bridge.blind_spot.is_some_and(BlindSpot::hides_replies));
+            let is_unread = bridge_reading.requests.is_none() || !self.sees_egress;
+            bridge.blind_spot = if is_unread {
+                Some(BlindSpot::NoProgram)
+            } else {
+                BlindSpot::of(known.topology, group)
+            };
+            if bridge.blind_spot.is_some_and(BlindSpot::hides_replies) {
+                bridge_reading.requests = None;
+            }
+
             let bindings = bindings(group, known, self.southbound.as_ref());
             let unchecked = &mut self.node_checks.unchecked;
-            let error = bindings
-                .is_none()
-                .then_some("the southbound database has not sent them");
+            let error = if bindings.is_none() {
+                Some("the southbound database has not sent them")
+            } else {
+                None
+            };
             unchecked.note(&name, Input::Bindings, error, now.at);
-            unchecked.note(&name, Input::Counters, of_bridge.error.as_deref(), now.at);
+            unchecked.note(
+                &name,
+                Input::Counters,
+                bridge_reading.error.as_deref(),
+                now.at,
+            );
             bridge.apply(
                 group,
-                of_bridge,
+                bridge_reading,
                 bindings,
                 nodes,
                 &mut self.events,
@@ -54,6 +63,7 @@ impl Neighbours {
             bridge.record_rate(self.rates.entry(name).or_default(), now);
         }
         self.request_services(known, now.at);
+
         let mut findings: Vec<_> = reading
             .kernel
             .into_iter()
@@ -62,8 +72,8 @@ impl Neighbours {
 
         let mut former = std::mem::take(&mut self.unrepaired);
         let mut unrepaired = BTreeMap::new();
-        findings.extend(self.inspections(known).flat_map(|mut inspection| {
-            // A MAC that the wire has never confirmed is no old one: a fabric may answer for all nodes.
+        for mut inspection in self.inspections(known) {
+            // A MAC that no frame has ever confirmed does not count as stale: a fabric may answer for all nodes.
             let bridge = &inspection.evidence.group.bridge;
             inspection.evidence.nodes = known.nodes.and_then(|nodes| nodes.confirmed(bridge));
             let mut found = inspection.diagnose();
@@ -82,14 +92,17 @@ impl Neighbours {
                 );
                 unrepaired.insert(Arc::clone(bridge), kept);
             }
-            found
-        }));
+            findings.extend(found);
+        }
         self.unrepaired = unrepaired;
         findings.retain(|finding| !self.may_heal(finding));
+
         let mut meters = std::mem::take(&mut self.meters);
-        findings.extend(meters.assess(&self.inspections(known).collect::<Vec<_>>(), &findings));
+        let inspections: Vec<_> = self.inspections(known).collect();
+        findings.extend(meters.assess(&inspections, &findings));
         self.meters = meters;
         findings.extend(self.binding_growth(known));
+
         // An inspection does not know that static bindings have followed a node.
         let failovers = known
             .nodes
@@ -106,6 +119,7 @@ impl Neighbours {
                 .any(|failover| is_same(failover, &found.diagnosis))
         });
         findings.extend(failovers.into_iter().map(Finding::from));
+
         self.node_checks
             .history
             .explain(&mut findings, &self.incidents, now);
@@ -117,6 +131,7 @@ impl Neighbours {
                     .explain(group, &mut findings, sees_requests, read_at);
             }
         }
+
         self.node_checks.needs.observe(&findings, &self.meters);
         let unchecked = &mut self.node_checks.unchecked;
         unchecked.retain(|bridge| known.topology.group(bridge).is_some(), now.at);
@@ -155,26 +170,26 @@ impl Neighbours {
 
     fn binding_growth(&self, known: Known<'_>) -> Vec<Finding> {
         let southbound = self.southbound.as_ref();
-        let of_group = |group: &BridgeGroup| {
+        let mut findings = Vec::new();
+        for group in &known.topology.groups {
+            let Some(bridge) = self.bridges.get(&group.bridge) else {
+                continue;
+            };
             let count = || {
                 let bindings = bindings(group, known, southbound);
                 let is_partial = bindings.is_none_or(|rows| rows.routers_not_read() > 0);
-                let overflow = southbound.filter(|_| is_partial).map(Southbound::overflow);
-                let mut by_port = overflow.cloned().unwrap_or_default();
+                let mut by_port = match southbound {
+                    Some(southbound) if is_partial => southbound.overflow().clone(),
+                    _ => BTreeMap::new(),
+                };
                 by_port.extend(bindings.into_iter().flat_map(Bindings::rows_by_port));
                 RowCounts {
                     by_port,
                     is_partial,
                 }
             };
-            Some(
-                self.bridges
-                    .get(&group.bridge)?
-                    .growth
-                    .findings(group, count),
-            )
-        };
-        let groups = known.topology.groups.iter();
-        groups.filter_map(of_group).flatten().collect()
+            findings.extend(bridge.growth.findings(group, count));
+        }
+        findings
     }
 }

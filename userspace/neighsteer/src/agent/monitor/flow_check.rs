@@ -108,12 +108,14 @@ async fn check_bridge(
     let mut resubmits = 0;
     let mut cost = &mut costs.flows;
     if let Some(round) = allowance.round {
-        (resubmits, cost) = (ROUND_RESUBMITS, costs.round.get_or_insert_default());
+        resubmits = ROUND_RESUBMITS;
+        cost = costs.round.get_or_insert_default();
         flows.extend(dump(switch, bridge, follower_matches(group, round), cost).await?);
     }
     let is_retrace = traces.are_outdated && allowance.may_retrace;
     if is_retrace {
-        (resubmits, cost) = (usize::MAX, &mut costs.retraces);
+        resubmits = usize::MAX;
+        cost = &mut costs.retraces;
     }
     if resubmits > 0 || traces.has_losses(group) {
         let mut control = UnixCtl::of_vswitchd(switch.rundir())?.connect().await?;

@@ -67,7 +67,7 @@ impl Host {
     }
 
     /// The interfaces other than `bridge`. `ports` are those on which a program counts for that bridge.
-    pub(super) fn beside<'a>(
+    pub(super) fn other_interfaces<'a>(
         &self,
         bridge: &str,
         ports: impl Iterator<Item = &'a Arc<str>>,
@@ -127,12 +127,15 @@ fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
 fn answers_for_others(interface: &str) -> bool {
     // The kernel uses the higher of the two values.
     let setting = |name: &str| {
-        let [all, own] = ["all", interface].map(|scope| {
+        let read = |scope: &str| {
             let text = fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{scope}/{name}"));
             text.ok()?.trim().parse::<u8>().ok()
-        });
+        };
+        let all = read("all");
+        let own = read(interface);
         Some(all?.max(own?))
     };
+    // `arp_ignore` 0 and 3 allow replies for other interfaces; `rp_filter` 0 is off, and 2 is loose.
     matches!(
         ["arp_ignore", "arp_filter", "rp_filter"].map(setting),
         [Some(0 | 3), Some(0), Some(0 | 2)]

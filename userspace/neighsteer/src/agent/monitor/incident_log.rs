@@ -29,7 +29,7 @@ impl IncidentLog {
             return false;
         }
         logged.push_back(now);
-        write(incident);
+        log_incident(incident);
         if logged.len() == MAX_PER_MINUTE {
             tracing::warn!(
                 cause = cause.to_string(),
@@ -50,11 +50,13 @@ fn sentence(incident: &Incident) -> String {
     on_one_line(&format!("{what}; {effect}; to do: {advice}; see {runbook}")).into_owned()
 }
 
-/// What to say of an incident whose end need not be a repair. The evidence of a dispute also expires.
-fn open_end(incident: &Incident) -> Option<&'static str> {
+/// Returns the message for an incident that may have ended without a repair. A dispute also ends
+/// when its evidence expires.
+fn uncertain_end_message(incident: &Incident) -> Option<&'static str> {
     if incident.cause() == Cause::AddressDisputed {
         Some(
-            "no conflict is seen any more, but quiet hosts show none; `neighsteer why` checks how many hosts answer",
+            "no conflict is seen any more, but quiet hosts show none; `neighsteer why` checks how \
+             many hosts answer",
         )
     } else {
         None
@@ -78,21 +80,21 @@ pub(crate) fn node_event(incident: &Incident, node: &str) -> NodeEvent {
         message: if is_warning {
             sentence(incident)
         } else {
-            let end = open_end(incident).unwrap_or("it is over");
+            let end = uncertain_end_message(incident).unwrap_or("it is over");
             on_one_line(&format!("{}: {end}", issue.subject)).into_owned()
         },
         is_warning,
     }
 }
 
-fn write(incident: &Incident) {
+fn log_incident(incident: &Incident) {
     let issue = &incident.issue;
     let bridge = issue.bridge.as_deref();
     let cause = incident.cause().to_string();
     if incident.is_over {
         let subject = &*issue.subject;
         let seconds = (incident.last_ms - incident.since_ms) / 1_000;
-        let end = open_end(incident).unwrap_or("incident is over");
+        let end = uncertain_end_message(incident).unwrap_or("incident is over");
         tracing::info!(bridge, cause, subject, seconds, "{end}");
     } else {
         tracing::warn!(bridge, cause, "{}", sentence(incident));
@@ -107,7 +109,8 @@ mod tests {
     fn the_end_of_a_dispute_claims_no_repair() {
         for (cause, is_repaired) in [(Cause::AddressDisputed, false), (Cause::OldMac, true)] {
             let mut incident = Incident::default();
-            (incident.issue.cause, incident.is_over) = (cause, true);
+            incident.issue.cause = cause;
+            incident.is_over = true;
             let message = node_event(&incident, "a").message;
             assert_eq!(message.ends_with("it is over"), is_repaired, "{message}");
         }

@@ -21,10 +21,10 @@ const FAMILIES: [(AddressFamily, &str, &str, &str); 2] = [
 pub(super) fn tables() -> Vec<KernelTableUse> {
     let tables = FAMILIES
         .into_iter()
-        .filter_map(|(number, family, cache, sysctl)| {
+        .filter_map(|(address_family, family, cache, sysctl)| {
             let text = fs::read_to_string(format!("/proc/thread-self/net/stat/{cache}")).ok()?;
-            let most = format!("/proc/sys/net/{sysctl}/neigh/default/gc_thresh3");
-            let most = fs::read_to_string(most).ok()?.trim().parse().ok()?;
+            let limit_path = format!("/proc/sys/net/{sysctl}/neigh/default/gc_thresh3");
+            let most = fs::read_to_string(limit_path).ok()?.trim().parse().ok()?;
             // Each CPU's line repeats the number of entries.
             let entries = column(&text, "entries").next()?;
             Some(KernelTableUse {
@@ -33,9 +33,11 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
                     entries,
                     most,
                 },
-                host: (entries * 2 >= most)
-                    .then(|| host_entries(number))
-                    .flatten(),
+                host: if entries * 2 >= most {
+                    host_entries(address_family)
+                } else {
+                    None
+                },
                 overflows: column(&text, "table_fulls").sum(),
             })
         });
@@ -45,18 +47,20 @@ pub(super) fn tables() -> Vec<KernelTableUse> {
 /// The IPv4 and IPv6 neighbour tables with a breakdown of their entries; `overflows` is always 0. This uses netlink,
 /// and works in any network namespace.
 pub(crate) fn listed_tables() -> Vec<KernelTableUse> {
-    let tables = FAMILIES.into_iter().filter_map(|(number, family, ..)| {
-        let (entries, most) = neighbour_tables::size(number).ok()?;
-        Some(KernelTableUse {
-            table: KernelTable {
-                family,
-                entries,
-                most,
-            },
-            host: host_entries(number),
-            overflows: 0,
-        })
-    });
+    let tables = FAMILIES
+        .into_iter()
+        .filter_map(|(address_family, family, ..)| {
+            let (entries, most) = neighbour_tables::size(address_family).ok()?;
+            Some(KernelTableUse {
+                table: KernelTable {
+                    family,
+                    entries,
+                    most,
+                },
+                host: host_entries(address_family),
+                overflows: 0,
+            })
+        });
     tables.collect()
 }
 

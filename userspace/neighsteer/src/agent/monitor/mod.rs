@@ -31,7 +31,7 @@ use neighsteer_ovn::node_checks::{Budget, Daemon, Read, Urgency, not_mirrored};
 
 use self::{
     bridge::{Bridge, Rates},
-    counters::at,
+    counters::millis_from_ns,
     frame_log::{Events, KeptEvent},
     incident_log::IncidentLog,
     node_checks::NodeChecks,
@@ -230,6 +230,7 @@ impl Neighbours {
             let setup = self.node_checks.needs.setup(&group.bridge);
             bridge.configure(group, rows, mode, setup.is_local_gateway);
         }
+
         self.budget.ports = rows.interfaces.len();
         self.poller.read_counters(groups);
         self.read_switch(rows);
@@ -263,9 +264,9 @@ impl Neighbours {
 
     fn check_rows(&mut self, known: Known<'_>, rows: &Rows, routing: &Routing) {
         let mirroring = known.topology.groups.iter().filter_map(|group| {
-            self.bridges
-                .get(&group.bridge)
-                .filter(|bridge| bridge.mode == AgentMode::StandingDown)?;
+            if self.bridges.get(&group.bridge)?.mode != AgentMode::StandingDown {
+                return None;
+            }
             let nodes = known.nodes.and_then(|nodes| nodes.of_bridge(&group.bridge));
             let nodes = nodes.into_iter().flat_map(|nodes| nodes.bindings.keys());
             not_mirrored(
@@ -275,6 +276,7 @@ impl Neighbours {
                 nodes.copied(),
             )
         });
+
         let error = known
             .mirrors
             .and_then(|mirrors| mirrors.storage_error.as_deref());
@@ -385,11 +387,13 @@ impl Neighbours {
                 vlan: bridge.gateway.vlan(),
                 address: probe.address,
             };
-            bridge
-                .neighbors
-                .note_broadcast(place, at(probe.began_ns), at(read::now_ns()));
+            bridge.neighbors.note_broadcast(
+                place,
+                millis_from_ns(probe.began_ns),
+                millis_from_ns(read::now_ns()),
+            );
             if let Some(requests) = &mut bridge.requests {
-                requests.note_probe(probe.address, at(probe.began_ns));
+                requests.note_probe(probe.address, millis_from_ns(probe.began_ns));
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The pause between two reads of the meters, in ms. Their rates almost never change.
-const PAUSE_MS: u64 = 30_000;
+const READ_INTERVAL_MS: u64 = 30_000;
 
 /// The inputs of the verdicts. The meters are read only while a bridge is not steered, and after a new incident.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Needs {
         if let Some(Ok(meters)) = self.read.try_join_next() {
             let of_group = |group: &BridgeGroup| (Arc::clone(&group.bridge), meters.of(group));
             let former = std::mem::replace(&mut self.setups, groups.iter().map(of_group).collect());
-            // A loss says nothing about a meter with another rate.
+            // Forget earlier losses if the meter's rate has changed.
             self.observed.retain(|bridge, _| {
                 let old = former
                     .get(bridge)
@@ -58,6 +58,7 @@ impl Needs {
                 })
             });
         }
+
         let is_steered = |group: &BridgeGroup| {
             let load = self.loads.get(&group.bridge);
             load.is_some_and(|load| load.is_steered == Some(true))
@@ -65,7 +66,7 @@ impl Needs {
         let is_needed = self.has_new_incident || !groups.iter().all(is_steered);
         if now >= self.due && self.read.is_empty() && is_needed {
             self.has_new_incident = false;
-            self.due = now.after(PAUSE_MS);
+            self.due = now.after(READ_INTERVAL_MS);
             let connection = self.connection.clone();
             self.read.spawn(async move { read(&connection).await });
         }
@@ -78,7 +79,7 @@ impl Needs {
     /// Notes what the current findings show. A loss by the meter still counts after its incident has ended.
     pub(super) fn observe(&mut self, findings: &[Finding], meters: &MeterHistory) {
         for (bridge, load) in &self.loads {
-            let mut here = findings.iter().filter(|finding| {
+            let mut bridge_findings = findings.iter().filter(|finding| {
                 load.is_steered != Some(true)
                     && finding
                         .diagnosis
@@ -87,8 +88,8 @@ impl Needs {
                         .is_none_or(|name| name == bridge)
             });
             let observed = self.observed.entry(Arc::clone(bridge)).or_default();
-            observed.stale_macs = here.clone().any(Finding::has_stale_routers);
-            observed.meter_loss |= here.any(|finding| meters.has_caused(finding));
+            observed.stale_macs = bridge_findings.clone().any(Finding::has_stale_routers);
+            observed.meter_loss |= bridge_findings.any(|finding| meters.has_caused(finding));
         }
     }
 

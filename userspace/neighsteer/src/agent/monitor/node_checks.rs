@@ -99,7 +99,7 @@ impl NodeChecks {
         }
     }
 
-    /// Has all frames traced again, as soon as the budget allows.
+    /// Requests new traces of all frames, as soon as the budget allows.
     pub(super) const fn note_change(&mut self) {
         self.has_changed = true;
     }
@@ -110,7 +110,8 @@ impl NodeChecks {
         let now = self.clock.now().at;
         self.untraced.insert(Arc::clone(bridge), now);
         self.withhold_untraced();
-        (self.has_changed, self.flows_due) = (true, now);
+        self.has_changed = true;
+        self.flows_due = now;
     }
 
     fn withhold_untraced(&mut self) {
@@ -164,6 +165,7 @@ impl NodeChecks {
             self.round = self.round.wrapping_add(1);
         }
         budget.charge_reserve(results.costs.retraces, began);
+
         for bridge in results.traces.keys() {
             let error = results.errors.get(bridge).map(String::as_str);
             self.unchecked.note(bridge, Input::Flows, error, ended);
@@ -179,7 +181,9 @@ impl NodeChecks {
         if self.untraced.values().all(|changed| *changed <= began) {
             self.flows_due = ended.after(PAUSE_MS);
         }
-        (self.traces, self.resubmits) = (results.traces, results.resubmits);
+
+        self.traces = results.traces;
+        self.resubmits = results.resubmits;
         self.needs.loads = results.loads;
         self.untraced.retain(|bridge, changed| {
             let traces = self.traces.get(bridge);
@@ -193,11 +197,16 @@ impl NodeChecks {
         let groups = &topology.groups;
         // Each port of a localnet network adds resubmits to a broadcast.
         let has_localnet = groups.iter().any(|group| !group.secondary.is_empty());
-        let interfaces = has_localnet.then_some(rows.interfaces.len());
+        let interfaces = if has_localnet {
+            Some(rows.interfaces.len())
+        } else {
+            None
+        };
         if *groups == self.groups && interfaces == self.interfaces {
             self.has_changed |= self.settled.take_if(|at| now >= *at).is_some();
             return;
         }
+
         // A new uplink number is checked at once, before lost packets count against a neighbour.
         let uplink = |group: &BridgeGroup| group.uplink.ofport;
         if groups.iter().map(uplink).ne(self.groups.iter().map(uplink)) {
@@ -207,7 +216,8 @@ impl NodeChecks {
             self.settled = Some(now.after(SETTLE_MS));
         }
         self.groups.clone_from(groups);
-        (self.interfaces, self.has_changed) = (interfaces, true);
+        self.interfaces = interfaces;
+        self.has_changed = true;
     }
 
     fn start_check(&mut self, rows: &Rows, budget: &Budget, now: Millis) {
@@ -219,8 +229,9 @@ impl NodeChecks {
         if !has_round && !budget.allows(Read::Flows, urgency, now) {
             return;
         }
+
         let allowance = Allowance {
-            round: has_round.then_some(self.round),
+            round: if has_round { Some(self.round) } else { None },
             may_retrace: budget.has_reserve(Urgency::Change, now),
         };
         let has_changed = std::mem::take(&mut self.has_changed);

@@ -1,4 +1,4 @@
-//! What the open incidents leave out.
+//! Reports which incidents the monitor cannot detect at present, and why.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,10 +11,11 @@ impl Neighbours {
     pub(super) fn note_switch_errors(&mut self, stats: &SwitchStats, now: Millis) {
         let unchecked = &mut self.node_checks.unchecked;
         for bridge in self.bridges.keys() {
-            let error = stats
-                .fdb_error
-                .as_deref()
-                .filter(|_| !stats.tables.contains_key(bridge));
+            let error = if stats.tables.contains_key(bridge) {
+                None
+            } else {
+                stats.fdb_error.as_deref()
+            };
             unchecked.note(bridge, Input::Fdb, error, now);
             if stats.dropped.is_some() || stats.meter_error.is_some() {
                 unchecked.note(bridge, Input::Meters, stats.meter_error.as_deref(), now);

@@ -101,12 +101,11 @@ impl Poller {
         }
         self.skipped = 0;
         let interfaces = groups.iter().map(|group| {
-            let interfaces = self.has_datapath.then(|| Interfaces {
-                uplink: group.counted_interfaces().cloned().collect(),
-                others: group.other_ports.clone(),
-                links: Vec::new(),
-            });
-            let mut interfaces = interfaces.unwrap_or_default();
+            let mut interfaces = Interfaces::default();
+            if self.has_datapath {
+                interfaces.uplink = group.counted_interfaces().cloned().collect();
+                interfaces.others.clone_from(&group.other_ports);
+            }
             interfaces.links.extend(group.uplink_interfaces().cloned());
             (Arc::clone(&group.bridge), interfaces)
         });

@@ -30,22 +30,29 @@ impl Tracing for UnixCtlSession {
 }
 
 /// Traces each frame only once.
-pub(crate) struct Cached<'a, T>(&'a mut T, BTreeMap<[String; 2], String>);
+pub(crate) struct Cached<'a, T> {
+    control: &'a mut T,
+    /// The output of each trace, by bridge and flow.
+    traces: BTreeMap<[String; 2], String>,
+}
 
 impl<'a, T> Cached<'a, T> {
     pub(crate) const fn new(control: &'a mut T) -> Self {
-        Self(control, BTreeMap::new())
+        Self {
+            control,
+            traces: BTreeMap::new(),
+        }
     }
 }
 
 impl<T: Tracing> Tracing for Cached<'_, T> {
     async fn trace_text(&mut self, bridge: &str, flow: &str) -> anyhow::Result<String> {
         let key = [bridge, flow].map(str::to_owned);
-        if let Some(text) = self.1.get(&key) {
+        if let Some(text) = self.traces.get(&key) {
             return Ok(text.clone());
         }
-        let text = self.0.trace_text(bridge, flow).await?;
-        self.1.insert(key, text.clone());
+        let text = self.control.trace_text(bridge, flow).await?;
+        self.traces.insert(key, text.clone());
         Ok(text)
     }
 }
@@ -100,7 +107,7 @@ pub(crate) async fn measure_frames(
             frame: kind,
             lookups: translation.lookups,
             over_limit: translation.over_limit,
-            routers: routers.into_iter().collect::<BTreeSet<_>>().len(),
+            routers: routers.collect::<BTreeSet<_>>().len(),
             source: deliveries.iter().any(|delivery| delivery.is_source),
         });
     }
@@ -145,6 +152,7 @@ pub(crate) async fn trace_probes(
             traces.insert(subject, probe, &translation, &deliveries);
         }
     }
+
     for reply in traces.follower_replies(subject) {
         for (kind, fields) in &reply.frames {
             let bridge = &reply.bridge;

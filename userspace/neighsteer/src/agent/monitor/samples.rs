@@ -19,14 +19,10 @@ impl Neighbours {
                     .filter(|incident| incident.cause() == cause)
             };
             samples.add(metrics::INCIDENTS, [&name], open().count() as f64);
-            if [
-                Cause::AddressDisputed,
-                Cause::OldMac,
-                Cause::NoAnswer,
-                Cause::AnswerLost,
-            ]
-            .contains(&cause)
-            {
+            if matches!(
+                cause,
+                Cause::AddressDisputed | Cause::OldMac | Cause::NoAnswer | Cause::AnswerLost
+            ) {
                 let figures = open().filter_map(|incident| incident.figures.as_ref());
                 let hops = figures.filter(|figures| figures.is_next_hop).count();
                 samples.add(metrics::NEXT_HOP_INCIDENTS, [&name], hops as f64);
@@ -38,16 +34,14 @@ impl Neighbours {
             samples.add(metrics::RESUBMITS, [bridge], resubmits.used as f64);
             samples.add(metrics::RESUBMITS_LEFT, [bridge], resubmits.left as f64);
         }
-        for (
-            bridge,
-            Bridge {
+
+        for (bridge, state) in &self.bridges {
+            let Bridge {
                 neighbors,
                 counted,
                 gateway,
                 ..
-            },
-        ) in &self.bridges
-        {
+            } = state;
             let is_own = |address| {
                 matches!(
                     gateway.role(address),
@@ -55,10 +49,10 @@ impl Neighbours {
                 )
             };
             // Duplicate address detection sends from the unspecified address.
-            let seen = neighbors.neighbours().map(|(at, _)| at);
-            let seen = seen.filter(|at| !at.address.is_unspecified());
+            let seen = neighbors.neighbours().map(|(key, _)| key);
+            let seen = seen.filter(|key| !key.address.is_unspecified());
             let neighbours = seen
-                .filter(|at| at.vlan != gateway.vlan() || !is_own(at.address))
+                .filter(|key| key.vlan != gateway.vlan() || !is_own(key.address))
                 .count();
             samples.add(metrics::NEIGHBOURS, [bridge], neighbours as f64);
             samples.add(

@@ -49,7 +49,7 @@ pub struct SwitchStats {
     pub(super) costs: BTreeMap<Read, Cost>,
 }
 
-/// What one read of the FDBs leaves for the next.
+/// Reads the FDBs, and keeps its connection and listings between reads.
 #[derive(Debug, Default)]
 pub(super) struct FdbReader {
     /// Kept open, because each connect and close makes ovs-vswitchd run its whole main loop.
@@ -78,14 +78,17 @@ impl FdbReader {
         may_list: bool,
     ) -> SwitchStats {
         let mut found = SwitchStats::default();
-        if let Err(error) = self.tables(directory, bridges, may_list, &mut found).await {
+        if let Err(error) = self
+            .read_tables(directory, bridges, may_list, &mut found)
+            .await
+        {
             tracing::debug!(error = %chain(&*error), "forwarding tables not read");
             found.fdb_error = Some(chain(&*error));
         }
         found
     }
 
-    async fn tables(
+    async fn read_tables(
         &mut self,
         directory: &Path,
         bridges: &[Arc<str>],
@@ -178,6 +181,7 @@ async fn meters(
             .map(|meter| (meter.number, meter.dropped))
             .collect(),
     );
+
     // At the first read, drops are of unknown age. A meter that is new or was recreated has counted from zero.
     let Some(dropped) = dropped else {
         return Ok(());
@@ -193,7 +197,8 @@ async fn meters(
     if drops.is_empty() {
         return Ok(());
     }
-    let names = names(run_directory).await?;
+
+    let names = read_meter_names(run_directory).await?;
     let rates = switch.meter_rates(bridge).await?.into_iter();
     let rates = rates.filter(|(number, _)| drops.contains_key(number));
     found.rates = rates
@@ -208,11 +213,14 @@ async fn meters(
 }
 
 /// ovn-controller's names for its meters, by meter ID.
-async fn names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
-    let elsewhere = OVN_RUN_DIRECTORIES.into_iter();
-    let elsewhere = elsewhere.chain([OPENSHIFT_RUN_DIRECTORY]).map(Path::new);
-    let mut places = [run_directory].into_iter().chain(elsewhere);
-    let control = places.find_map(|place| UnixCtl::of_daemon(place, "ovn-controller").ok());
+async fn read_meter_names(run_directory: &Path) -> anyhow::Result<BTreeMap<u32, String>> {
+    let defaults = OVN_RUN_DIRECTORIES
+        .into_iter()
+        .chain([OPENSHIFT_RUN_DIRECTORY])
+        .map(Path::new);
+    let mut directories = [run_directory].into_iter().chain(defaults);
+    let control =
+        directories.find_map(|directory| UnixCtl::of_daemon(directory, "ovn-controller").ok());
     let control = control.ok_or_else(|| anyhow::anyhow!("ovn-controller has no control socket"))?;
     let text = control.call("meter-table-list", &[]).await?;
     Ok(meter_names(&text))
@@ -253,8 +261,8 @@ mod tests {
     fn the_size_of_a_table_and_the_names_of_meters_are_read() {
         let text = "Statistics for bridge \"br-ex\":\n  Current/maximum MAC entries in the table: 3/8192\n  \
                     Current static MAC entries in the table : 1\n";
-        let look = fdb_size(text).unwrap();
-        assert_eq!((look.entries, look.most), (3, 8192));
+        let size = fdb_size(text).unwrap();
+        assert_eq!((size.entries, size.most), (3, 8192));
         assert_eq!(fdb_size("no such bridge"), None);
         let names = meter_names("arp-rate-limiter: 2\nacl-logging__6f4b: 3\n");
         assert_eq!(

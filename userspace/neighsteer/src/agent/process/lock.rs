@@ -71,9 +71,9 @@ impl NodeLock {
         directory: &Path,
         ovs: Option<&Path>,
     ) -> Result<Self, LockError> {
-        let mut locks = vec![take(directory, LOCK)?];
+        let mut locks = vec![try_lock_file(directory, LOCK)?];
         if let Some(name) = ovs.and_then(switch_name) {
-            match take(switches, &name) {
+            match try_lock_file(switches, &name) {
                 Ok(switch) => locks.push(switch),
                 Err(error @ LockError::Held { .. }) => return Err(error),
                 // The mirror's database lock still keeps a second agent from writing rows.
@@ -107,7 +107,7 @@ pub fn switch_lock(ovs_run_directory: &Path) -> Option<PathBuf> {
 ///
 /// # Errors
 /// If the directory has been deleted.
-pub(crate) fn still_there(ovs_run_directory: &Path) -> anyhow::Result<()> {
+pub(crate) fn ensure_not_deleted(ovs_run_directory: &Path) -> anyhow::Result<()> {
     let is_removed = fs::metadata(ovs_run_directory).is_ok_and(|metadata| metadata.nlink() == 0);
     anyhow::ensure!(
         !is_removed,
@@ -118,7 +118,7 @@ pub(crate) fn still_there(ovs_run_directory: &Path) -> anyhow::Result<()> {
 }
 
 /// Locks the file `name` in `directory` without waiting, and writes this process's PID into it.
-fn take(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
+fn try_lock_file(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
     let path = directory.join(name);
     let refused = |source| LockError::Io {
         path: path.clone(),
@@ -127,7 +127,7 @@ fn take(directory: &Path, name: &str) -> Result<Flock<File>, LockError> {
     let file = open(directory, &path).map_err(refused)?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(mut file) => {
-            if let Err(error) = name_holder(&mut file) {
+            if let Err(error) = write_pid(&mut file) {
                 tracing::debug!(path = %path.display(), %error, "cannot write the PID to the lock file");
             }
             Ok(file)
@@ -166,7 +166,7 @@ pub(crate) fn open(directory: &Path, path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-fn name_holder(file: &mut File) -> io::Result<()> {
+fn write_pid(file: &mut File) -> io::Result<()> {
     file.set_len(0)?;
     file.rewind()?;
     write!(file, "{}", std::process::id())
@@ -196,8 +196,8 @@ mod tests {
             |state: &Path, switch| NodeLock::acquire_in(switches.path(), state, Some(switch));
         let refused = |state, switch| {
             let error = acquire(state, switch).unwrap_err().to_string();
-            let me = format!("pid {}", std::process::id());
-            assert!(error.contains(&me), "{error}");
+            let own_pid = format!("pid {}", std::process::id());
+            assert!(error.contains(&own_pid), "{error}");
         };
         let first = acquire(state.path(), switch.path()).unwrap();
         refused(state.path(), other.path());
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_on_what_any_user_can_open_keeps_no_agent_out() {
+    fn a_lock_on_a_directory_does_not_block_the_agent() {
         let [state, switch, switches] = directories();
         let held =
             [&state, &switch, &switches].map(|directory| File::open(directory.path()).unwrap());
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_ordinary_file_is_not_another_agents_lock() {
+    fn a_fifo_or_symlink_is_not_mistaken_for_a_held_lock() {
         let [state, switch, switches] = directories();
         let acquire = || NodeLock::acquire_in(switches.path(), state.path(), Some(switch.path()));
         let path = state.path().join(LOCK);

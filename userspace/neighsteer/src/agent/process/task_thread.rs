@@ -54,19 +54,21 @@ impl TaskThread {
         async move {
             tokio::select! {
                 ended = task => anyhow!("the {name} task has ended: {ended:?}"),
-                () = self.hung() => anyhow!("the {name} thread has not run for {MAX_SILENT_CHECKS} s"),
+                () = self.wait_for_hang() => anyhow!("the {name} thread has not run for {MAX_SILENT_CHECKS} s"),
             }
         }
     }
 
-    async fn hung(&self) {
-        let start_probe = || (self.runtime.spawn(async {}), 0);
-        let (mut probe, mut silent_checks) = start_probe();
+    async fn wait_for_hang(&self) {
+        // An empty task finishes only if the thread is running.
+        let mut probe = self.runtime.spawn(async {});
+        let mut silent_checks = 0;
         while silent_checks < MAX_SILENT_CHECKS {
             sleep(PERIOD).await;
             silent_checks += 1;
             if probe.is_finished() {
-                (probe, silent_checks) = start_probe();
+                probe = self.runtime.spawn(async {});
+                silent_checks = 0;
             }
         }
     }
@@ -75,7 +77,9 @@ impl TaskThread {
 impl Drop for TaskThread {
     fn drop(&mut self) {
         let (running, ended) = mpsc::channel();
-        drop(self.stop.take().map(|stop| stop.send(running)));
+        if let Some(stop) = self.stop.take() {
+            drop(stop.send(running));
+        }
         let _has_ended_or_hangs = ended.recv_timeout(STOP_TIMEOUT);
     }
 }

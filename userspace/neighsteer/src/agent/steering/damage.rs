@@ -34,7 +34,7 @@ impl Damage {
             FlowEvent::Deleted(flow) => {
                 let key = flow.key();
                 match wanted.get(&key) {
-                    Some(ours) if flow.cookie == ours.cookie => self.lose(key, ours),
+                    Some(ours) if flow.cookie == ours.cookie => self.mark_lost(key, ours),
                     // Another program's flow with the table, priority and match of ours is gone.
                     Some(_) => self.compare = true,
                     None => {}
@@ -47,7 +47,7 @@ impl Damage {
                         self.lost.remove(&key);
                         self.compare = true;
                     }
-                    Some(ours) if flow.actions != ours.actions => self.lose(key, ours),
+                    Some(ours) if flow.actions != ours.actions => self.mark_lost(key, ours),
                     Some(_) => {
                         self.lost.remove(&key);
                     }
@@ -73,7 +73,7 @@ impl Damage {
         }
     }
 
-    fn lose(&mut self, key: FlowKey, ours: &Flow) {
+    fn mark_lost(&mut self, key: FlowKey, ours: &Flow) {
         // Each half of a lasting flow has an event of its own.
         let is_new = self.lost.insert(key, ours.clone()).is_none();
         self.losses += u64::from(is_new && ours.cookie == COOKIE);
@@ -89,8 +89,8 @@ impl Damage {
                 self.compare |= matches!(event, PortEvent::Added(_))
                     && plan.static_fdb.as_ref().is_some_and(is_host);
                 let must_flood = plan.flood.contains(&port.ofport);
-                let must_not = plan.no_flood.contains(&port.ofport);
-                self.compare |= (must_flood && port.no_flood) || (must_not && !port.no_flood);
+                let must_not_flood = plan.no_flood.contains(&port.ofport);
+                self.compare |= (must_flood && port.no_flood) || (must_not_flood && !port.no_flood);
             }
             // The plan follows deleted ports through the database.
             PortEvent::Deleted(_) => {}
@@ -135,7 +135,7 @@ mod tests {
         [(flow(OURS).key(), flow(OURS))].into()
     }
 
-    fn after(events: &[FlowEvent]) -> Damage {
+    fn damage_after(events: &[FlowEvent]) -> Damage {
         let mut damage = Damage::default();
         for event in events {
             damage.flow(&wanted(), event);
@@ -144,9 +144,9 @@ mod tests {
     }
 
     #[test]
-    fn our_own_writes_mean_nothing() {
+    fn our_own_writes_cause_no_damage() {
         let old = flow(&OURS.replace("in_port=1", "in_port=9"));
-        let damage = after(&[FlowEvent::Added(flow(OURS)), FlowEvent::Deleted(old)]);
+        let damage = damage_after(&[FlowEvent::Added(flow(OURS)), FlowEvent::Deleted(old)]);
         assert!(damage.is_empty(), "{damage:?}");
     }
 
@@ -158,7 +158,7 @@ mod tests {
             FlowEvent::Modified(changed.clone()),
             FlowEvent::Deleted(changed),
         ] {
-            let damage = after(std::slice::from_ref(&event));
+            let damage = damage_after(std::slice::from_ref(&event));
             assert_eq!(
                 damage.lost.values().collect::<Vec<_>>(),
                 [&flow(OURS)],
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_flow_that_came_back_is_counted_and_not_put_back_again() {
-        let damage = after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
+        let damage = damage_after(&[FlowEvent::Deleted(flow(OURS)), FlowEvent::Added(flow(OURS))]);
         assert!(damage.is_empty());
         assert_eq!(damage.losses, 1);
     }
@@ -178,40 +178,40 @@ mod tests {
     #[test]
     fn a_flow_of_another_program_in_our_place_is_looked_at_before_anything_is_written() {
         let theirs = flow(&OURS.replace("0x6e65696768737472", "0xdeff105"));
-        let damage = after(&[
+        let damage = damage_after(&[
             FlowEvent::Deleted(flow(OURS)),
             FlowEvent::Added(theirs.clone()),
         ]);
         assert!(damage.lost.is_empty() && damage.compare);
-        assert!(after(&[FlowEvent::Modified(theirs.clone())]).compare);
+        assert!(damage_after(&[FlowEvent::Modified(theirs.clone())]).compare);
         assert!(
-            after(&[FlowEvent::Deleted(theirs)]).compare,
+            damage_after(&[FlowEvent::Deleted(theirs)]).compare,
             "we may resume"
         );
     }
 
     #[test]
-    fn flows_of_others_in_other_places_mean_nothing() {
+    fn unrelated_flows_of_other_programs_cause_no_damage() {
         let theirs = flow("cookie=0xdeff105, priority=11, table=0, in_port=1, arp, actions=NORMAL");
-        let damage = after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
+        let damage = damage_after(&[FlowEvent::Added(theirs.clone()), FlowEvent::Deleted(theirs)]);
         assert!(damage.is_empty());
     }
 
     #[test]
     fn after_a_pause_the_bridge_is_compared_as_a_whole() {
-        assert!(after(&[FlowEvent::Paused]).is_empty());
-        assert!(after(&[FlowEvent::Resumed]).compare);
+        assert!(damage_after(&[FlowEvent::Paused]).is_empty());
+        assert!(damage_after(&[FlowEvent::Resumed]).compare);
     }
 
     #[test]
-    fn only_a_flag_that_is_not_as_wanted_wakes_us() {
+    fn only_a_flag_that_differs_from_the_plan_causes_a_comparison() {
         let number = |port: i64| OfPort::from_column(Some(port)).unwrap();
         let plan = BridgePlan {
             no_flood: [number(3)].into(),
             flood: [number(2)].into(),
             ..BridgePlan::empty(&"br-ex".into())
         };
-        let looks = |port, no_flood| {
+        let needs_comparison = |port, no_flood| {
             let mut damage = Damage::default();
             damage.port(
                 &plan,
@@ -223,21 +223,26 @@ mod tests {
             );
             damage.compare
         };
-        assert!(looks(3, false) && looks(2, true));
-        assert!(!looks(3, true) && !looks(2, false) && !looks(1, true));
+        assert!(needs_comparison(3, false) && needs_comparison(2, true));
+        assert!(
+            !needs_comparison(3, true) && !needs_comparison(2, false) && !needs_comparison(1, true)
+        );
     }
 
     #[test]
     fn a_watch_covers_the_kinds_of_our_flows_or_everything() {
         let arp = flow(OURS);
         let validation = flow("priority=9, table=0, in_port=3, actions=drop");
-        let of = |flows| {
+        let matches_for = |flows| {
             cover(&BridgePlan {
                 flows,
                 ..BridgePlan::default()
             })
         };
-        assert_eq!(of(vec![arp.clone()]), [flow("arp, actions=drop").matches]);
-        assert_eq!(of(vec![arp, validation]), [Match::default()]);
+        assert_eq!(
+            matches_for(vec![arp.clone()]),
+            [flow("arp, actions=drop").matches]
+        );
+        assert_eq!(matches_for(vec![arp, validation]), [Match::default()]);
     }
 }

@@ -91,8 +91,10 @@ impl BridgeSteering {
                 }
                 if self.waits_for_manager || error.is::<Managed>() {
                     // In both cases, the pass has removed our flows and flags.
-                    (self.flows, self.no_flood_ports) = (0, 0);
-                    (self.service_addresses, self.service_addresses_over_max) = (0, 0);
+                    self.flows = 0;
+                    self.no_flood_ports = 0;
+                    self.service_addresses = 0;
+                    self.service_addresses_over_max = 0;
                     self.bypassed = Arc::default();
                 }
                 if self.waits_for_manager {
@@ -105,6 +107,7 @@ impl BridgeSteering {
                 return;
             }
         };
+
         let flows = &changes.flows;
         let no_flood = &changes.no_flood;
         let fdb_changed = changes.fdb().count();
@@ -118,6 +121,7 @@ impl BridgeSteering {
                 "bridge changed"
             );
         }
+
         let stands_down = changes.stands_down();
         self.foreign_flows = flows.foreign.iter().map(ToString::to_string).collect();
         match (self.foreign_flows.first(), self.standing_down) {
@@ -144,25 +148,31 @@ impl BridgeSteering {
         if self.last_error.take().is_some() {
             tracing::info!(bridge, "bridge converged again");
         }
+
         self.flows_added += flows.add.len() as u64;
         self.flows_deleted += flows.delete.len() as u64;
         self.flags_changed += no_flood.len() as u64;
         self.fdb_changed += fdb_changed as u64;
         self.standing_down = stands_down;
-        let plan = Some(&desired.plan).filter(|_| !stands_down);
+
         let services = &changes.services;
         if services.over_max > 0 && self.service_addresses_over_max == 0 {
             tracing::warn!(
                 bridge,
                 max = MAX_SERVICE_ADDRESSES,
                 over_max = services.over_max,
-                "too many service addresses: ARP requests and NS for the others reach every gateway router; `neighsteer audit` names their flows"
+                "too many service addresses: ARP requests and NS for the others reach every \
+                 gateway router; `neighsteer audit` names their flows"
             );
         }
         self.service_addresses = services.addresses;
         self.service_addresses_over_max = services.over_max;
         self.bypassed = Arc::new(services.bypassed.clone());
-        self.flows = plan.map_or(0, |plan| plan.flows.len() + services.flows.len());
+        self.flows = if stands_down {
+            0
+        } else {
+            desired.plan.flows.len() + services.flows.len()
+        };
         self.no_flood_ports = changes.no_flood_ports;
         if self.done.as_ref() != Some(desired) {
             self.done = Some(desired.clone());
@@ -176,7 +186,8 @@ impl BridgeSteering {
             tracing::warn!(
                 bridge,
                 flows_lost = self.flows_lost,
-                "our flows are removed more than 20 times a second: restoring them at that rate; does another program manage this bridge?"
+                "our flows are removed more than 20 times a second: restoring them at that rate; \
+                 does another program manage this bridge?"
             );
         } else if !contended && self.contended {
             tracing::info!(bridge, "the bridge is not contended any more");

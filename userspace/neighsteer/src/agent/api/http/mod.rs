@@ -222,6 +222,7 @@ impl Port {
                 Ok::<_, Infallible>(response)
             }
         });
+
         let request_timeout = match self.audience {
             Audience::Machine => LOCAL_REQUEST_TIMEOUT,
             Audience::Network => REQUEST_TIMEOUT,
@@ -250,11 +251,14 @@ fn is_served(client: IpAddr, from: &[Prefix]) -> bool {
     from.is_empty() || from.iter().any(|network| network.contains(client))
 }
 
-fn response((status, kind, text): Answer) -> Response<Full<Bytes>> {
+fn response((status, media_type, text): Answer) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
+    headers.insert(
+        header::CONTENT_TYPE,
+        header::HeaderValue::from_static(media_type),
+    );
     let policy = header::HeaderValue::from_static(CONTENT_POLICY);
     headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     response
@@ -272,6 +276,7 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
     if request.method() != Method::GET {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed");
     }
+
     let command = match request.uri().path() {
         path if is_public && path != "/metrics" => {
             return plain(StatusCode::NOT_FOUND, "try /metrics");
@@ -314,6 +319,7 @@ async fn answer<B>(request: &Request<B>, port: &Port) -> Answer {
             );
         }
     };
+
     let value = match caller.call(command).await {
         Ok(value) => value,
         Err(error) => {
@@ -369,7 +375,7 @@ mod tests {
 
     #[test]
     fn only_requests_for_an_address_or_localhost_are_answered() {
-        let is = |host: &'static str| {
+        let accepts = |host: &'static str| {
             is_local_host_header(Some(&header::HeaderValue::from_static(host)))
         };
         assert!(
@@ -381,12 +387,12 @@ mod tests {
                 "[::1]"
             ]
             .into_iter()
-            .all(is)
+            .all(accepts)
         );
         assert!(
             !["evil.example", "evil.example:9477", ""]
                 .into_iter()
-                .any(is)
+                .any(accepts)
         );
         assert!(is_local_host_header(None));
     }
@@ -396,13 +402,13 @@ mod tests {
         let networks: Vec<Prefix> = ["10.0.0.0/8", "fd00::7"]
             .map(|prefix| prefix.parse().unwrap())
             .into();
-        let is = |client: &str, from| is_served(client.parse().unwrap(), from);
+        let accepts = |client: &str, from| is_served(client.parse().unwrap(), from);
         for client in ["10.1.2.3", "::ffff:10.1.2.3", "fd00::7"] {
-            assert!(is(client, &networks), "{client}");
+            assert!(accepts(client, &networks), "{client}");
         }
         for client in ["11.0.0.1", "::ffff:11.0.0.1", "fd00::8", "127.0.0.1"] {
-            assert!(!is(client, &networks), "{client}");
-            assert!(is(client, &[]), "{client}");
+            assert!(!accepts(client, &networks), "{client}");
+            assert!(accepts(client, &[]), "{client}");
         }
     }
 }

@@ -3,5 +3,6 @@
 /// The decoded value of the first parameter called `name`.
 pub(super) fn parameter(query: Option<&str>, name: &str) -> Option<String> {
     let mut pairs = form_urlencoded::parse(query?.as_bytes());
-    Some(pairs.find(|(key, _)| key == name)?.1.into_owned())
+    let (_, value) = pairs.find(|(key, _)| key == name)?;
+    Some(value.into_owned())
 }

@@ -34,7 +34,7 @@ const RETRY: Backoff = Backoff {
     first: Duration::from_millis(20),
     longest: Duration::from_secs(1),
 };
-/// For how long requests and replies are still served after the lease is deleted: the datapath's flows go a moment later.
+/// For how long requests and replies are still served after the lease is deleted: the datapath's flows are removed a moment later.
 const LINGER: Duration = Duration::from_millis(100);
 const METER_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -39,7 +39,7 @@ impl Reader {
         self.opened = Some(Instant::now());
         #[expect(
             deprecated,
-            reason = "its successor is unsafe, for a rule that `MacChanges` keeps: it owns one descriptor for life"
+            reason = "the replacement is unsafe; `MacChanges` never changes its descriptor"
         )]
         let open = |reporting: &Reporting| {
             anyhow::Ok(AsyncFd::with_interest(
@@ -63,7 +63,7 @@ impl Reader {
     pub(super) fn take(&mut self) -> Vec<MacChange> {
         let ring = self.ring.as_mut().map(AsyncFd::get_mut);
         let changes = ring.map(read).unwrap_or_default();
-        self.recent(changes)
+        self.discard_old(changes)
     }
 
     /// Waits for the next reports, and may return none; forever pending without a ring buffer. Cancel-safe.
@@ -79,11 +79,11 @@ impl Reader {
         if changes.len() < MAX_AT_ONCE {
             ready.clear_ready();
         }
-        self.recent(changes)
+        self.discard_old(changes)
     }
 
     /// Discards the reports that are too old, and counts the losses.
-    fn recent(&mut self, mut changes: Vec<MacChange>) -> Vec<MacChange> {
+    fn discard_old(&mut self, mut changes: Vec<MacChange>) -> Vec<MacChange> {
         self.lost += changes
             .iter()
             .map(|change| u64::from(change.lost))

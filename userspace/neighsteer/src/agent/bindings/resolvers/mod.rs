@@ -111,21 +111,27 @@ impl Resolvers {
     ) {
         for (name, bridge) in &self.bridges {
             bridge.setup.send_if_modified(|setup| {
-                let new = (can_write(name), reporting(&setup.group), flows_added(name));
-                let is_new = (new.0, &new.1, new.2)
-                    != (setup.can_write, &setup.reporting, setup.flows_added);
-                (setup.can_write, setup.reporting, setup.flows_added) = new;
-                is_new
+                let can_write = can_write(name);
+                let reporting = reporting(&setup.group);
+                let flows_added = flows_added(name);
+                let has_changed = setup.can_write != can_write
+                    || setup.reporting != reporting
+                    || setup.flows_added != flows_added;
+
+                setup.can_write = can_write;
+                setup.reporting = reporting;
+                setup.flows_added = flows_added;
+                has_changed
             });
         }
     }
 
-    /// Passes a row event to a bridge's resolver, or to all if `bridge` is `None`. A full queue drops and counts it.
-    pub(crate) fn row_event(&self, bridge: Option<&str>, event: RowEvent) {
-        let bridges = self.bridges.iter();
-        for (_, bridge) in
-            bridges.filter(|(name, _)| bridge.is_none_or(|wanted| wanted == &***name))
-        {
+    /// Passes a row event to a bridge's resolver, or to all if `target` is `None`. A full queue drops and counts it.
+    pub(crate) fn row_event(&self, target: Option<&str>, event: RowEvent) {
+        for (name, bridge) in &self.bridges {
+            if target.is_some_and(|target| target != &**name) {
+                continue;
+            }
             if bridge.from_mirror.try_send(event).is_err() {
                 bridge
                     .status

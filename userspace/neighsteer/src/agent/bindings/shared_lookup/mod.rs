@@ -80,7 +80,8 @@ impl SharedLookup {
         let written = self.report.wait_for(|report| !report.needs_mirror);
         if timeout(STOP_TIMEOUT, written).await.is_err() {
             tracing::warn!(
-                "ovs-vswitchd has not answered in time; the shared lookup keeps old MACs until its lease expires"
+                "ovs-vswitchd has not answered in time; the shared lookup keeps old MACs until \
+                 its lease expires"
             );
         }
     }

@@ -80,7 +80,7 @@ impl Task {
                 Some((bridge, groups)) if !groups.is_empty() => {
                     if let Err(error) = self.maintain(&bridge, groups).await {
                         self.report_failure(&error);
-                        // A slow ovs-vswitchd says nothing against the flows.
+                        // A slow ovs-vswitchd does not mean that the flows are wrong.
                         if !matches!(error, Error::Switch(SwitchError::Timeout { .. })) {
                             self.remove(&bridge).await;
                         }
@@ -140,6 +140,7 @@ impl Task {
             meters: installed_meters(&self.switch, bridge).await?,
             has_written: false,
         };
+
         let mut rate = WriteRate::new(PLAN_INTERVAL, PLAN_BURST);
         let mut batches = interval(BATCH_INTERVAL);
         batches.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -157,6 +158,7 @@ impl Task {
                 connection.meters = installed;
                 check_meters_from = Instant::now() + METER_CHECK_INTERVAL;
             }
+
             if is_outdated {
                 connection.lookup.set_groups(&groups);
                 if let Some((table, fields)) = connection.lookup.next_monitor() {
@@ -165,6 +167,7 @@ impl Task {
                 }
                 connection.write(&self.switch, &groups).await?;
             }
+
             if renew_at <= Instant::now() {
                 renew_at = Instant::now() + RENEW_INTERVAL;
                 connection.pipeline.resubmit(LEASE_TABLE).await?;
@@ -176,6 +179,7 @@ impl Task {
                     sleep(wait).await;
                 }
             }
+
             tokio::select! {
                 changed = connection.pipeline.changed() => changed?,
                 Ok(()) = self.wanted.changed() => match &*self.wanted.borrow_and_update() {

@@ -72,7 +72,7 @@ pub struct StaticRows {
     state: StateFile,
     wanted: Vec<Target>,
     connected: bool,
-    targeted: bool,
+    has_targets: bool,
     /// The name of the lock, until it is requested. That happens only once a transaction may be
     /// needed, so an agent that only observes requests none.
     lock_to_request: Option<String>,
@@ -97,7 +97,7 @@ impl StaticRows {
         state: StateFile,
     ) -> Self {
         let writing = Writing::new(client, Some(lock), TABLE);
-        Self::with(writing, clock, settings, state)
+        Self::from_writer(writing, clock, settings, state)
     }
 
     /// Like [`new`](Self::new), for the agent: it starts with the `inherited` rows, and requests
@@ -113,11 +113,11 @@ impl StaticRows {
         Self {
             lock_to_request: Some(lock),
             inherited,
-            ..Self::with(Writing::new(client, None, TABLE), clock, settings, state)
+            ..Self::from_writer(Writing::new(client, None, TABLE), clock, settings, state)
         }
     }
 
-    fn with(
+    fn from_writer(
         writing: Writing<(), RowWrite, Reason>,
         clock: Clock,
         settings: Settings,
@@ -130,7 +130,7 @@ impl StaticRows {
             state,
             wanted: Vec::new(),
             connected: true,
-            targeted: false,
+            has_targets: false,
             lock_to_request: None,
             inherited: Inherited::default(),
             in_the_way: Vec::new(),
@@ -167,7 +167,7 @@ impl StaticRows {
         self.machine.set_wanted(wanted, now);
         self.machine.set_mode(mode, now);
         self.is_changed = true;
-        if targets == self.wanted && self.targeted {
+        if targets == self.wanted && self.has_targets {
             return;
         }
         self.wanted = targets;
@@ -194,7 +194,7 @@ impl StaticRows {
         confirmations: &mut Confirmations,
         failovers: &mut Failovers,
     ) -> bool {
-        let are_known = self.connected && self.targeted && self.writing.covered.are_known();
+        let are_known = self.connected && self.has_targets && self.writing.covered.are_known();
         let other_mac = |bridge: &str, ip, mac| self.machine.other_mac(bridge, ip, mac);
         are_known && (confirmations.inherit(&self.machine) | failovers.inherit(other_mac))
     }
@@ -206,7 +206,7 @@ impl StaticRows {
     fn apply_targets(&mut self) {
         let now = self.now();
         self.machine.set_targets(&self.wanted, now);
-        self.targeted = true;
+        self.has_targets = true;
         self.inherited.ports.clear();
         self.is_changed = true;
         if self.connected {
@@ -221,7 +221,7 @@ impl StaticRows {
         for change in changes.iter().filter(|change| &*change.table == TABLE) {
             self.is_changed = true;
             if change.old.is_some() {
-                // Another program has written it, or it is gone.
+                // Another program has changed the row, or the row was deleted.
                 self.inherited.earlier.remove(&change.uuid);
             }
             let row = change.new.as_ref();
@@ -248,7 +248,7 @@ impl StaticRows {
     /// Records that the northbound connection is up and its snapshot is applied, so that writing can resume.
     pub fn synced(&mut self) {
         self.connected = true;
-        if self.targeted {
+        if self.has_targets {
             self.machine.synced(self.now());
         }
     }
@@ -298,12 +298,12 @@ impl StaticRows {
         }
         if self.is_changed && self.is_idle() {
             self.is_changed = false;
-            self.note_rows_in_the_way();
-            self.end_record();
+            self.log_conflicting_rows();
+            self.clear_recorded_ports();
         }
     }
 
-    fn note_rows_in_the_way(&mut self) {
+    fn log_conflicting_rows(&mut self) {
         let rows = self.in_the_way();
         for row in rows.iter().filter(|row| !self.in_the_way.contains(row)) {
             tracing::warn!(%row, "another program's static binding is in the way");
@@ -319,7 +319,7 @@ impl StaticRows {
 
     /// Empties an earlier release's port list in the state file once none of its rows is left, so
     /// that later rows are not taken for that release's.
-    fn end_record(&mut self) {
+    fn clear_recorded_ports(&mut self) {
         let mut earlier = self.inherited.earlier.keys();
         if !self.inherited.ends_record || earlier.any(|row| self.machine.owner(*row).is_some()) {
             return;
@@ -383,7 +383,7 @@ impl StaticRows {
     /// Whether the rows of all targets are known, and nothing is left to write for now.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.targeted && self.writing.covered.are_known() && self.machine.is_idle()
+        self.has_targets && self.writing.covered.are_known() && self.machine.is_idle()
     }
 
     /// The mode, and the counts of target ports, static bindings and transactions, for `neighsteer status`.

@@ -117,20 +117,26 @@ impl Survey {
         let ports = Ports::of(&snapshot, local_routers);
         let routed = snapshot.rows(routes).filter_map(|(_, route)| {
             let port = route.optional_string("output_port").ok()??;
-            let prefix = route.string("ip_prefix");
-            let next_hop = route.string("nexthop");
-            let subnet = Masquerade::of_route(&prefix.ok()?, &next_hop.ok()?);
-            subnet.filter(|_| ports.here.contains(&port))
+            if !ports.local.contains(&port) {
+                return None;
+            }
+            let prefix = route.string("ip_prefix").ok()?;
+            let next_hop = route.string("nexthop").ok()?;
+            Masquerade::of_route(&prefix, &next_hop)
         });
         let masquerade = masquerade.with(routed);
-        let rows = snapshot.rows(TABLE);
-        let rows = rows.filter_map(|(uuid, row)| StaticRow::parse(uuid, row).ok());
-        let mut rows: Vec<_> = rows.filter(|row| ports.matters(&row.port)).collect();
+
+        let mut rows: Vec<_> = snapshot
+            .rows(TABLE)
+            .filter_map(|(uuid, row)| StaticRow::parse(uuid, row).ok())
+            .filter(|row| ports.is_local_or_deleted(&row.port))
+            .collect();
         rows.sort_by(|one, other| (&one.port, one.ip).cmp(&(&other.port, other.ip)));
         let is_off = |bridge: &str| matches!(gates.get(bridge), Some(Gate::Off));
         claim_earlier(&mut rows, recorded, local_routers, &masquerade, is_off);
+
         let gone = rows.iter().map(|row| &row.port);
-        let gone = gone.filter(|port| !ports.here.contains(*port));
+        let gone = gone.filter(|port| !ports.local.contains(*port));
         let local_routers = local_routers.iter();
         let bridges = local_routers
             .filter_map(|local| Some((Arc::clone(&local.port), local.bridge.clone()?)));
@@ -158,11 +164,12 @@ impl Survey {
     /// The rows that cannot be shown to be ours, and are not known to be in use by OVN-Kubernetes either.
     pub(crate) fn unexplained(&self) -> impl Iterator<Item = &StaticRow> {
         self.rows.iter().filter(|row| {
-            let gate = self.bridges.get(&row.port);
-            let is_theirs = matches!(
-                gate.and_then(|bridge| self.gates.get(bridge)),
-                Some(Gate::On)
-            ) || row.ip.is_some_and(|ip| self.masquerade.contains(ip));
+            let gate = self
+                .bridges
+                .get(&row.port)
+                .and_then(|bridge| self.gates.get(bridge));
+            let is_theirs = matches!(gate, Some(Gate::On))
+                || row.ip.is_some_and(|ip| self.masquerade.contains(ip));
             row.owner == Owner::Foreign && (!is_theirs || self.gone.contains(&row.port))
         })
     }
@@ -182,7 +189,9 @@ pub(crate) async fn marked_ports(
     let rows = snapshot.rows(TABLE);
     let marked = rows.filter(|(uuid, _)| marked_mac(*uuid).is_some());
     let marked = marked.filter_map(|(_, row)| row.string("logical_port").ok());
-    Ok(marked.filter(|port| ports.matters(port)).collect())
+    Ok(marked
+        .filter(|port| ports.is_local_or_deleted(port))
+        .collect())
 }
 
 /// A request for static bindings and router ports in one snapshot, so that a port that is newer than
@@ -196,7 +205,7 @@ fn request(columns: &[&'static str]) -> MonitorRequest {
 /// Names of router ports.
 struct Ports {
     /// The external ports of this node's gateway routers.
-    here: BTreeSet<Arc<str>>,
+    local: BTreeSet<Arc<str>>,
     all: BTreeSet<Arc<str>>,
 }
 
@@ -204,7 +213,7 @@ impl Ports {
     fn of(snapshot: &Snapshot, local_routers: &[LocalRouter]) -> Self {
         let all = snapshot.rows(Table::LogicalRouterPort.name());
         Self {
-            here: local_routers
+            local: local_routers
                 .iter()
                 .map(|local| Arc::clone(&local.port))
                 .collect(),
@@ -213,7 +222,7 @@ impl Ports {
     }
 
     /// Whether `port` is the external port of one of this node's gateway routers, or of any deleted gateway router.
-    fn matters(&self, port: &str) -> bool {
-        self.here.contains(port) || (is_external_port(port) && !self.all.contains(port))
+    fn is_local_or_deleted(&self, port: &str) -> bool {
+        self.local.contains(port) || (is_external_port(port) && !self.all.contains(port))
     }
 }

@@ -28,8 +28,11 @@ pub(crate) fn read(root: &Path, interface: &str) -> Reading {
     let interfaces = root.join("class/net");
     let attribute = |name| attribute(&interfaces.join(interface).join(name));
     let switch = attribute("phys_switch_id")?;
-    let port = switch.as_ref().map(|_| attribute("phys_port_name"));
-    let port = port.transpose()?.flatten();
+    let port = if switch.is_some() {
+        attribute("phys_port_name")?
+    } else {
+        None
+    };
     let found = SwitchPort::of(interface, switch.as_deref(), port.as_deref())?;
     if found.is_none() && !interfaces.is_dir() {
         let root = root.display();
@@ -43,17 +46,17 @@ pub(crate) fn read(root: &Path, interface: &str) -> Reading {
 /// An attribute's trimmed text; `None` if it is missing or empty.
 fn attribute(file: &Path) -> Result<Option<String>, String> {
     // These errors mean that the interface is gone, or that its driver has no such attribute.
-    let silent = [
+    let absent_errors = [
         Errno::ENOENT,
         Errno::ENOTDIR,
         Errno::EOPNOTSUPP,
         Errno::ENODEV,
         Errno::EINVAL,
     ];
-    let is_silent = |errno| silent.contains(&Errno::from_raw(errno));
+    let means_absent = |errno| absent_errors.contains(&Errno::from_raw(errno));
     let text = match plain_file::read_text(file, MAX_ATTRIBUTE_BYTES) {
         Ok(text) => text,
-        Err(error) if error.raw_os_error().is_some_and(is_silent) => return Ok(None),
+        Err(error) if error.raw_os_error().is_some_and(means_absent) => return Ok(None),
         Err(error) => return Err(format!("{} cannot be read: {error}", file.display())),
     };
     match text.trim() {

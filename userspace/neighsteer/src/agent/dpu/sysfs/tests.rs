@@ -1,4 +1,4 @@
-//! Discovery over made-up sysfs roots: how boards and simulators lay theirs out, and how it goes wrong.
+//! Tests representor discovery on fake sysfs trees of real boards, simulators and broken setups.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -18,16 +18,16 @@ enum File {
 use File::{Bytes, Directory, Fifo, Long, Text};
 
 impl File {
-    fn make(&self, root: &Path) {
-        let make = |path: &str, bytes: &[u8]| {
+    fn create(&self, root: &Path) {
+        let create = |path: &str, bytes: &[u8]| {
             let path = root.join("class/net").join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, bytes).unwrap();
         };
         match self {
-            Text(path, text) => make(path, text.as_bytes()),
-            Bytes(path, bytes) => make(path, bytes),
-            Long(path) => make(path, &vec![b'p'; 1 << 20]),
+            Text(path, text) => create(path, text.as_bytes()),
+            Bytes(path, bytes) => create(path, bytes),
+            Long(path) => create(path, &vec![b'p'; 1 << 20]),
             Directory(path) => fs::create_dir_all(root.join("class/net").join(path)).unwrap(),
             Fifo(path) => {
                 let path = root.join("class/net").join(path);
@@ -39,7 +39,7 @@ impl File {
 }
 
 struct Layout {
-    what: &'static str,
+    description: &'static str,
     files: &'static [File],
     /// The bridge's ordinary ports.
     ports: &'static [&'static str],
@@ -97,7 +97,7 @@ const SRIOV: &[File] = &[
 
 const LAYOUTS: &[Layout] = &[
     Layout {
-        what: "BlueField-2: the PF goes before VFs and SFs",
+        description: "BlueField-2: the PF is preferred to VFs and SFs",
         files: BLUEFIELD_2,
         ports: &["en3f0pf0sf0", "p0", "pf0hpf", "pf0vf0"],
         named: &[],
@@ -105,7 +105,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        what: "BlueField-3: names with the host's controller",
+        description: "BlueField-3: names with the host's controller",
         files: BLUEFIELD_3,
         ports: &["p0", "pf0hpf", "pf0vf3"],
         named: &[],
@@ -113,7 +113,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        what: "BlueField-3: a VF alone is the host's",
+        description: "BlueField-3: a VF alone is the host's",
         files: BLUEFIELD_3,
         ports: &["p0", "pf0vf3"],
         named: &[],
@@ -121,7 +121,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        what: "a VF that was named goes before the PF",
+        description: "a configured VF is preferred to the PF",
         files: BLUEFIELD_2,
         ports: &["p0", "pf0hpf", "pf0vf0"],
         named: &["pf0vf0"],
@@ -129,7 +129,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        what: "two PFs on one bridge: the first by name",
+        description: "two PFs on one bridge: the first by name",
         files: TWO_PFS,
         ports: &["pf1hpf", "p1", "pf0hpf", "p0"],
         named: &[],
@@ -137,7 +137,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p1", "p0"],
     },
     Layout {
-        what: "two PFs on the bridge of the second port: that of the uplink's switch",
+        description: "two PFs on the bridge of the second port: that of the uplink's switch",
         files: TWO_PFS,
         ports: &["p1", "pf0hpf", "pf1hpf"],
         named: &[],
@@ -145,7 +145,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p1"],
     },
     Layout {
-        what: "two PFs and no uplink of a switch, such as a bond",
+        description: "two PFs and no uplink of a switch, such as a bond",
         files: TWO_PFS,
         ports: &["bond0", "pf0hpf", "pf1hpf"],
         named: &[],
@@ -153,7 +153,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["bond0"],
     },
     Layout {
-        what: "SR-IOV: the only VF",
+        description: "SR-IOV: the only VF",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_3"],
         named: &[],
@@ -161,7 +161,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["enp3s0f0"],
     },
     Layout {
-        what: "SR-IOV: several VFs",
+        description: "SR-IOV: several VFs",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
         named: &[],
@@ -169,7 +169,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["enp3s0f0"],
     },
     Layout {
-        what: "SR-IOV: several VFs, one named for this bridge and one for another",
+        description: "SR-IOV: several VFs, one named for this bridge and one for another",
         files: SRIOV,
         ports: &["enp3s0f0", "enp3s0f0_2", "enp3s0f0_3"],
         named: &["br-ex=enp3s0f0_2", "br-up=enp3s0f0_3"],
@@ -177,7 +177,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["enp3s0f0"],
     },
     Layout {
-        what: "a simulator's lanes, by number; nothing in sysfs but what any device has",
+        description: "a simulator's lanes, by number; nothing in sysfs but what any device has",
         files: &[
             Text("rep0-10/address", "52:54:00:00:00:0a\n"),
             Text("rep0-3/address", "52:54:00:00:00:03\n"),
@@ -189,7 +189,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["eth0"],
     },
     Layout {
-        what: "a simulator's lane by its phys_port_name",
+        description: "a simulator's lane by its phys_port_name",
         files: &[
             Text("sim3/phys_switch_id", "00"),
             Text("sim3/phys_port_name", "rep0-3"),
@@ -200,7 +200,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["eth0"],
     },
     Layout {
-        what: "no sysfs at all, as in a container: nothing is known",
+        description: "no sysfs at all, as in a container: nothing is known",
         files: &[],
         ports: &["p0", "pf0hpf"],
         named: &[],
@@ -208,7 +208,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0", "pf0hpf"],
     },
     Layout {
-        what: "no sysfs at all, and a name",
+        description: "no sysfs at all, and a name",
         files: &[],
         ports: &["p0", "pf0hpf"],
         named: &["pf0hpf"],
@@ -216,7 +216,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0"],
     },
     Layout {
-        what: "legacy mode: port names, no switch",
+        description: "legacy mode: port names, no switch",
         files: &[
             Text("p0/phys_port_name", "p0\n"),
             Text("pf0vf0/phys_port_name", "pf0vf0\n"),
@@ -228,7 +228,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["p0", "pf0vf0"],
     },
     Layout {
-        what: "a switch's port without a name",
+        description: "a switch's port without a name",
         files: &[Text("pf0hpf/phys_switch_id", SWITCH_0)],
         ports: &["pf0hpf"],
         named: &[],
@@ -236,7 +236,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["pf0hpf"],
     },
     Layout {
-        what: "odd names beside a good one cost themselves only",
+        description: "an invalid port name does not affect a valid port",
         files: &[
             Text("odd/phys_switch_id", SWITCH_0),
             Text("odd/phys_port_name", "pf0vfx"),
@@ -249,7 +249,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["odd"],
     },
     Layout {
-        what: "an odd name alone is repeated",
+        description: "the error quotes an invalid port name",
         files: &[
             Text("odd/phys_switch_id", SWITCH_0),
             Text("odd/phys_port_name", "pf0vfx"),
@@ -260,7 +260,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["odd"],
     },
     Layout {
-        what: "a file that cannot be read is named",
+        description: "a file that cannot be read is named",
         files: &[Directory("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         named: &[],
@@ -268,7 +268,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["pf0hpf"],
     },
     Layout {
-        what: "bytes that are no text",
+        description: "bytes that are no text",
         files: &[
             Text("pf0hpf/phys_switch_id", SWITCH_0),
             Bytes("pf0hpf/phys_port_name", b"pf0\xff\0"),
@@ -279,7 +279,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["pf0hpf"],
     },
     Layout {
-        what: "control characters",
+        description: "control characters",
         files: &[
             Text("pf0hpf/phys_switch_id", SWITCH_0),
             Text("pf0hpf/phys_port_name", "pf0\u{1b}[2Jhpf"),
@@ -290,7 +290,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["pf0hpf"],
     },
     Layout {
-        what: "a file far larger than a page",
+        description: "a file far larger than a page",
         files: &[Long("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         named: &[],
@@ -298,7 +298,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["pf0hpf"],
     },
     Layout {
-        what: "a FIFO without a writer, for which nobody waits",
+        description: "a FIFO without a writer does not block the read",
         files: &[Fifo("pf0hpf/phys_switch_id")],
         ports: &["pf0hpf"],
         named: &[],
@@ -306,7 +306,7 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["pf0hpf"],
     },
     Layout {
-        what: "a bridge's row may say anything: no file outside is looked at",
+        description: "invalid interface names cause no read outside class/net",
         files: &[
             Text("../../phys_switch_id", SWITCH_0),
             Text("../../phys_port_name", "pf0\n"),
@@ -317,17 +317,18 @@ const LAYOUTS: &[Layout] = &[
         uplinks: &["../..", "..", "", "a/b", "far-too-long-for-an-interface"],
     },
     Layout {
-        what: "the named one is on no bridge",
+        description: "the configured representor is on no bridge",
         files: BLUEFIELD_2,
         ports: &["p0", "pf0vf0"],
         named: &["pf0hpf"],
         found: Err(
-            "the host's representor pf0hpf (--host-representor) is not a port of this bridge, which has p0, pf0vf0;",
+            "the host's representor pf0hpf (--host-representor) is not a port of this bridge, \
+             which has p0, pf0vf0;",
         ),
         uplinks: &["p0"],
     },
     Layout {
-        what: "a bridge without ports",
+        description: "a bridge without ports",
         files: BLUEFIELD_2,
         ports: &[],
         named: &[],
@@ -336,7 +337,7 @@ const LAYOUTS: &[Layout] = &[
     },
 ];
 
-fn known(root: &Path, ports: &[&str], named: &[&str]) -> Representors {
+fn discover(root: &Path, ports: &[&str], named: &[&str]) -> Representors {
     let named = named.iter().map(|text| text.parse().unwrap());
     let mut representors = Representors::new(named.collect());
     for port in ports {
@@ -350,25 +351,27 @@ fn the_hosts_port_is_found_in_every_layout_or_the_error_says_what_to_do() {
     for layout in LAYOUTS {
         let root = tempfile::tempdir().unwrap();
         for file in layout.files {
-            file.make(root.path());
+            file.create(root.path());
         }
-        let representors = known(root.path(), layout.ports, layout.named);
+        let representors = discover(root.path(), layout.ports, layout.named);
         let found = representors.host_of("br-ex", true, layout.ports);
-        let what = layout.what;
+        let description = layout.description;
         match (found, layout.found) {
-            (Ok(found), Ok(wanted)) => assert_eq!(found, wanted, "{what}"),
+            (Ok(found), Ok(wanted)) => assert_eq!(found, wanted, "{description}"),
             (Err(error), Err(wanted)) => {
                 let error = error.to_string();
-                assert!(error.contains(wanted), "{what}: {error}");
+                assert!(error.contains(wanted), "{description}: {error}");
             }
-            (found, wanted) => panic!("{what}: {found:?} instead of {wanted:?}"),
+            (found, wanted) => panic!("{description}: {found:?} instead of {wanted:?}"),
         }
-        let uplinks: Vec<&str> = layout.ports.to_vec();
-        let uplinks: Vec<&str> = uplinks
-            .into_iter()
+
+        let uplinks: Vec<&str> = layout
+            .ports
+            .iter()
+            .copied()
             .filter(|port| !representors.faces_host(port))
             .collect();
-        assert_eq!(uplinks, layout.uplinks, "uplinks of: {what}");
+        assert_eq!(uplinks, layout.uplinks, "uplinks of: {description}");
     }
 }
 
@@ -376,22 +379,22 @@ fn the_hosts_port_is_found_in_every_layout_or_the_error_says_what_to_do() {
 fn a_name_without_a_bridge_is_the_default_networks() {
     let root = tempfile::tempdir().unwrap();
     for file in TWO_PFS {
-        file.make(root.path());
+        file.create(root.path());
     }
     let ports = ["p1", "pf0hpf", "pf1hpf"];
-    let representors = known(root.path(), &ports, &["pf0hpf"]);
+    let representors = discover(root.path(), &ports, &["pf0hpf"]);
     assert_eq!(representors.host_of("br-ex", true, &ports), Ok("pf0hpf"));
     assert_eq!(representors.host_of("br-up", false, &ports), Ok("pf1hpf"));
 }
 
 #[test]
-fn what_was_forgotten_is_known_no_more() {
+fn a_removed_reading_is_no_longer_used() {
     let root = tempfile::tempdir().unwrap();
     for file in BLUEFIELD_2 {
-        file.make(root.path());
+        file.create(root.path());
     }
     let ports = ["p0", "pf0hpf"];
-    let mut representors = known(root.path(), &ports, &[]);
+    let mut representors = discover(root.path(), &ports, &[]);
     representors.retain(|name| &**name != "pf0hpf");
     assert!(!representors.knows("pf0hpf"));
     assert!(representors.host_of("br-ex", true, &ports).is_err());

@@ -42,7 +42,7 @@ const RETRY: Backoff = Backoff {
 
 /// How long the agent's start waits for the first attempts: less than a liveness probe would.
 /// Slower attempts continue in the background.
-const FIRST_ATTEMPTS: Duration = Duration::from_secs(5);
+const FIRST_ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of queued interface renames. Further ones are found when the eBPF pins are next listed.
 const MAX_RENAMES: usize = 256;
@@ -76,9 +76,9 @@ struct Attempt {
     result: Result<Attached, String>,
     /// The maps that the program reports changed MACs through.
     maps: Option<MacChangeMaps>,
-    /// How many attempts in a row have failed. `again` is the earliest time for the next one.
+    /// How many attempts in a row have failed. `retry_at` is the earliest time for the next one.
     failures: u32,
-    again: Instant,
+    retry_at: Instant,
 }
 
 /// Keeps the eBPF program attached to each wanted interface, and retries failed attempts.
@@ -147,14 +147,14 @@ impl Attachments {
         self.has_tc_offload =
             topology.hardware_offload && groups.clone().all(|group| group.has_kernel_datapath());
         let members = groups.clone().map(|group| {
-            let interfaces = group.counted_interfaces().map(ToString::to_string);
-            interfaces
-                .into_iter()
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect::<Vec<_>>()
+            let sorted: BTreeSet<_> = group
+                .counted_interfaces()
+                .map(ToString::to_string)
+                .collect();
+            sorted.into_iter().collect::<Vec<_>>()
         });
         self.bonds = members.filter(|members| members.len() > 1).collect();
+
         let representors = groups
             .clone()
             .filter_map(|group| group.counted_representor());
@@ -191,7 +191,7 @@ impl Attachments {
             hook: self.hook?,
             direction,
             policy,
-            tag: self.tag.filter(|_| policy.is_some()),
+            tag: if policy.is_some() { self.tag } else { None },
             // Frames of the node's own hosts are never dropped, even invalid ones.
             validate: match self.validate {
                 Validate::Drop if policy.is_none() => Validate::Count,
@@ -238,7 +238,7 @@ impl Attachments {
             attempt.options == *options
                 && match attempt.result {
                     Ok(_) => attempt.bond == bond && (shared.is_none() || attempt.maps == shared),
-                    Err(_) => Instant::now() < attempt.again,
+                    Err(_) => Instant::now() < attempt.retry_at,
                 }
         });
         (!is_settled).then(|| options.clone())
@@ -299,7 +299,7 @@ impl Attachments {
     /// status and is retried later: neither the flows nor the mirror need a program.
     pub async fn attach_first(&mut self) {
         self.check();
-        let deadline = Instant::now() + FIRST_ATTEMPTS;
+        let deadline = Instant::now() + FIRST_ATTEMPTS_TIMEOUT;
         while let Ok(Some(outcome)) = timeout_at(deadline, self.finished()).await {
             self.note(outcome);
         }
@@ -318,7 +318,7 @@ impl Attachments {
     /// Records the result of a job, and starts the next one.
     pub fn note(&mut self, outcome: Outcome) {
         match outcome {
-            Outcome::Attempted(options, result) => self.attempted(options, result),
+            Outcome::Attempted(options, result) => self.record_attempt(options, result),
             Outcome::Surveyed(survey) => {
                 self.lost = survey.lost;
                 for (from, to) in survey.renames {
@@ -336,7 +336,7 @@ impl Attachments {
         self.start_next();
     }
 
-    fn attempted(&mut self, options: AttachOptions, result: Result<Attached, DatapathError>) {
+    fn record_attempt(&mut self, options: AttachOptions, result: Result<Attached, DatapathError>) {
         let interface = options.interface.clone();
         let wanted = self.wanted.get(&interface);
         let bond = mem::take(&mut self.attempted_bond);
@@ -344,13 +344,14 @@ impl Attachments {
             // The MAC, the VLAN or the bond changed during the attempt.
             self.waiting.insert(interface.clone());
         }
+
         let mut attempt = Attempt {
             options,
             bond,
             result: Err(String::new()),
             maps: None,
             failures: 0,
-            again: Instant::now(),
+            retry_at: Instant::now(),
         };
         match result {
             Ok(attached) => {
@@ -380,7 +381,7 @@ impl Attachments {
                 attempt.failures = former.map_or(0, |former| former.failures).saturating_add(1);
                 // No backoff: an attempt on a missing interface costs nothing.
                 if !matches!(error, DatapathError::NoInterface { .. }) {
-                    attempt.again += RETRY.wait(attempt.failures, 0.0);
+                    attempt.retry_at += RETRY.wait(attempt.failures, 0.0);
                 }
                 attempt.result = Err(text);
             }
@@ -425,6 +426,7 @@ impl Attachments {
             }
             status
         });
+
         let absent = expected
             .iter()
             .filter(|name| !self.attempts.contains_key(&***name));

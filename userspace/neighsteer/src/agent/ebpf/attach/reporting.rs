@@ -38,7 +38,10 @@ impl Attachments {
         &self,
         mut interfaces: impl Iterator<Item = &'a str>,
     ) -> Option<Reporting> {
-        let first = interfaces.next().filter(|_| !self.has_hardware_offload)?;
+        if self.has_hardware_offload {
+            return None;
+        }
+        let first = interfaces.next()?;
         let maps = self.reporting_maps(first)?;
         let is_shared = interfaces.all(|interface| self.reporting_maps(interface) == Some(maps));
         is_shared.then(|| Reporting {
@@ -57,17 +60,14 @@ impl Attachments {
                 Warning::RxVlanOffload { .. } | Warning::RxVlanOffloadUnknown { .. }
             )
         };
-        let sees_tags = !attempt
-            .result
-            .as_ref()
-            .ok()?
-            .warnings
-            .iter()
-            .any(hides_tags);
+        let attached = attempt.result.as_ref().ok()?;
+        let sees_tags = !attached.warnings.iter().any(hides_tags);
         let is_wanted = self.wanted.get(interface) == Some(&attempt.options)
             && attempt.bond == self.bond_of(interface);
-        attempt
-            .maps
-            .filter(|_| sees_tags && is_wanted && attempt.options.policy.is_some())
+        if sees_tags && is_wanted && attempt.options.policy.is_some() {
+            attempt.maps
+        } else {
+            None
+        }
     }
 }

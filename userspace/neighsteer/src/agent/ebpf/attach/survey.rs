@@ -35,6 +35,7 @@ impl Survey {
                 self.rename(&from, &to);
             }
         }
+
         let pinned = loop {
             let pinned = match datapath::attachments(&self.bpffs) {
                 Ok(pinned) => pinned,
@@ -60,6 +61,7 @@ impl Survey {
                 None => break pinned,
             }
         };
+
         let is_lost = |name: &String| {
             !pinned
                 .iter()
@@ -111,9 +113,9 @@ mod tests {
     use super::*;
     use crate::datapath::pins::Pins;
 
-    /// What the pins of `a` and `b` hold after these renames: at first their own names. They have no link, as on
-    /// clsact, and so do not say whether their interface exists.
-    fn after(renames: &[(&str, &str)]) -> [Option<String>; 2] {
+    /// Returns the contents of the pins of `a` and `b` after `renames`. Each pin starts with its own
+    /// name. As with clsact, there is no pinned link that would show whether the interface exists.
+    fn pins_after(renames: &[(&str, &str)]) -> [Option<String>; 2] {
         let bpffs = tempfile::tempdir().unwrap();
         let pins = |name: &str| Pins::new(bpffs.path(), name).directory().to_owned();
         for name in ["a", "b"] {
@@ -135,11 +137,15 @@ mod tests {
 
     #[test]
     fn no_pin_is_lost_if_two_interfaces_swap_their_names() {
-        assert!(after(&[("a", "b"), ("b", "a")]).iter().all(Option::is_some));
+        assert!(
+            pins_after(&[("a", "b"), ("b", "a")])
+                .iter()
+                .all(Option::is_some)
+        );
     }
 
     #[test]
     fn pins_move_to_the_name_of_an_interface_that_is_gone() {
-        assert_eq!(after(&[("a", "b")]), [None, Some("a".into())]);
+        assert_eq!(pins_after(&[("a", "b")]), [None, Some("a".into())]);
     }
 }

@@ -33,7 +33,7 @@ fn attachments(interface: &str) -> Attachments {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_cannot_be_attached_is_tried_again_ever_more_seldom() {
+async fn a_failed_attach_is_retried_with_exponential_backoff() {
     let mut attachments = attachments("nowhere0");
     let options = attachments.wanted["nowhere0"].clone();
     let refused = || {
@@ -44,13 +44,13 @@ async fn a_program_that_cannot_be_attached_is_tried_again_ever_more_seldom() {
         attachments.note(refused());
         tokio::time::advance(Duration::from_secs(wait - 1)).await;
         attachments.check();
-        assert!(attachments.tasks.is_empty(), "after {wait} s less one");
+        assert!(attachments.tasks.is_empty(), "retried before {wait} s");
         tokio::time::advance(Duration::from_secs(1)).await;
         attachments.check();
         assert!(attachments.finished().await.is_some(), "{wait}");
     }
     assert!(attachments.status(&[])[0].error.is_some());
-    // What is wanted otherwise now is tried at once.
+    // New options are tried without waiting for the backoff.
     attachments.note(refused());
     attachments.want_only([("nowhere0".into(), Behind::Host)].into_iter());
     attachments.check();
@@ -88,7 +88,7 @@ fn note_attached(attachments: &mut Attachments, interface: &str, ring: u32, last
         result: Ok(attached),
         maps: Some(MacChangeMaps { ring, last_macs }),
         failures: 0,
-        again: Instant::now(),
+        retry_at: Instant::now(),
     };
     attachments.attempts.insert(interface.to_owned(), attempt);
 }
@@ -116,7 +116,7 @@ fn an_uplink_reports_only_while_its_program_sees_all_frames_and_their_tags() {
 }
 
 #[test]
-fn only_an_uplink_is_said_to_drop_invalid_frames() {
+fn the_status_shows_drop_only_for_an_uplink() {
     let mut attachments = attachments("eth0");
     attachments.validate = Validate::Drop;
     for (behind, expected) in [
@@ -170,5 +170,9 @@ fn a_failure_is_forgotten_when_the_interface_is_an_uplink_no_more() {
     attachments.want(&Topology::default());
     assert_eq!(attachments.status(&[]).len(), 0);
     attachments.note(failed());
-    assert_eq!(attachments.status(&[]).len(), 0, "it was under way");
+    assert_eq!(
+        attachments.status(&[]).len(),
+        0,
+        "a late failure is ignored"
+    );
 }

@@ -43,10 +43,11 @@ impl Bridge<'_> {
                 .as_ref()
                 .is_some_and(|wanted| wanted.is_about(candidate))
         };
-        for entry in ours
-            .iter()
-            .filter(|candidate| !is_wanted(candidate) && present.contains(candidate))
-        {
+
+        for entry in &ours {
+            if is_wanted(entry) || !present.contains(entry) {
+                continue;
+            }
             // Restore the entry that ours replaced, if its port still exists.
             let has_port = |port: &str| port == self.name || self.desired.ports.contains_key(port);
             let theirs = replaced
@@ -64,11 +65,12 @@ impl Bridge<'_> {
                 None => FdbWrite::Delete(entry.clone()),
             });
         }
+
         let Some(entry) = wanted else {
             return Ok(());
         };
-        let is_there = present.contains(&entry);
-        if is_there && !ours.contains(&entry) {
+        let is_installed = present.contains(&entry);
+        if is_installed && !ours.contains(&entry) {
             return Ok(());
         }
         let theirs = present
@@ -77,12 +79,16 @@ impl Bridge<'_> {
         let replaced = replaced
             .into_iter()
             .filter(|candidate| candidate.is_about(&entry));
-        record.static_fdb_replaced = match theirs.filter(|_| !is_there) {
-            Some(theirs) => [theirs.clone()].into(),
-            None => replaced.collect(),
+        record.static_fdb_replaced = match theirs {
+            Some(theirs) if !is_installed => [theirs.clone()].into(),
+            _ => replaced.collect(),
         };
         record.static_fdb = [entry.clone()].into();
-        difference.fdb_missing = (!is_there).then_some(FdbWrite::Add(entry));
+        difference.fdb_missing = if is_installed {
+            None
+        } else {
+            Some(FdbWrite::Add(entry))
+        };
         Ok(())
     }
 
@@ -118,9 +124,11 @@ impl Bridge<'_> {
 
     /// Converts an installed entry to its form in the state file; `None` if it is not static, or
     /// its port is unknown.
-    fn entry(&self, there: &unixctl::FdbEntry) -> Option<FdbEntry> {
-        let port = match there.port {
-            _ if !there.is_static => return None,
+    fn entry(&self, installed: &unixctl::FdbEntry) -> Option<FdbEntry> {
+        if !installed.is_static {
+            return None;
+        }
+        let port = match installed.port {
             Some(Port::Local) => self.name,
             Some(Port::Number(ofport)) => {
                 let mut ports = self.desired.ports.iter();
@@ -129,8 +137,8 @@ impl Bridge<'_> {
             None => return None,
         };
         Some(FdbEntry {
-            mac: there.mac,
-            vlan: there.vlan,
+            mac: installed.mac,
+            vlan: installed.vlan,
             port: port.to_owned(),
         })
     }

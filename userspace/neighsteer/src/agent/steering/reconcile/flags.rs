@@ -26,8 +26,9 @@ impl Bridge<'_> {
         if !adopts && !has_flags && wanted.no_flood.is_empty() && wanted.flood.is_empty() {
             return Ok(());
         }
+
         let ports = self.switch.ports(self.name).await?;
-        let mut write = port_changes(wanted, &ports).no_flood;
+        let mut writes = port_changes(wanted, &ports).no_flood;
         let is_shared = manager.uses_no_flood();
         if is_shared {
             // The manager needs the same flags, so those that we set before it came must never be
@@ -40,8 +41,8 @@ impl Bridge<'_> {
                 record.no_flood_set.insert(name.to_string());
             }
         }
-        attribute(wanted, &ports, &self.desired.ports, record, &mut write);
-        difference.no_flood = write;
+        record_flag_changes(wanted, &ports, &self.desired.ports, record, &mut writes);
+        difference.no_flood = writes;
         if is_shared {
             // The same holds for the flags that this pass sets.
             record.no_flood_set.clear();
@@ -64,16 +65,16 @@ impl Bridge<'_> {
     }
 }
 
-/// Updates `record` with the flags that we change, and adds to `write` the reversal of our changes
+/// Updates `record` with the flags that we change, and adds to `writes` the reversal of our changes
 /// on ports that the plan no longer names. `names` has the bridge's port numbers by name.
 ///
 /// A follower's flag that was already set stays out of the record, because `cleanup` must leave it.
-fn attribute(
+fn record_flag_changes(
     plan: &BridgePlan,
     ports: &[PortDescription],
     names: &BTreeMap<Arc<str>, OfPort>,
     record: &mut BridgeState,
-    write: &mut BTreeMap<OfPort, bool>,
+    writes: &mut BTreeMap<OfPort, bool>,
 ) {
     let flags: BTreeMap<OfPort, bool> = ports
         .iter()
@@ -85,19 +86,19 @@ fn attribute(
         let Some(&no_flood) = flags.get(ofport) else {
             continue;
         };
-        let ours = set.contains(&**name);
-        let theirs = cleared.contains(&**name);
+        let set_by_us = set.contains(&**name);
+        let cleared_by_us = cleared.contains(&**name);
         if plan.no_flood.contains(ofport) {
             // If we had cleared another program's flag, setting it again does not make it ours.
-            if (ours || !no_flood) && !theirs {
+            if (set_by_us || !no_flood) && !cleared_by_us {
                 record.no_flood_set.insert(name.to_string());
             }
         } else if plan.flood.contains(ofport) {
-            if theirs || (no_flood && !ours) {
+            if cleared_by_us || (no_flood && !set_by_us) {
                 record.no_flood_cleared.insert(name.to_string());
             }
-        } else if (ours && no_flood) || (theirs && !no_flood) {
-            write.insert(*ofport, !no_flood);
+        } else if (set_by_us && no_flood) || (cleared_by_us && !no_flood) {
+            writes.insert(*ofport, !no_flood);
         }
     }
 }

@@ -26,7 +26,8 @@ pub use difference::{Difference, FdbWrite};
 /// The error for `--flows complete` on a bridge that OVN-Kubernetes manages.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "bridge {bridge} is managed by OVN-Kubernetes ({flows}): use `--flows overlay` instead of `--flows complete`"
+    "bridge {bridge} is managed by OVN-Kubernetes ({flows}): use `--flows overlay` instead of \
+     `--flows complete`"
 )]
 pub struct Managed {
     /// The bridge's name.
@@ -122,6 +123,7 @@ impl Bridge<'_> {
         let all_planned = plan::diff(&[], &ours).delete;
         let installed: Vec<_> = ours.into_iter().chain(theirs).collect();
         let manager = ManagerSigns::of(&installed);
+
         let mut plan = self.desired.plan.beside(&manager);
         let has_plan = !plan.flows.is_empty();
         let services = plan.service_flows(&installed);
@@ -130,6 +132,7 @@ impl Bridge<'_> {
         if flows.add.is_empty() && flows.foreign.is_empty() {
             flows.add = self.flows_without_meter(&wanted).await?;
         }
+
         let mut fallback = Vec::new();
         if self.switch.has_lasting_flows() {
             fallback = plan.flows_for_crash(&manager);
@@ -137,10 +140,15 @@ impl Bridge<'_> {
             // ovnkube-node would delete ordinary fallback flows, and flags without them cut the followers off.
             plan.no_flood.clear();
         }
+
         let mut difference = Difference {
             taken_over: flows.foreign.iter().any(is_steering)
                 || (!has_plan && is_steered_by_others(&installed)),
-            managed: manager_flows(&installed).filter(|_| has_plan && self.desired.alone),
+            managed: if has_plan && self.desired.alone {
+                manager_flows(&installed)
+            } else {
+                None
+            },
             awaits_manager: has_plan && self.awaits_manager().await?,
             flows,
             fallback: fallback_diff(&fallback, &installed),
@@ -153,10 +161,11 @@ impl Bridge<'_> {
         };
         if difference.ends_lease() {
             // The lease of a former agent takes our flows with it, also those that this agent keeps without a lease.
-            let mut left = installed.clone();
-            left.retain(|entry| entry.flow.cookie != COOKIE);
-            difference.flows.add = plan::diff(&difference.wanted, &left).add;
+            let mut remaining = installed.clone();
+            remaining.retain(|entry| entry.flow.cookie != COOKIE);
+            difference.flows.add = plan::diff(&difference.wanted, &remaining).add;
         }
+
         // Remove the no-flood flags and the FDB entry with the flows: alone, they would keep
         // replies from the routers.
         if difference.withdraws() {
@@ -171,6 +180,7 @@ impl Bridge<'_> {
             let meters = self.switch.packet_in_meters(self.name, &plan::METERS);
             difference.meters = meters.await?;
         }
+
         // Another program that steers needs the same flags and FDB entry, and may not set them
         // again: ovnkube-node adds the static entry only at its start.
         if !difference.taken_over {
@@ -254,8 +264,13 @@ impl Bridge<'_> {
         if !flows.iter().any(is_steering) {
             return Ok(Vec::new());
         }
-        let there = self.switch.meters(self.name).await?;
-        let is_missing = |action: &Action| matches!(action, Action::MeteredController { meter, .. } if there.iter().all(|existing| existing.number != *meter));
+        let meters = self.switch.meters(self.name).await?;
+        let is_missing = |action: &Action| match action {
+            Action::MeteredController { meter, .. } => {
+                meters.iter().all(|existing| existing.number != *meter)
+            }
+            _ => false,
+        };
         let flows = flows
             .iter()
             .filter(|flow| flow.actions.iter().any(is_missing));
@@ -269,7 +284,8 @@ impl Bridge<'_> {
         let record = &difference.record;
         // Record both the old and the new changes first, so that a crash half-way loses none.
         let before = self.state.bridge(self.name);
-        self.state.record(self.name, either(&before, record))?;
+        self.state
+            .record(self.name, merge_records(&before, record))?;
         self.write_fdb(difference.fdb_missing.as_slice()).await?;
         self.write_flags(no_flood, false).await?;
         if difference.ends_lease() {
@@ -290,7 +306,7 @@ impl Bridge<'_> {
 }
 
 /// The union of two records.
-fn either(one: &BridgeState, other: &BridgeState) -> BridgeState {
+fn merge_records(one: &BridgeState, other: &BridgeState) -> BridgeState {
     BridgeState {
         no_flood_set: &one.no_flood_set | &other.no_flood_set,
         no_flood_cleared: &one.no_flood_cleared | &other.no_flood_cleared,

@@ -77,7 +77,7 @@ impl BridgeTask {
                 Event::Flow(FlowEvent::Deleted(flow)) if self.withdrawn && flow.cookie.is_own() => {
                 }
                 Event::Flow(event) => {
-                    // An expired lease goes before its flows. A program that deletes all flows begins with table 0.
+                    // An expired lease is deleted before its flows. A program that deletes all flows begins with table 0.
                     if self.damage.lost.is_empty()
                         && matches!(&event, FlowEvent::Deleted(flow) if flow.cookie == LEASE_COOKIE)
                     {
@@ -108,7 +108,7 @@ impl BridgeTask {
         {
             self.damage.losses = 0;
         }
-        // Otherwise the repair counts them.
+        // If flows are still missing, `repair` counts the losses.
         if self.damage.lost.is_empty() {
             self.record.flows_lost += mem::take(&mut self.damage.losses);
         }
