@@ -2,17 +2,17 @@
 
 use std::fmt::Display;
 
-/// The most names that [`names`] lists.
-const NAMES: usize = 5;
+/// The maximum number of names that [`names`] lists.
+const MAX_NAMES: usize = 5;
 
 /// Joins the first few names with commas, and appends `and N more` for the rest.
 pub(crate) fn names<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut names = names.into_iter();
-    let first = names.by_ref().take(NAMES).map(|name| name.to_string());
+    let first = names.by_ref().take(MAX_NAMES).map(|name| name.to_string());
     let first = first.collect::<Vec<_>>().join(", ");
     // Avoid iterating if the length is known: producing a name may take a search.
     let more = match names.size_hint() {
-        (least, Some(most)) if least == most => most,
+        (min, Some(max)) if min == max => max,
         _ => names.count(),
     };
     match more {

@@ -8,6 +8,10 @@ const TYPE_VLAN: u16 = 0x8100;
 const TYPE_ARP: u16 = 0x0806;
 const TYPE_IPV6: u16 = 0x86dd;
 const PROTOCOL_ICMPV6: u8 = 58;
+const NEIGHBOR_SOLICITATION: u8 = 135;
+const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+const OPTION_SOURCE_MAC: u8 = 1;
+const OPTION_TARGET_MAC: u8 = 2;
 pub(crate) const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The kinds of ARP and NDP messages that can be built.
@@ -104,7 +108,8 @@ impl Neighbour {
     pub fn to_unicast_frame(self, mac: Mac) -> Result<Vec<u8>, FrameError> {
         let mut frame = match (self.message, self.ip, self.to) {
             (Message::NeighborSolicitation, IpAddr::V6(from), IpAddr::V6(to)) => {
-                self.icmpv6(from, to, self.target(135, 0, to, 1))
+                let body = self.ndp_message(NEIGHBOR_SOLICITATION, 0, to, OPTION_SOURCE_MAC);
+                self.icmpv6(from, to, body)
             }
             _ => self.to_frame()?,
         };
@@ -120,9 +125,13 @@ impl Neighbour {
         let is_arp = matches!(self.message, Message::ArpReply | Message::ArpRequest);
         match (is_arp, self.ip, self.to) {
             (true, IpAddr::V4(from), IpAddr::V4(to)) => Ok(self.arp(from, to)),
-            (true, IpAddr::V4(_), odd) | (true, odd, _) => Err(FrameError::NotIpv4(odd)),
+            (true, IpAddr::V4(_), address) | (true, address, _) => {
+                Err(FrameError::NotIpv4(address))
+            }
             (false, IpAddr::V6(from), IpAddr::V6(to)) => Ok(self.ndp(from, to)),
-            (false, IpAddr::V6(_), odd) | (false, odd, _) => Err(FrameError::NotIpv6(odd)),
+            (false, IpAddr::V6(_), address) | (false, address, _) => {
+                Err(FrameError::NotIpv6(address))
+            }
         }
     }
 
@@ -147,20 +156,23 @@ impl Neighbour {
         let (destination, body) = match self.message {
             Message::NeighborSolicitation => {
                 let [.., a, b, c] = to.octets();
+                // The solicited-node multicast address.
                 let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
-                (group.into(), self.target(135, 0, to, 1))
+                let body = self.ndp_message(NEIGHBOR_SOLICITATION, 0, to, OPTION_SOURCE_MAC);
+                (group.into(), body)
             }
             Message::RouterAdvertisement => {
                 // Hop limit 64, no flags, a lifetime of 1,800 s, no timers.
                 let mut body = vec![134, 0, 0, 0, 64, 0, 0x07, 0x08, 0, 0, 0, 0, 0, 0, 0, 0];
-                body.extend([1, 1]);
+                body.extend([OPTION_SOURCE_MAC, 1]);
                 body.extend(self.mac.0);
                 (to, body)
             }
             _ => {
                 // The flag Override, and for a unicast NA also Solicited.
                 let flags = if to == ALL_NODES { 0x20 } else { 0x60 };
-                (to, self.target(136, flags, from, 2))
+                let body = self.ndp_message(NEIGHBOR_ADVERTISEMENT, flags, from, OPTION_TARGET_MAC);
+                (to, body)
             }
         };
         self.icmpv6(from, destination, body)
@@ -183,7 +195,7 @@ impl Neighbour {
 
     /// The ICMPv6 message of an NS or NA, with the sender's MAC in a link-layer option of type
     /// `option`.
-    fn target(self, kind: u8, flags: u8, target: Ipv6Addr, option: u8) -> Vec<u8> {
+    fn ndp_message(self, kind: u8, flags: u8, target: Ipv6Addr, option: u8) -> Vec<u8> {
         let mut body = vec![kind, 0, 0, 0, flags, 0, 0, 0];
         body.extend(target.octets());
         body.extend([option, 1]);
@@ -217,7 +229,8 @@ fn with_checksum(mut body: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr) -> Vec<u8> {
     }
     let [_, _, high, low] = (!sum).to_be_bytes();
     if let [_, _, first, second, ..] = body.as_mut_slice() {
-        (*first, *second) = (high, low);
+        *first = high;
+        *second = low;
     }
     body
 }

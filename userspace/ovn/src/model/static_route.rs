@@ -28,12 +28,13 @@ impl Route {
     pub(crate) fn of(row: &StaticRoute) -> Option<Self> {
         let next_hop = match &*row.next_hop {
             "" | "discard" => None,
-            text => Some(
-                text.parse::<Prefix>()
-                    .ok()
-                    .filter(|hop| hop.is_host())?
-                    .address,
-            ),
+            text => {
+                let hop: Prefix = text.parse().ok()?;
+                if !hop.is_host() {
+                    return None;
+                }
+                Some(hop.address)
+            }
         };
         Some(Self {
             prefix: row.prefix.parse().ok(),

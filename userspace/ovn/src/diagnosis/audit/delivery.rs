@@ -40,21 +40,25 @@ pub fn deliveries(
     translation: &Translation,
 ) -> Vec<Delivery> {
     let mut deliveries: Vec<Delivery> = Vec::new();
-    let mut inside = false;
+    let mut is_in_delivery = false;
     for visit in &translation.visits {
         if visit.depth != 1 {
-            // Further bridges behind the first are part of the same way.
-            if let (true, true, Some(delivery)) = (inside, visit.depth > 1, deliveries.last_mut()) {
+            // Further bridges behind the first belong to the same delivery.
+            if is_in_delivery
+                && visit.depth > 1
+                && let Some(delivery) = deliveries.last_mut()
+            {
                 delivery.lookups += visit.steps.len();
                 delivery.learns |= visit.to_controller > 0;
                 delivery.cut_off |= visit.cut_off;
             }
             continue;
         }
-        inside = visit.steps.len() > 1;
-        if !inside {
+        is_in_delivery = visit.steps.len() > 1;
+        if !is_in_delivery {
             continue;
         }
+
         let peer = visit.in_port.as_deref().unwrap_or("?");
         let port = names.behind(peer).map_or_else(
             || format!("{} of {}", peer, visit.bridge).into(),
@@ -88,8 +92,11 @@ pub fn unrequested<'a>(
         .filter_map(|action| action.strip_prefix("output:"))
         .collect();
     deliveries.iter().filter(move |delivery| {
-        let requested = ports.iter().position(|port| **port == *delivery.port);
-        requested.map(|at| ports.remove(at)).is_none() && delivery.router.is_some()
+        if let Some(index) = ports.iter().position(|port| **port == *delivery.port) {
+            ports.remove(index);
+            return false;
+        }
+        delivery.router.is_some()
     })
 }
 
@@ -161,19 +168,21 @@ pub fn disagreements(
     if !ingress.any(|port| frame.in_port == Port::Number(port.ofport)) {
         return Vec::new();
     }
-    let first = translation
+
+    let first_step = translation
         .visits
         .first()
         .and_then(|visit| visit.steps.first());
-    let takes = first.is_some_and(is_steering);
+    let hits_steering_flow = first_step.is_some_and(is_steering);
     // The classifier does not know service addresses. Its decision holds for them if no follower sees the frame.
-    let is_for_service = frame.is_steered && first.is_some_and(is_for_service);
+    let is_for_service = frame.is_steered && first_step.is_some_and(is_for_service);
     let must_reach_source = decision.is_steered() && !is_for_service;
+
     let mut found = Vec::new();
-    match (decision.is_steered(), takes) {
+    match (decision.is_steered(), hits_steering_flow) {
         (true, false) if !is_for_service => found.push(Disagreement::NotSteered {
             decision: decision.name(),
-            priority: first.and_then(|step| step.priority),
+            priority: first_step.and_then(|step| step.priority),
             none_installed: !frame.is_steered,
         }),
         (false, true) => found.push(Disagreement::Steered {
@@ -181,6 +190,7 @@ pub fn disagreements(
         }),
         _ => {}
     }
+
     if decision.is_steered() || decision == Decision::Flood {
         let routers = unrequested(translation, deliveries);
         let followers = routers.filter(|delivery| !delivery.is_source).count();
@@ -204,8 +214,8 @@ fn is_steering(step: &Step) -> bool {
 
 /// Whether a step takes OVN-Kubernetes' flow for requests for a service address, or our flow above that one.
 fn is_for_service(step: &Step) -> bool {
-    let has_target = ["arp_tpa=", "nd_target="].map(|field| step.matched.contains(field));
-    let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target.contains(&true);
+    let has_target = step.matched.contains("arp_tpa=") || step.matched.contains("nd_target=");
+    let is_theirs = step.priority == Some(BYPASS_PRIORITY) && has_target;
     let is_ours = step.cookie == COOKIE && step.priority.is_some_and(is_service_priority);
     step.table == 0 && (is_theirs || is_ours)
 }

@@ -9,7 +9,7 @@ use clap::ValueEnum as _;
 
 use super::{
     FanOut, Observed, TrafficKind,
-    next_tables::leads,
+    next_tables::next_tables,
     region::{Region, UNTAGGED},
 };
 use crate::{
@@ -36,6 +36,7 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
     let flooding = observed.ports.iter().filter(|port| !port.no_flood);
     let flooding = &routers & &flooding.map(|port| port.ofport).collect();
     let source = &flooding & &BTreeSet::from([group.source.ofport]);
+
     let mut flows: Vec<&Flow> = observed
         .flows
         .iter()
@@ -46,12 +47,14 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
         flows.retain(|flow| !flow.cookie.is_own() || flow.table != FAN_OUT_TABLE_OF_0_4);
     }
     flows.sort_by_key(|flow| (flow.table, Reverse(flow.priority), &flow.matches));
-    let flows = flows.into_iter().enumerate();
     let flows: Vec<_> = flows
+        .into_iter()
+        .enumerate()
         .map(|(position, flow)| Entry::new(position, flow, &routers))
         .collect();
+
     let mut found: BTreeMap<usize, FanOut> = BTreeMap::new();
-    for (kind, region) in traffic(group, observed) {
+    for (kind, region) in traffic_by_port(group, observed) {
         let in_port = region.fields.in_port;
         // On a steered bridge, a follower without no-flood is a finding of its own. `OtherMulticast` would add each
         // flow for IP that ends with `NORMAL`.
@@ -75,10 +78,12 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
             fan_out.in_ports.extend(port);
         }
     }
+
     for fan_out in found.values_mut() {
         let matches = &fan_out.flow.matches;
-        let is_named = matches.protocol == Some(Protocol::Arp) || matches.icmpv6_type.is_some();
-        if is_named && fan_out.traffic.len() > 1 {
+        let is_arp_or_ndp =
+            matches.protocol == Some(Protocol::Arp) || matches.icmpv6_type.is_some();
+        if is_arp_or_ndp && fan_out.traffic.len() > 1 {
             // The flow matches only ARP or NDP, which the other kinds already name.
             fan_out.traffic.remove(&TrafficKind::OtherMulticast);
         }
@@ -91,12 +96,13 @@ pub(super) fn fan_outs(group: &BridgeGroup, observed: &Observed, is_steered: boo
 /// Hosts outside send all kinds, and this node's host all ARP and NDP. Routers send no NDP to the shared address: they
 /// get no NS from it. Routers that no flow with several outputs names as ingress port are alike: the first follower
 /// stands for them.
-fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region)> {
+fn traffic_by_port(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region)> {
     let names = &observed.names;
     let ingress = group.ingress_ports().map(|port| Port::from(port.ofport));
     let others = group.other_ports.iter().filter_map(|name| names.port(name));
     let outside: BTreeSet<Port> = ingress.chain(others).collect();
     let host = [Port::Local, host_port(&group.host)];
+
     let outputs_to_several = |flow: &&Flow| {
         let is_output = |action: &&Action| matches!(action, Action::Output(_));
         flow.actions.iter().filter(is_output).nth(1).is_some()
@@ -105,6 +111,7 @@ fn traffic(group: &BridgeGroup, observed: &Observed) -> Vec<(TrafficKind, Region
     let named = flows
         .filter(outputs_to_several)
         .filter_map(|flow| flow.matches.in_port);
+
     let routers = group.routers().take(2).map(|router| router.ofport);
     let all = observed.ports.iter().map(|port| port.ofport);
     let rest = routers.chain(all.filter(|ofport| !names.patches.contains(ofport)));
@@ -154,7 +161,7 @@ struct Entry<'a> {
     ports: usize,
     /// The gateway routers' patch ports that the flow outputs to.
     routers: BTreeSet<OfPort>,
-    leads: Option<BTreeSet<u8>>,
+    next_tables: Option<BTreeSet<u8>>,
 }
 
 impl<'a> Entry<'a> {
@@ -171,7 +178,7 @@ impl<'a> Entry<'a> {
             flow,
             ports: if is_all { all.len() } else { outputs.len() },
             routers: all.iter().filter(is_router).copied().collect(),
-            leads: leads(flow),
+            next_tables: next_tables(flow),
         }
     }
 
@@ -201,39 +208,44 @@ fn walk<'a, 'b>(
     let tables: BTreeSet<u8> = flows.iter().map(|entry| entry.flow.table).collect();
     let mut found = Vec::new();
     // A frame keeps its protocol from table to table, whatever else the actions rewrite.
-    let mut waiting = vec![(0, region.fields.protocol)];
-    let mut seen = waiting.clone();
-    while let Some((table, protocol)) = waiting.pop() {
+    let mut pending = vec![(0, region.fields.protocol)];
+    let mut seen = pending.clone();
+    while let Some((table, protocol)) = pending.pop() {
         let mut region = region.clone();
         region.fields.protocol = protocol;
-        let flows_there = flows.iter().filter(|entry| entry.flow.table == table);
-        let touched =
-            flows_there.filter_map(|entry| Some((entry, region.intersect(&entry.flow.matches)?)));
-        let touched: Vec<_> = touched.collect();
-        for (index, (entry, taken)) in touched.iter().enumerate() {
+        let table_flows = flows.iter().filter(|entry| entry.flow.table == table);
+        let overlapping =
+            table_flows.filter_map(|entry| Some((entry, region.intersect(&entry.flow.matches)?)));
+        let overlapping: Vec<_> = overlapping.collect();
+
+        for (index, (entry, overlap)) in overlapping.iter().enumerate() {
             let routers = reached(entry);
-            if routers < 2 && entry.leads.as_ref().is_some_and(BTreeSet::is_empty) {
+            if routers < 2 && entry.next_tables.as_ref().is_some_and(BTreeSet::is_empty) {
                 continue;
             }
-            let above = touched.iter().take(index).map(|(higher, _)| higher.flow);
+            let above = overlapping
+                .iter()
+                .take(index)
+                .map(|(higher, _)| higher.flow);
             let mut above = above.filter(|higher| higher.priority > entry.flow.priority);
-            if above.any(|higher| taken.is_covered_by(&higher.matches)) {
+            if above.any(|higher| overlap.is_covered_by(&higher.matches)) {
                 continue;
             }
             if routers > 1 {
                 found.push((*entry, routers));
             }
+
             let leads_to = |table: &&u8| {
                 entry
-                    .leads
+                    .next_tables
                     .as_ref()
-                    .is_none_or(|leads| leads.contains(table))
+                    .is_none_or(|next_tables| next_tables.contains(table))
             };
             for table in tables.iter().filter(leads_to) {
-                let next = (*table, taken.fields.protocol);
+                let next = (*table, overlap.fields.protocol);
                 if !seen.contains(&next) {
                     seen.push(next);
-                    waiting.push(next);
+                    pending.push(next);
                 }
             }
         }

@@ -171,7 +171,8 @@ pub enum Finding {
     },
     /// Open vSwitch reaches its resubmit limit in the trace of a frame, and skips the remaining actions.
     #[error(
-        "{frame} reaches the limit: Open vSwitch drops the rest of its actions after {lookups} resubmits"
+        "{frame} reaches the limit: Open vSwitch drops the rest of its actions after {lookups} \
+         resubmits"
     )]
     LookupLimit {
         /// The frame.
@@ -260,17 +261,17 @@ fn senders(ports: &BTreeSet<Arc<str>>) -> String {
         .iter()
         .map(|port| &**port)
         .partition(|port| port.starts_with("patch-"));
-    others.extend(if patches.len() > 1 {
-        vec!["patch ports"]
+    if patches.len() > 1 {
+        others.push("patch ports");
     } else {
-        patches
-    });
+        others.extend(patches);
+    }
     list(others)
 }
 
 /// Formats a flow, with a long list of actions cut short.
 fn brief(flow: &Flow) -> String {
-    const LONG: usize = 60;
+    const MAX_ACTIONS_LEN: usize = 60;
     let comma = if flow.matches.is_empty() { "" } else { ", " };
     let is_output = |action: &Action| matches!(action, Action::Output(Port::Number(_)));
     let runs = flow
@@ -285,14 +286,16 @@ fn brief(flow: &Flow) -> String {
             .collect::<Vec<_>>()
             .join(","),
     });
-    let actions = runs
+    let mut actions = runs
         .reduce(|all, run| format!("{all},{run}"))
         .unwrap_or_else(|| "drop".to_owned());
-    let short = actions
-        .get(..actions.floor_char_boundary(LONG))
-        .filter(|_| actions.len() > LONG);
-    let short = short.and_then(|start| start.rsplit_once(','));
-    let actions = short.map_or(actions.clone(), |(whole, _)| format!("{whole},…"));
+
+    if actions.len() > MAX_ACTIONS_LEN
+        && let Some(start) = actions.get(..actions.floor_char_boundary(MAX_ACTIONS_LEN))
+        && let Some((complete_actions, _)) = start.rsplit_once(',')
+    {
+        actions = format!("{complete_actions},…");
+    }
     format!(
         "cookie={}, priority={}, table={}{comma}{}, actions={actions}",
         flow.cookie, flow.priority, flow.table, flow.matches

@@ -32,37 +32,40 @@ pub fn mirrored(
     statics: &[StaticRow],
     now: Now,
 ) -> Vec<Finding> {
-    let nodes = nodes(group, statics);
+    let nodes = node_bindings(group, statics);
     let members = GroupMembers::of(group, Arc::new(nodes.keys().copied().collect()));
     // The design lets a program refresh rows as late as it likes, if only they do not expire.
     let settings = Settings {
         cooldown_ms: Some(u64::MAX),
         ..Settings::default()
     };
-    let of_source = rows
+
+    let source_rows = rows
         .iter()
         .filter(|row| row.port == group.source.external_port);
     // The table distinguishes rows by their UUIDs, which callers need not have set.
-    let numbered = of_source.zip(0..).map(|(row, number)| BindingRow {
+    let numbered = source_rows.zip(0..).map(|(row, number)| BindingRow {
         uuid: Uuid(uuid::Uuid::from_u128(number)),
         ..(*row).clone()
     });
     let table = BindingTable::of_rows(numbered);
     let learnt = table.of_routers([&group.source]);
+
     let mut routers: BTreeMap<&str, RouterRows> = BTreeMap::new();
     for follower in &group.followers {
         let rows = routers.entry(&follower.external_port).or_default();
         rows.router = Arc::clone(&follower.name);
     }
+
     for compared in compare_rows(rows, &members, &settings, now) {
         let Some(router) = routers.get_mut(&*compared.follower.port) else {
             continue;
         };
-        let known = learnt
+        let learnt_ms = learnt
             .of_source(compared.ip)
             .map_or(0, |(_, timestamp)| timestamp);
-        let age = now.wall_ms.saturating_sub(known);
-        let place = match compared.state {
+        let age = now.wall_ms.saturating_sub(learnt_ms);
+        let category = match compared.state {
             RowState::Right | RowState::Expiring | RowState::Unasked => continue,
             RowState::Stale => &mut router.stale,
             _ if age < IN_FLIGHT_MS => continue,
@@ -70,18 +73,22 @@ pub fn mirrored(
             _ if age < BUFFER_TIMEOUT_MS.cast_signed() => &mut router.late,
             _ => &mut router.missing,
         };
-        place.insert(compared.ip);
+        category.insert(compared.ip);
     }
+
     for (ip, macs) in &nodes {
         let learnt = learnt.of_source(*ip).map(|(mac, _)| mac);
-        let right = learnt.or_else(|| most_frequent(macs.values().copied().flatten()));
+        let expected = learnt.or_else(|| most_frequent(macs.values().copied().flatten()));
         for (port, router) in &mut routers {
-            match macs.get(*port) {
-                None => router.missing.insert(*ip),
-                Some(mac) => *mac != right && router.wrong.insert(*ip),
+            let category = match macs.get(*port) {
+                None => &mut router.missing,
+                Some(mac) if *mac != expected => &mut router.wrong,
+                Some(_) => continue,
             };
+            category.insert(*ip);
         }
     }
+
     let routers = routers.into_values();
     let wrong = routers.filter(|router| router.kinds().next().is_some());
     wrong.map(Finding::Rows).collect()
@@ -89,7 +96,7 @@ pub fn mirrored(
 
 /// The MACs in the followers' static bindings, by address and port. Every address but the masquerade addresses
 /// counts as a node's.
-fn nodes<'a>(
+fn node_bindings<'a>(
     group: &BridgeGroup,
     statics: &'a [StaticRow],
 ) -> BTreeMap<IpAddr, BTreeMap<&'a str, Option<Mac>>> {

@@ -74,6 +74,7 @@ pub fn audit(
 ) -> BridgeAudit {
     let steered = is_steered(observed);
     let needs_floods = needs_floods(observed);
+
     let mut findings = Vec::new();
     if steered {
         findings.extend(rules::flows(group, plan, observed));
@@ -85,18 +86,20 @@ pub fn audit(
         findings.push(Finding::NotSteered);
     }
     findings.extend(rules::addresses(group));
+
     let fan_outs = fan_outs::fan_outs(group, observed, steered);
     let shadowed = rules::shadowed(plan, observed, &fan_outs);
     findings.extend(fan_outs.into_iter().map(Finding::FanOut));
     findings.extend(shadowed);
     if steered {
-        let mut judged = lookups.clone();
-        judged.retain(|cost| !(needs_floods && cost.frame.is_multicast() && cost.source));
-        let receivers = rules::receivers(&judged, &findings);
+        let mut checked = lookups.clone();
+        checked.retain(|cost| !(needs_floods && cost.frame.is_multicast() && cost.source));
+        let receivers = rules::receivers(&checked, &findings);
         findings.extend(receivers);
     }
-    let over = lookups.iter().filter(|cost| cost.over_limit);
-    findings.extend(over.map(|cost| Finding::LookupLimit {
+
+    let truncated = lookups.iter().filter(|cost| cost.over_limit);
+    findings.extend(truncated.map(|cost| Finding::LookupLimit {
         frame: cost.frame,
         lookups: cost.lookups,
     }));
@@ -152,13 +155,16 @@ pub fn needs_floods(observed: &Observed) -> bool {
 pub fn resolver_lease(observed: &Observed) -> Option<bool> {
     let flows = || observed.flows.iter().map(|installed| &installed.flow);
     // Earlier releases have no lease, and other flows at the resolver's priorities in table 0.
-    let is_resolvers =
+    let is_resolver_flow =
         |flow: &Flow| flow.cookie == COOKIE && flow.table != 0 && rules::is_for_resolver(flow);
-    let has_resolver = flows().any(is_resolvers);
+    let has_resolver = flows().any(is_resolver_flow);
     // The bypass for a flood has the lease's cookie too, and names a port.
     let is_lease =
         |flow: &Flow| flow.cookie == RESOLVER_LEASE.cookie && flow.matches.in_port.is_none();
-    has_resolver.then(|| flows().any(is_lease))
+    if !has_resolver {
+        return None;
+    }
+    Some(flows().any(is_lease))
 }
 
 /// The frames that an audit traces, for the node's address families: a unicast ARP reply, a gratuitous ARP request, a
@@ -183,6 +189,7 @@ pub fn probes(group: &BridgeGroup) -> Vec<(TrafficKind, Vec<u8>)> {
         probes.push((TrafficKind::UnicastNa, message, ip, node));
         probes.push((TrafficKind::MulticastNa, message, ip, ALL_NODES.into()));
     }
+
     let frame = |(kind, message, ip, to)| {
         let neighbour = Neighbour {
             message,
@@ -206,10 +213,10 @@ pub fn bypass_probes(group: &BridgeGroup, findings: &[Finding]) -> Vec<(TrafficK
     });
     let bypasses = bypasses.collect::<Option<Vec<_>>>().unwrap_or_default();
     let frame = |(kind, message): (TrafficKind, Message)| {
-        let of_family = bypasses
+        let same_family = bypasses
             .iter()
             .filter(|(_, ip)| ip.is_ipv4() == kind.is_arp());
-        let &(_, to) = of_family.max()?;
+        let &(_, to) = same_family.max()?;
         let request = Neighbour {
             message,
             to,

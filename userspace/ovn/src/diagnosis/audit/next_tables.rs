@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use crate::openflow::{Action, ExtraAction, Flow};
 
 /// The tables that a flow's frames may go on to; `None` if an action is unknown, and so may lead to any table.
-pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
+pub(super) fn next_tables(flow: &Flow) -> Option<BTreeSet<u8>> {
     let mut tables = BTreeSet::new();
     for action in &flow.actions {
         match action {
             Action::Other(text) => match ExtraAction::of(action) {
-                Some(ExtraAction::CloneResubmits(both)) => tables.extend(both),
-                _ => tables.extend(read(text, flow.table)?),
+                Some(ExtraAction::CloneResubmits(resubmits)) => tables.extend(resubmits),
+                _ => tables.extend(next_table(text, flow.table)?),
             },
             Action::Resubmit(table) => tables.extend([table]),
             _ => {}
@@ -20,8 +20,8 @@ pub(super) fn leads(flow: &Flow) -> Option<BTreeSet<u8>> {
     Some(tables)
 }
 
-/// An action of a flow in table `own` for people: a Nicira action that was read as bytes gets its name in ovs-actions(7).
-pub(super) fn action_name(text: &str, own: u8) -> String {
+/// Formats an action of a flow in `current_table`. A Nicira action that was read as bytes gets its name in ovs-actions(7).
+pub(super) fn action_name(text: &str, current_table: u8) -> String {
     let Some(hex) = text.strip_prefix("action(65535,0x2320") else {
         return text.to_owned();
     };
@@ -41,27 +41,27 @@ pub(super) fn action_name(text: &str, own: u8) -> String {
         Some(49) => "check_pkt_larger",
         _ => "extension",
     };
-    match nicira(hex, own).flatten() {
+    match nicira_next_table(hex, current_table).flatten() {
         Some(table) => format!("{name}(table={table})"),
         None => format!("{name}(…)"),
     }
 }
 
-/// The table in which an action of a flow in table `own` continues. `Some(None)` if there is no such table; `None` if
+/// The table in which an action of a flow in table `current_table` continues. `Some(None)` if there is no such table; `None` if
 /// the action is unknown.
-fn read(text: &str, own: u8) -> Option<Option<u8>> {
+fn next_table(text: &str, current_table: u8) -> Option<Option<u8>> {
     if let Some(experimenter) = text.strip_prefix("action(65535,0x2320") {
-        return nicira(experimenter, own);
+        return nicira_next_table(experimenter, current_table);
     }
     let (name, rest) = text.split_once(['(', ':', '=']).unwrap_or((text, ""));
     let inner = rest.trim_end_matches(')');
     match name {
         "goto_table" => inner.trim().parse().ok().map(Some),
         "resubmit" if text.starts_with("resubmit(") => match inner.split(',').nth(1) {
-            None | Some("") => Some(Some(own)),
+            None | Some("") => Some(Some(current_table)),
             Some(table) => table.trim().parse().ok().map(Some),
         },
-        "resubmit" => Some(Some(own)),
+        "resubmit" => Some(Some(current_table)),
         "ct" => match rest.split_once("table=") {
             None => Some(None),
             Some((_, table)) => {
@@ -77,15 +77,17 @@ fn read(text: &str, own: u8) -> Option<Option<u8>> {
     }
 }
 
-/// Like [`read`], for a Nicira extension action (nicira-ext.h) that is given as hex digits from its subtype on.
-fn nicira(hex: &str, own: u8) -> Option<Option<u8>> {
-    let table = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+/// Like [`next_table`], for a Nicira extension action (nicira-ext.h) that is given as hex digits from its subtype on.
+fn nicira_next_table(hex: &str, current_table: u8) -> Option<Option<u8>> {
+    let table = |offset: usize| u8::from_str_radix(hex.get(offset..offset + 2)?, 16).ok();
     match u16::from_str_radix(hex.get(..4)?, 16).ok()? {
         // resubmit
-        1 => Some(Some(own)),
+        1 => Some(Some(current_table)),
         // resubmit with a table, behind the port (2 bytes), and the same with conntrack's fields
-        14 | 44 => Some(Some(table(8)?).map(|table| if table == 0xff { own } else { table })),
-        // ct: behind flags (2 bytes) and the zone (6 bytes); 0xff where it does not recirculate
+        14 | 44 => {
+            Some(Some(table(8)?).map(|table| if table == 0xff { current_table } else { table }))
+        }
+        // ct: behind flags (2 bytes) and the zone (6 bytes); 0xff if it does not recirculate
         35 => Some(table(20).filter(|table| *table != 0xff)),
         // move, load, note, learn, dec_ttl, controller, the newer load and controller, ct_clear, check_pkt_larger
         6 | 7 | 8 | 16 | 18 | 20 | 33 | 37 | 43 | 49 => Some(None),

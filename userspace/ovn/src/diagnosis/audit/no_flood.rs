@@ -8,7 +8,7 @@ use super::{
     TrafficKind,
     fan_outs::{floods, outputs_to_all},
     finding::list,
-    next_tables::leads,
+    next_tables::next_tables,
     region::UNTAGGED,
 };
 use crate::{
@@ -34,7 +34,7 @@ pub struct FollowerNoFlood {
 }
 
 impl FollowerNoFlood {
-    /// `None` if no follower is affected, or if the bridge is steered: followers then get their rows from a mirror.
+    /// Finds the affected followers. Returns `None` if no follower is affected, or if the bridge is steered: followers then get their rows from a mirror.
     #[must_use]
     pub fn find(
         group: &BridgeGroup,
@@ -44,10 +44,12 @@ impl FollowerNoFlood {
         if flows.iter().any(|installed| is_steering(&installed.flow)) {
             return None;
         }
+
         let followers: BTreeSet<_> = group.followers.iter().map(|router| router.ofport).collect();
         let flagged = ports
             .iter()
             .filter(|port| port.no_flood && followers.contains(&port.ofport));
+
         let mut ofports = BTreeSet::new();
         let mut traffic = BTreeSet::new();
         for (kind, has_family) in [
@@ -55,7 +57,7 @@ impl FollowerNoFlood {
             (TrafficKind::BroadcastArp, group.ipv4),
             (TrafficKind::MulticastNa, group.ipv6),
         ] {
-            let path = path(group, flows, kind).unwrap_or_default();
+            let path = flows_from_uplink(group, flows, kind).unwrap_or_default();
             let is_flooded = path.iter().any(|flow| floods(flow, kind));
             if !has_family || !is_flooded || path.iter().copied().any(outputs_to_all) {
                 continue;
@@ -68,7 +70,11 @@ impl FollowerNoFlood {
                 }
             }
         }
-        (!ofports.is_empty()).then(|| Self {
+
+        if ofports.is_empty() {
+            return None;
+        }
+        Some(Self {
             bridge: Arc::clone(&group.bridge),
             ofports,
             traffic,
@@ -84,7 +90,8 @@ impl FollowerNoFlood {
             "miss failovers"
         };
         format!(
-            "no-flood is set on ports of followers ({}), and no flow delivers {} to them: their networks {effect}",
+            "no-flood is set on ports of followers ({}), and no flow delivers {} to them: their \
+             networks {effect}",
             names(&self.ofports),
             list(&self.traffic)
         )
@@ -94,7 +101,8 @@ impl FollowerNoFlood {
     #[must_use]
     pub fn advice(&self) -> String {
         format!(
-            "stop the agent and run `neighsteer cleanup`, or run `ovs-ofctl mod-port {} PORT flood` for each port",
+            "stop the agent and run `neighsteer cleanup`, or run \
+             `ovs-ofctl mod-port {} PORT flood` for each port",
             self.bridge
         )
     }
@@ -102,7 +110,7 @@ impl FollowerNoFlood {
 
 /// The flows that this traffic takes from the uplink; `None` if an action is unknown. Flows for a part of the traffic,
 /// such as one service address, are passed over.
-fn path<'a>(
+fn flows_from_uplink<'a>(
     group: &BridgeGroup,
     flows: &'a [InstalledFlow],
     kind: TrafficKind,
@@ -110,14 +118,18 @@ fn path<'a>(
     let mut region = kind.region(group, group.uplink.ofport.into());
     region.fields.dl_vlan.get_or_insert(UNTAGGED);
     let mut path = Vec::new();
-    let mut waiting = vec![0];
+    let mut pending = vec![0];
     let mut seen = BTreeSet::from([0]);
-    while let Some(table) = waiting.pop() {
+    while let Some(table) = pending.pop() {
         let flows = flows.iter().map(|installed| &installed.flow);
         let covering =
             flows.filter(|flow| flow.table == table && region.is_covered_by(&flow.matches));
         if let Some(flow) = covering.max_by_key(|flow| flow.priority) {
-            waiting.extend(leads(flow)?.into_iter().filter(|next| seen.insert(*next)));
+            pending.extend(
+                next_tables(flow)?
+                    .into_iter()
+                    .filter(|next| seen.insert(*next)),
+            );
             path.push(flow);
         }
     }

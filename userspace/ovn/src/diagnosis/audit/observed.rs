@@ -48,15 +48,17 @@ impl PortNames {
             bridge: bridge.into(),
             ..Self::default()
         };
-        let mut here: BTreeMap<&str, &Arc<str>> = BTreeMap::new();
-        let mut elsewhere = Vec::new();
+        let mut local_ends: BTreeMap<&str, &Arc<str>> = BTreeMap::new();
+        let mut remote_ends = Vec::new();
         for row in rows.bridges.values() {
             let is_own = &*row.name == bridge;
             let names = found.names.entry(Arc::clone(&row.name)).or_default();
             for port in row.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
                 match port.external_ids.get(LOCALNET_PORT_KEY) {
-                    Some(localnet) if is_own => drop(here.insert(localnet, &port.name)),
-                    Some(localnet) => elsewhere.push((localnet, &port.name)),
+                    Some(localnet) if is_own => {
+                        local_ends.insert(localnet, &port.name);
+                    }
+                    Some(localnet) => remote_ends.push((localnet, &port.name)),
                     None => {}
                 }
                 if is_own && port.is_tagged {
@@ -74,8 +76,9 @@ impl PortNames {
                 }
             }
         }
-        for (localnet, name) in elsewhere {
-            if let Some(own) = here.get(&**localnet) {
+
+        for (localnet, name) in remote_ends {
+            if let Some(own) = local_ends.get(&**localnet) {
                 found.peers.insert(Arc::clone(name), Arc::clone(own));
             }
         }

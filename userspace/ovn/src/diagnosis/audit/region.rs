@@ -22,36 +22,38 @@ impl Region {
     /// assumed to match some frames, and is added to the result.
     pub(super) fn intersect(&self, matches: &Match) -> Option<Self> {
         let own = &self.fields;
-        let dl_dst = meet(own.dl_dst, matches.dl_dst)?;
+        let dl_dst = intersect_field(own.dl_dst, matches.dl_dst)?;
         if self.multicast && dl_dst.is_some_and(|mac| !mac.is_multicast()) {
             return None;
         }
         let protocol = match (own.protocol, matches.protocol) {
             (Some(Protocol::Ipv6), Some(Protocol::Icmp6))
             | (Some(Protocol::Icmp6), Some(Protocol::Ipv6)) => Some(Protocol::Icmp6),
-            (own, other) => meet(own, other)?,
+            (own, other) => intersect_field(own, other)?,
         };
         let mut other = own.other.clone();
         for text in &matches.other {
-            match self.has(text) {
+            match self.matches_field(text) {
                 Some(true) => {}
                 Some(false) => return None,
-                None => drop(other.insert(text.clone())),
+                None => {
+                    other.insert(text.clone());
+                }
             }
         }
         Some(Self {
             fields: Match {
-                in_port: meet(own.in_port, matches.in_port)?,
-                pkt_mark: meet(own.pkt_mark, matches.pkt_mark)?,
-                dl_vlan: meet(own.dl_vlan, matches.dl_vlan)?,
-                dl_src: meet(own.dl_src, matches.dl_src)?,
+                in_port: intersect_field(own.in_port, matches.in_port)?,
+                pkt_mark: intersect_field(own.pkt_mark, matches.pkt_mark)?,
+                dl_vlan: intersect_field(own.dl_vlan, matches.dl_vlan)?,
+                dl_src: intersect_field(own.dl_src, matches.dl_src)?,
                 dl_dst,
                 protocol,
-                arp_op: meet(own.arp_op, matches.arp_op)?,
-                arp_spa: meet(own.arp_spa, matches.arp_spa)?,
-                arp_tpa: meet(own.arp_tpa, matches.arp_tpa)?,
-                icmpv6_type: meet(own.icmpv6_type, matches.icmpv6_type)?,
-                nd_target: meet(own.nd_target, matches.nd_target)?,
+                arp_op: intersect_field(own.arp_op, matches.arp_op)?,
+                arp_spa: intersect_field(own.arp_spa, matches.arp_spa)?,
+                arp_tpa: intersect_field(own.arp_tpa, matches.arp_tpa)?,
+                icmpv6_type: intersect_field(own.icmpv6_type, matches.icmpv6_type)?,
+                nd_target: intersect_field(own.nd_target, matches.nd_target)?,
                 other,
             },
             multicast: self.multicast,
@@ -65,23 +67,25 @@ impl Region {
 
     /// Whether all frames of the set (`true`) or none (`false`) match a field that is given as text; `None` if that is
     /// unknown.
-    fn has(&self, text: &str) -> Option<bool> {
+    fn matches_field(&self, text: &str) -> Option<bool> {
         // Keywords of frames that are neither ARP nor ICMPv6 (ovs-fields(7)).
-        const OTHERS: [&str; 11] = [
+        const OTHER_PROTOCOLS: [&str; 11] = [
             "tcp", "tcp6", "udp", "udp6", "sctp", "sctp6", "icmp", "rarp", "mpls", "mplsm", "nsh",
         ];
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
         let protocol = self.fields.protocol;
         let is_neighbour = matches!(protocol, Some(Protocol::Arp | Protocol::Icmp6));
-        let has_none = match name {
-            "dl_dst" | "eth_dst" => return self.has_destination(value),
+        let matches_none = match name {
+            "dl_dst" | "eth_dst" => return self.matches_destination(value),
             // A port that no frame comes in by, such as CONTROLLER.
             "in_port" => true,
             // Without a tag.
             "vlan_tci" => {
                 let is_untagged = matches!(value, "0x0000/0x1fff" | "0x0000/0x1000");
-                let vlan = self.fields.dl_vlan.filter(|_| is_untagged);
-                return vlan.map(|vlan| vlan == UNTAGGED);
+                if !is_untagged {
+                    return None;
+                }
+                return self.fields.dl_vlan.map(|vlan| vlan == UNTAGGED);
             }
             "dl_type" | "eth_type" => protocol.is_some(),
             "nw_proto" | "ip_proto" => {
@@ -96,13 +100,13 @@ impl Region {
             }
             // TCP and SCTP are never multicast.
             "tcp" | "tcp6" | "sctp" | "sctp6" if self.multicast => true,
-            _ => is_neighbour && OTHERS.contains(&name),
+            _ => is_neighbour && OTHER_PROTOCOLS.contains(&name),
         };
-        if has_none { Some(false) } else { None }
+        if matches_none { Some(false) } else { None }
     }
 
-    /// Like [`has`](Self::has), for a destination MAC with a mask.
-    fn has_destination(&self, text: &str) -> Option<bool> {
+    /// Like [`matches_field`](Self::matches_field), for a destination MAC with a mask.
+    fn matches_destination(&self, text: &str) -> Option<bool> {
         const GROUP_BIT: Mac = Mac([1, 0, 0, 0, 0, 0]);
         let (wanted, mask) = text.split_once('/')?;
         let wanted: Mac = wanted.parse().ok()?;
@@ -114,14 +118,15 @@ impl Region {
             }
             None if !self.multicast || !mask.is_multicast() => None,
             None if !wanted.is_multicast() => Some(false),
-            None => (mask == GROUP_BIT).then_some(true),
+            None if mask == GROUP_BIT => Some(true),
+            None => None,
         }
     }
 }
 
 /// Intersects two values of a field, of which `None` is a wildcard. The outer `None` means that they contradict each
 /// other.
-fn meet<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
+fn intersect_field<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<Option<T>> {
     match (one, other) {
         (Some(one), Some(other)) if one != other => None,
         (one, other) => Some(one.or(other)),

@@ -35,17 +35,19 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
         .map(|installed| (installed.flow.key(), &installed.flow));
     let mut installed: BTreeMap<FlowKey, &Flow> = installed.collect();
     let mut findings = Vec::new();
+
     // Packet-ins and learnt flows are no part of the design, and neither are flows that are there for them alone.
-    let is_theirs = is_steered_by_others(&observed.flows);
-    let is_ours_alone =
+    let has_other_manager = is_steered_by_others(&observed.flows);
+    let is_agent_only =
         |flow: &Flow| !is_steering(flow) && flow.actions.iter().any(is_for_followers);
-    let of_design = |flow: &Flow| {
+    let design_actions = |flow: &Flow| {
         let actions = flow
             .actions
             .iter()
             .filter(|action| !is_for_followers(action));
         actions.cloned().collect::<Vec<_>>()
     };
+
     // An earlier release had a `learn` flow for each follower in the place of the resolver's flows.
     let mut resolver = plan.flows.iter().filter(|flow| is_for_resolver(flow));
     let learns = |flow: &&Flow| {
@@ -53,47 +55,58 @@ pub(super) fn flows(group: &BridgeGroup, plan: &BridgePlan, observed: &Observed)
             .iter()
             .any(|action| matches!(action, Action::Learn(_)))
     };
-    let is_earlier = !resolver.any(|flow| installed.contains_key(&flow.key()))
+    let is_earlier_release = !resolver.any(|flow| installed.contains_key(&flow.key()))
         && (group.followers.is_empty() || installed.values().any(learns));
+
     let adapted = plan.beside(&ManagerSigns::of(&observed.flows));
     for (plain, adapted) in plan.flows.iter().zip(&adapted.flows) {
         // Agents up to 0.2.0 and other programs do not adapt their flows.
-        let former = without_clone(plain);
-        let there = installed.get(&former.key());
-        let is_former = there.is_some_and(|there| of_design(there) == of_design(&former));
-        let wanted = if is_former { &former } else { adapted };
-        findings.extend(match installed.remove(&wanted.key()) {
-            None if is_for_resolver(wanted) && (is_theirs || is_earlier) => None,
-            None if is_theirs && is_ours_alone(wanted) => None,
+        let legacy = without_clone(plain);
+        let actual = installed.get(&legacy.key());
+        let is_legacy =
+            actual.is_some_and(|actual| design_actions(actual) == design_actions(&legacy));
+        let wanted = if is_legacy { &legacy } else { adapted };
+        let finding = match installed.remove(&wanted.key()) {
+            None if is_for_resolver(wanted) && (has_other_manager || is_earlier_release) => None,
+            None if has_other_manager && is_agent_only(wanted) => None,
             None => Some(Finding::MissingFlow {
                 flow: wanted.clone(),
             }),
-            Some(there) if there.actions == wanted.actions => None,
-            Some(there) if !is_for_resolver(wanted) && of_design(there) == of_design(wanted) => {
+            Some(actual) if actual.actions == wanted.actions => None,
+            Some(actual)
+                if !is_for_resolver(wanted) && design_actions(actual) == design_actions(wanted) =>
+            {
                 None
             }
-            Some(there) if is_steering(wanted) => Some(wrong_source(group, there, observed)),
-            Some(there) => Some(Finding::OtherActions {
-                flow: there.clone(),
+            Some(actual) if is_steering(wanted) => Some(wrong_source(group, actual, observed)),
+            Some(actual) => Some(Finding::OtherActions {
+                flow: actual.clone(),
                 wanted: wanted.actions_text(),
             }),
-        });
+        };
+        findings.extend(finding);
     }
+
     // A missing flow for a service address shows as the fan-out below it.
     for wanted in plan.service_flows(&observed.flows).flows {
-        let there = installed.remove(&wanted.key());
-        let there = there.filter(|flow| of_design(flow) != of_design(&wanted));
-        findings.extend(there.map(|there| Finding::OtherActions {
-            flow: there.clone(),
-            wanted: wanted.actions_text(),
-        }));
+        if let Some(actual) = installed.remove(&wanted.key())
+            && design_actions(actual) != design_actions(&wanted)
+        {
+            findings.push(Finding::OtherActions {
+                flow: actual.clone(),
+                wanted: wanted.actions_text(),
+            });
+        }
     }
+
     let stale = installed.values().copied();
     let stale = stale.filter(|flow| {
         flow.cookie == COOKIE
-            && (is_service_priority(flow.priority) || (is_for_resolver(flow) && !is_earlier))
+            && (is_service_priority(flow.priority)
+                || (is_for_resolver(flow) && !is_earlier_release))
     });
     findings.extend(stale.map(|flow| Finding::StrayFlow { flow: flow.clone() }));
+
     for flow in installed.into_values().filter(|flow| is_steering(flow)) {
         let is_other_router = |action: &Action| match action {
             Action::Output(Port::Number(port)) => {
@@ -148,6 +161,7 @@ pub(super) fn flood_flags(group: &BridgeGroup, observed: &Observed) -> Vec<Findi
     let ingress = group
         .ingress_ports()
         .map(|port| (None, &port.name, port.ofport));
+
     let findings = routers.chain(ingress).filter_map(|(router, port, ofport)| {
         let router = router.cloned();
         let port = Arc::clone(port);
@@ -203,18 +217,23 @@ pub(super) fn forwarding_entry(plan: &BridgePlan, observed: &Observed) -> Option
 /// Checks that all routers of the group and the bridge's own port have the same MAC. A router port without a readable
 /// MAC is skipped.
 pub(super) fn addresses(group: &BridgeGroup) -> Vec<Finding> {
-    let bridge = group.mac_trouble().into_iter();
-    let bridge = bridge.map(|(trouble, advice)| Finding::OtherAddress { trouble, advice });
-    let routers = group.routers().filter_map(|router| {
-        let mac = router.external_mac?;
-        (mac != group.bridge_mac).then(|| Finding::MacDiffers {
-            router: Arc::clone(&router.name),
-            port: Arc::clone(&router.external_port),
-            mac,
-            bridge_mac: group.bridge_mac,
-        })
-    });
-    bridge.chain(routers).collect()
+    let mut findings = Vec::new();
+    if let Some((trouble, advice)) = group.mac_trouble() {
+        findings.push(Finding::OtherAddress { trouble, advice });
+    }
+    for router in group.routers() {
+        if let Some(mac) = router.external_mac
+            && mac != group.bridge_mac
+        {
+            findings.push(Finding::MacDiffers {
+                router: Arc::clone(&router.name),
+                port: Arc::clone(&router.external_port),
+                mac,
+                bridge_mac: group.bridge_mac,
+            });
+        }
+    }
+    findings
 }
 
 /// Findings for steering flows whose frames are all taken by one flow of a higher priority. A flow in `fan_outs` is not
@@ -241,10 +260,12 @@ pub(super) fn shadowed(
                 && region.is_covered_by(&above.matches)
                 && !fan_outs.iter().any(|fan_out| fan_out.flow == **above)
         });
-        findings.extend(above.next().map(|by| Finding::Shadowed {
-            flow: flow.clone(),
-            by: by.clone(),
-        }));
+        if let Some(by) = above.next() {
+            findings.push(Finding::Shadowed {
+                flow: flow.clone(),
+                by: by.clone(),
+            });
+        }
     }
     findings
 }

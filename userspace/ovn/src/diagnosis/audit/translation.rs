@@ -61,11 +61,11 @@ pub struct Step {
 }
 
 /// The parser's state for a bridge whose section of the trace has not ended yet.
-struct Open {
+struct OpenSection {
     visit: usize,
     /// The text column of the first lookup, without the padding of its table number. Lines further left belong to an
     /// outer bridge.
-    content: Option<usize>,
+    indent: Option<usize>,
     /// For each lookup, the text column of its actions.
     steps: Vec<Option<usize>>,
 }
@@ -75,7 +75,7 @@ impl Translation {
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut translation = Self::default();
-        let mut open: Vec<Open> = Vec::new();
+        let mut open: Vec<OpenSection> = Vec::new();
         let mut lookups = 0;
         for line in text.lines() {
             let trimmed = line.trim_start();
@@ -96,17 +96,18 @@ impl Translation {
             if column == 0 && (trimmed.is_empty() || trimmed.starts_with("Flow: ")) {
                 continue;
             }
+
             // Beyond the resubmit limit a bridge has no lookup, and so no column that would end its section.
-            open.pop_if(|last| last.content.is_none() && heading(trimmed).is_some());
-            while let Some(Open { content, .. }) = open.last()
-                && content.is_some_and(|content| column < content)
+            open.pop_if(|last| last.indent.is_none() && parse_heading(trimmed).is_some());
+            while let Some(OpenSection { indent, .. }) = open.last()
+                && indent.is_some_and(|indent| column < indent)
             {
                 open.pop();
             }
-            if let Some(bridge) = heading(trimmed) {
-                open.push(Open {
+            if let Some(bridge) = parse_heading(trimmed) {
+                open.push(OpenSection {
                     visit: translation.visits.len(),
-                    content: None,
+                    indent: None,
                     steps: Vec::new(),
                 });
                 translation.visits.push(Visit {
@@ -117,7 +118,7 @@ impl Translation {
             } else if let Some(current) = open.last_mut()
                 && let Some(visit) = translation.visits.get_mut(current.visit)
             {
-                lookups += usize::from(current.line(visit, column, trimmed));
+                lookups += usize::from(current.parse_line(visit, column, trimmed));
             }
         }
         translation.lookups = translation.lookups.max(lookups);
@@ -205,28 +206,32 @@ impl DatapathPorts {
     }
 }
 
-impl Open {
+impl OpenSection {
     /// Parses one line of a bridge's section into `visit`, and returns whether the line is a lookup.
-    fn line(&mut self, visit: &mut Visit, column: usize, text: &str) -> bool {
-        if let Some(step) = lookup(text) {
+    fn parse_line(&mut self, visit: &mut Visit, column: usize, text: &str) -> bool {
+        if let Some(step) = parse_lookup(text) {
             // Numbers are padded to two digits.
-            let content = column.saturating_sub(usize::from(step.table < 10));
-            if self.content.is_none() {
-                self.content = Some(content);
+            let indent = column.saturating_sub(usize::from(step.table < 10));
+            if self.indent.is_none() {
+                self.indent = Some(indent);
                 visit.in_port = in_port(&step.matched);
             }
             visit.steps.push(step);
             self.steps.push(None);
             return true;
         }
+
         if text.starts_with(">>>>") && text.contains("resubmit actions") {
             visit.cut_off = true;
         }
         let is_detail = text.starts_with("->") || text.starts_with(">>") || text.starts_with("--");
-        let (Some(last), false) = (self.steps.last_mut(), is_detail) else {
+        if is_detail {
+            return false;
+        }
+        let Some(last) = self.steps.last_mut() else {
             return false;
         };
-        // The first action behind a lookup says which column that one's actions are in.
+        // The first action after a lookup sets the column of all its actions.
         last.get_or_insert(column);
         let owner = self.steps.iter().rposition(|start| *start == Some(column));
         if let Some(step) = owner.and_then(|index| visit.steps.get_mut(index)) {
@@ -241,12 +246,12 @@ fn hex<S: Serializer>(cookie: &Cookie, serializer: S) -> Result<S::Ok, S::Error>
     serializer.collect_str(cookie)
 }
 
-fn heading(text: &str) -> Option<&str> {
+fn parse_heading(text: &str) -> Option<&str> {
     text.strip_prefix("bridge(\"")?.strip_suffix("\")")
 }
 
 /// Parses a lookup line, such as `36. reg0=0x1,metadata=0x2, priority 100, cookie 0xab` or `0. No match.`
-fn lookup(text: &str) -> Option<Step> {
+fn parse_lookup(text: &str) -> Option<Step> {
     let (table, rest) = text.split_once(". ")?;
     let mut step = Step {
         table: table.parse().ok()?,

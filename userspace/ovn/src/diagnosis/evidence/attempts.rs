@@ -17,7 +17,7 @@ use crate::{
 
 /// A next hop counts as forwarding only if an answered attempt through it came more than this long after the first
 /// unanswered attempt, in ms.
-const CROSSING_MS: u64 = 1_000;
+const IN_FLIGHT_MS: u64 = 1_000;
 
 /// This node's TCP SYNs and echo requests to one address since the last packet from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,32 +87,35 @@ impl Answers {
 /// The outgoing TCP SYNs and pings on one uplink, by destination. The eBPF program bounds the number of destinations.
 #[derive(Clone, Debug, Default)]
 pub struct Destinations {
-    read: Vec<Destination>,
-    /// When the uplink last lacked a carrier, and the attempts that had been counted by then.
-    ignored: (Millis, BTreeMap<IpAddr, Destination>),
+    entries: Vec<Destination>,
+    /// When the uplink last lacked a carrier.
+    ignored_until: Millis,
+    /// The attempts that had been counted by `ignored_until`.
+    ignored: BTreeMap<IpAddr, Destination>,
 }
 
 impl Destinations {
     /// Replaces the destinations by a new reading of the eBPF maps.
     pub fn read(&mut self, destinations: Vec<Destination>) {
-        self.read = destinations;
+        self.entries = destinations;
     }
 
     /// Excludes the attempts until `now` from all later evidence.
     pub fn ignore_until(&mut self, now: Millis) {
-        let counted = self.read.iter().map(|read| (read.all.address, *read));
-        self.ignored = (now, counted.collect());
+        let counted = self.entries.iter().map(|entry| (entry.all.address, *entry));
+        self.ignored = counted.collect();
+        self.ignored_until = now;
     }
 
     /// The time of the latest attempt among the destinations that have no unanswered attempt; `None` if there is none.
     #[must_use]
     pub fn last_answered(&self) -> Option<Millis> {
-        self.answered().map(|read| read.all.last).max()
+        self.answered().map(|entry| entry.all.last).max()
     }
 
     /// Whether an attempt since `since`, to this address or through this MAC, was followed by a packet from there.
     pub(crate) fn has_answered(&self, address: IpAddr, mac: Mac, since: Millis) -> bool {
-        self.read.iter().any(|Destination { all, .. }| {
+        self.entries.iter().any(|Destination { all, .. }| {
             all.last >= since
                 && (all.address == address || all.mac == mac)
                 && (all.count == 0 || all.has_answered && all.silent_since.is_none())
@@ -120,7 +123,7 @@ impl Destinations {
     }
 
     fn answered(&self) -> impl Iterator<Item = &Destination> {
-        self.read.iter().filter(|read| read.all.count == 0)
+        self.entries.iter().filter(|entry| entry.all.count == 0)
     }
 
     /// The answers of the destinations that have no unanswered attempt, grouped by the neighbour that sent or forwarded
@@ -159,28 +162,32 @@ impl Destinations {
         let forwarded = self.answers(gateway).forwarded;
         let alive = self
             .answered()
-            .filter(|read| read.answered_by == Some(read.all.mac));
-        let mut evidence: Vec<_> = alive.map(|read| read.all).collect();
-        for read in self.read.iter().filter(|read| read.all.count > 0) {
-            let address = read.all.address;
+            .filter(|entry| entry.answered_by == Some(entry.all.mac));
+        let mut evidence: Vec<_> = alive.map(|entry| entry.all).collect();
+        for entry in self.entries.iter().filter(|entry| entry.all.count > 0) {
+            let address = entry.all.address;
             let role = gateway.role(address);
-            let before = self.ignored.1.get(&address);
-            let expected = self.clipped(read.expected(), before.map(Destination::expected));
-            let all = self.clipped(read.all, before.map(|before| before.all));
-            let others = all.filter(|_| {
-                // For a remote address, the requests for its next hop are checked later.
-                role == Role::Remote
-                    || !gateway.is_service(address)
-                        && requests.is_some_and(|requests| requests.is_unanswered(address, now))
-            });
-            let others = others.map(|attempts| Attempts {
-                has_answered: false,
-                ..attempts
-            });
+            let before = self.ignored.get(&address);
+            let expected =
+                self.without_ignored(entry.expected(), before.map(Destination::expected));
+            let all = self.without_ignored(entry.all, before.map(|before| before.all));
+
+            // For a remote address, the requests for its next hop are checked later.
+            let may_be_unresolved = role == Role::Remote
+                || !gateway.is_service(address)
+                    && requests.is_some_and(|requests| requests.is_unanswered(address, now));
+            let others = match all {
+                Some(attempts) if may_be_unresolved => Some(Attempts {
+                    has_answered: false,
+                    ..attempts
+                }),
+                _ => None,
+            };
+
             let is_forwarding = |attempts: &Attempts| {
                 let answer = forwarded.get(&(attempts.mac, address.is_ipv4()));
                 matches!(role, Role::Remote | Role::NextHop)
-                    && answer.is_some_and(|answer| answer.last.since(attempts.first) > CROSSING_MS)
+                    && answer.is_some_and(|answer| answer.last.since(attempts.first) > IN_FLIGHT_MS)
             };
             let candidates = expected.into_iter().chain(others);
             evidence.extend(candidates.filter(|attempts| !is_forwarding(attempts)));
@@ -189,13 +196,16 @@ impl Destinations {
     }
 
     /// `attempts` minus those in `before`, which were sent without a carrier; `None` if none remains.
-    fn clipped(&self, attempts: Attempts, before: Option<Attempts>) -> Option<Attempts> {
-        let since = self.ignored.0;
+    fn without_ignored(&self, attempts: Attempts, before: Option<Attempts>) -> Option<Attempts> {
+        let since = self.ignored_until;
         let before = before.filter(|before| before.first == attempts.first);
         let count = attempts
             .count
             .saturating_sub(before.map_or(0, |before| before.count));
-        (count > 0).then(|| Attempts {
+        if count == 0 {
+            return None;
+        }
+        Some(Attempts {
             count,
             first: attempts.first.max(since),
             silent_since: attempts.silent_since.map(|silent| silent.max(since)),

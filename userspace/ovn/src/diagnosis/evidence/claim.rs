@@ -40,11 +40,16 @@ impl Claim {
         if is_old {
             replies = u64::from(claimed.last_answer >= before);
         }
+        let announced = if announcements > 0 {
+            Some(claimed.last)
+        } else {
+            None
+        };
         Self {
             total: claimed.clone(),
             counted: claimed.frames,
             new: [requests, replies, announcements],
-            announced: (announcements > 0).then_some(claimed.last),
+            announced,
             has_left: claimed.port.is_none(),
         }
     }
@@ -74,9 +79,9 @@ impl Claim {
         let mut new = claimed.frames;
         let before = std::mem::replace(&mut self.counted, new);
         if new.iter().zip(&before).all(|(new, before)| new >= before) {
-            new.iter_mut()
-                .zip(before)
-                .for_each(|(new, before)| *new -= before);
+            for (new, before) in new.iter_mut().zip(before) {
+                *new -= before;
+            }
         }
         for (total, new) in self.total.frames.iter_mut().zip(new) {
             *total += new;

@@ -49,7 +49,12 @@ impl Dispute {
     }
 
     /// Looks for the repair in the frames since a broadcast request. Returns false while replies may still come.
-    pub(super) fn judge(&mut self, claims: &[Claim], request: Broadcast, now: Millis) -> bool {
+    pub(super) fn check_repair(
+        &mut self,
+        claims: &[Claim],
+        request: Broadcast,
+        now: Millis,
+    ) -> bool {
         if now.since(request.before) < REPLY_TIMEOUT_MS {
             return false;
         }
@@ -59,6 +64,7 @@ impl Dispute {
             has_replied(claim) || claim.last >= request.after && self.macs.contains(&claim.mac)
         });
         let present: BTreeSet<_> = present.map(|claim| claim.mac).collect();
+        // At most one host may be left. If no host has replied, none may be sending.
         self.is_repaired |= present.len() <= usize::from(claims.iter().any(has_replied));
         true
     }

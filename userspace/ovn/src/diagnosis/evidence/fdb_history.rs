@@ -9,7 +9,7 @@ use super::{FdbKey, NeighborTable};
 use crate::{base::time::Millis, ids::Mac};
 
 /// Number of FDB reads that must show a MAC at two ports for `mac-moves`. A single move shows in two at most.
-const READS: usize = 3;
+const MIN_READS: usize = 3;
 /// Maximum time between two FDB reads that count for the same series of moves, in ms.
 const MOVE_TIMEOUT_MS: u64 = 8_000;
 /// Maximum number of moving MACs, and of missing MACs, that are tracked.
@@ -55,17 +55,18 @@ impl Forwarding {
         self.moving
             .retain(|_, moves| now.since(moves.last) <= MOVE_TIMEOUT_MS);
         // Open vSwitch follows a host that sends at two ports seldom or never: its flows are cached.
-        for (key, ports, both) in neighbors.at_two_ports(now).take(MAX_TRACKED) {
+        for (key, ports, seen_at_both) in neighbors.at_two_ports(now).take(MAX_TRACKED) {
             // One move counts once, however many reads fall into this time.
             let known = self.moving.get(&key);
-            if known.is_none_or(|moves| both > moves.last_at_two_ports) {
-                self.moves(key, ports, now);
+            if known.is_none_or(|moves| seen_at_both > moves.last_at_two_ports) {
+                self.record_move(key, ports, now);
             }
             if let Some(moves) = self.moving.get_mut(&key) {
-                moves.last_at_two_ports = both;
+                moves.last_at_two_ports = seen_at_both;
             }
         }
-        let former = self.last.ports.take();
+
+        let previous = self.last.ports.take();
         self.is_listed = snapshot.ports.is_some();
         if let Some(ports) = &snapshot.ports {
             let mut missing = BTreeMap::new();
@@ -81,20 +82,21 @@ impl Forwarding {
                 }
             }
             self.missing = missing;
+
             for (key, port) in ports {
-                let former = former.as_ref().and_then(|former| former.get(key));
-                if let Some(former) = former.filter(|former| *former != port) {
-                    self.moves(*key, [former, port], now);
+                let previous = previous.as_ref().and_then(|previous| previous.get(key));
+                if let Some(previous) = previous.filter(|previous| *previous != port) {
+                    self.record_move(*key, [previous, port], now);
                 }
             }
         } else {
-            snapshot.ports = former;
+            snapshot.ports = previous;
         }
         self.last = snapshot;
     }
 
     /// Records that a MAC was seen at both ports.
-    fn moves(&mut self, key: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
+    fn record_move(&mut self, key: FdbKey, ports: [&Arc<str>; 2], now: Millis) {
         if self.moving.len() < MAX_TRACKED || self.moving.contains_key(&key) {
             let moves = self.moving.entry(key).or_default();
             moves.ports.extend(ports.map(Arc::clone));
@@ -123,14 +125,11 @@ impl Forwarding {
 
     /// The port with most entries, and their number; `None` if the table has grown too large to be listed.
     pub(crate) fn busiest_port(&self) -> Option<(&Arc<str>, usize)> {
+        if !self.is_listed {
+            return None;
+        }
         let mut counts = BTreeMap::<&Arc<str>, usize>::new();
-        for port in self
-            .last
-            .ports
-            .as_ref()
-            .filter(|_| self.is_listed)?
-            .values()
-        {
+        for port in self.last.ports.as_ref()?.values() {
             *counts.entry(port).or_default() += 1;
         }
         counts.into_iter().max_by_key(|(_, count)| *count)
@@ -164,7 +163,7 @@ impl Forwarding {
     /// The MACs that go back and forth between ports, with these ports.
     pub fn moving(&self) -> impl Iterator<Item = (FdbKey, &BTreeSet<Arc<str>>)> {
         let moving = self.moving.iter();
-        let moving = moving.filter(|(_, moves)| moves.reads >= READS);
+        let moving = moving.filter(|(_, moves)| moves.reads >= MIN_READS);
         moving.map(|(key, moves)| (*key, &moves.ports))
     }
 }
@@ -188,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_moves_once_is_at_home_and_one_that_goes_on_moving_is_named() {
+    fn a_mac_is_reported_only_if_it_keeps_moving() {
         let mut table = Forwarding::default();
         let moving = |table: &mut Forwarding, port, second: u64| {
             table.take(

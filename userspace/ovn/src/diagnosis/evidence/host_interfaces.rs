@@ -1,4 +1,4 @@
-//! The host's interfaces beside a bridge. The eBPF program on the uplink also counts their frames, which are no
+//! The host's interfaces other than the bridge. The eBPF program on the uplink also counts their frames, which are no
 //! evidence about the bridge or its neighbours.
 
 use std::{
@@ -37,7 +37,7 @@ pub struct ArpResponder {
 impl HostInterfaces {
     /// Whether a VLAN interface takes these frames before the kernel's datapath gets them. The routers' VLAN does not
     /// count: its frames show why the routers learn nothing.
-    fn takes(&self, group: &BridgeGroup, interface: &Arc<str>, vlan: u16) -> bool {
+    fn intercepts(&self, group: &BridgeGroup, interface: &Arc<str>, vlan: u16) -> bool {
         vlan != 0
             && group.has_kernel_datapath()
             && group.wire_vlan() != Some(vlan)
@@ -61,25 +61,27 @@ impl HostTraffic {
         host: &HostInterfaces,
         reading: &mut [InterfaceSenders],
     ) -> BTreeMap<Arc<str>, u64> {
-        let is_of_host = |sender: &&SenderCounts| {
+        let is_from_host = |sender: &&SenderCounts| {
             sender.port.is_none()
                 && host.macs.contains_key(&sender.mac)
                 && ![Some(group.bridge_mac), group.other_mac].contains(&Some(sender.mac))
         };
-        let of_uplink = reading
+        let uplink_reading = reading
             .iter()
             .filter(|(name, _)| group.counted_interfaces().any(|own| own == name));
-        let sent = of_uplink
+        let sent = uplink_reading
             .flat_map(|(_, senders)| senders)
-            .filter(is_of_host);
+            .filter(is_from_host);
         // A switch may send these frames back, so the direction does not matter below.
         let sent: BTreeSet<_> = sent.map(|sender| (sender.place, sender.mac)).collect();
-        let former = std::mem::take(&mut self.counted);
+
+        let previous = std::mem::take(&mut self.counted);
         let mut frames = BTreeMap::new();
         for (interface, senders) in reading {
-            let taken =
-                senders.extract_if(.., |sender| host.takes(group, interface, sender.place.vlan));
-            for sender in taken.filter(|sender| sender.port.is_some()) {
+            let intercepted = senders.extract_if(.., |sender| {
+                host.intercepts(group, interface, sender.place.vlan)
+            });
+            for sender in intercepted.filter(|sender| sender.port.is_some()) {
                 let key = (
                     Arc::clone(interface),
                     sender.place,
@@ -88,7 +90,7 @@ impl HostTraffic {
                 );
                 let total: u64 = sender.frames.iter().sum();
                 // The program may have evicted the sender in between.
-                let before = former.get(&key).filter(|before| **before <= total);
+                let before = previous.get(&key).filter(|before| **before <= total);
                 *frames.entry(Arc::clone(interface)).or_default() += total - before.unwrap_or(&0);
                 self.counted.insert(key, total);
             }
@@ -159,10 +161,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_bond_sends_from_a_members_mac_is_no_claim_but_that_of_a_pod_or_a_second_card_is() {
+    fn frames_from_a_bond_member_are_removed_but_not_those_from_a_pod_or_a_second_nic() {
         let remaining =
             |senders: &[_]| read(&mut HostTraffic::default(), "system", senders).0.len();
-        let [sent, incoming] = [false, true].map(|is_incoming| sender(0, MEMBER, is_incoming, 1));
+        let sent = sender(0, MEMBER, false, 1);
+        let incoming = sender(0, MEMBER, true, 1);
         assert_eq!(remaining(&[sent, incoming.clone()]), 0);
         assert_eq!(remaining(&[incoming, sender(0, PEER, false, 1)]), 2);
     }

@@ -17,7 +17,7 @@ use crate::{base::time::Millis, ids::Mac};
 pub(crate) const MAX_NEIGHBOURS: usize = 10_000;
 /// Two frames of a MAC within this time count as simultaneous, in ms. It is no longer than two FDB reads, so a single
 /// move counts at most twice.
-const BOTH_MS: u64 = 4_000;
+const SIMULTANEOUS_MS: u64 = 4_000;
 
 /// The rate of incoming ARP and NDP frames between the last two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,6 +63,7 @@ impl NeighborTable {
         let mut active: BTreeSet<_> = self.requests.undecided().collect();
         let mut requests_out = 0;
         let mut replies_in = 0;
+
         // A sender without frames since the last reading is already in the table, or was evicted.
         let claimed = claimed.into_iter();
         for claimed in claimed.filter(|sender| before.is_none_or(|before| sender.last >= before)) {
@@ -81,14 +82,20 @@ impl NeighborTable {
                 }
             }
         }
+
         for place in active {
             if let Some(neighbour) = self.neighbours.get_mut(&place) {
                 // All hosts without an address send from the unspecified one, which is no dispute.
-                let before = before.filter(|_| !place.address.is_unspecified());
+                let before = if place.address.is_unspecified() {
+                    None
+                } else {
+                    before
+                };
                 let replies = self.requests.settle(place, &neighbour.claims, now);
                 neighbour.follow(replies, before, now);
             }
         }
+
         let per_second = |frames: u64| {
             let ms = before.map_or(u64::MAX, |before| now.since(before).max(1));
             frames.saturating_mul(1_000).saturating_add(ms / 2) / ms
@@ -100,7 +107,7 @@ impl NeighborTable {
         };
         self.solicited_before = [self.solicited, self.solicited_before[0]];
         self.solicited = per_second(requests_out.min(replies_in));
-        self.make_room();
+        self.evict_excess();
     }
 
     /// Notes that a broadcast ARP request or a multicast NS for an address has left between these times.
@@ -111,7 +118,7 @@ impl NeighborTable {
         }
     }
 
-    /// Ends the disputes in which at most one host has replied to a request to all. `host` is the kernel's neighbour table.
+    /// Ends the disputes in which at most one host has replied to a broadcast request. `host` is the kernel's neighbour table.
     #[doc(hidden)]
     pub fn follow_repairs(
         &mut self,
@@ -127,15 +134,19 @@ impl NeighborTable {
                 .as_ref()
                 .is_none_or(|rows| !rows.macs(address).is_empty());
             // `host` lacks stale entries, which the kernel probes by unicast. They are back after the probe.
-            let is_of_host = host.contains_key(&address);
-            let request = self.requests.last(*place);
-            neighbour.follow_repair(has_row || is_of_host, request.filter(|_| !is_of_host), now);
+            let is_in_host_table = host.contains_key(&address);
+            let request = if is_in_host_table {
+                None
+            } else {
+                self.requests.last(*place)
+            };
+            neighbour.follow_repair(has_row || is_in_host_table, request, now);
         }
     }
 
     /// If the table exceeds `MAX_NEIGHBOURS`, shrinks it to 90 % of that. The neighbours with the least time from first
     /// frame to last go first, so that forged ones do not displace real ones.
-    fn make_room(&mut self) {
+    fn evict_excess(&mut self) {
         if self.neighbours.len() <= MAX_NEIGHBOURS {
             return;
         }
@@ -214,12 +225,12 @@ impl NeighborTable {
             .filter_map(move |(place, neighbour)| {
                 let claims = neighbour.claims.iter().filter(|claim| !claim.is_proxied);
                 let mut recent = claims
-                    .filter(|claim| now.since(claim.last) < BOTH_MS)
+                    .filter(|claim| now.since(claim.last) < SIMULTANEOUS_MS)
                     .filter_map(|claim| Some((claim.mac, claim.port.as_ref()?, claim.last)));
                 let (mac, port, last) = recent.next()?;
-                let (_, other, former) =
+                let (_, other, other_last) =
                     recent.find(|(other_mac, other, _)| *other_mac == mac && *other != port)?;
-                Some(((place.vlan, mac), [port, other], last.min(former)))
+                Some(((place.vlan, mac), [port, other], last.min(other_last)))
             })
     }
 
@@ -245,7 +256,7 @@ impl NeighborTable {
     /// The VLANs on which incoming frames have claimed an address within the last 10 s. Only the 64 lowest VLANs seen
     /// are searched, since hosts can forge thousands.
     pub(crate) fn vlans_of(&self, address: IpAddr, now: Millis) -> Vec<u16> {
-        let is_there = |vlan: &u16| {
+        let has_recent_claim = |vlan: &u16| {
             let neighbour = self.get(VlanAddress {
                 vlan: *vlan,
                 address,
@@ -261,7 +272,7 @@ impl NeighborTable {
             .iter()
             .copied()
             .take(64)
-            .filter(is_there)
+            .filter(has_recent_claim)
             .collect()
     }
 }

@@ -17,17 +17,17 @@ use crate::{base::time::Millis, ids::Mac};
 /// Maximum number of MACs that are kept for one neighbour. A group of routers that share load has up to eight.
 const MAX_CLAIMS: usize = 8;
 /// Number of MAC changes within [`DISPUTE_MS`] from which an address is disputed.
-const TURNS: usize = 5;
+const DISPUTE_CHANGES: usize = 5;
 const DISPUTE_MS: u64 = 60_000;
 /// Number of MAC changes within [`RECENT_MS`] from which an address is disputed, if both MACs keep sending.
-const QUICK_TURNS: usize = 3;
+const OVERLAPPING_CHANGES: usize = 3;
 /// A frame that leaves by the uplink within this time after a frame of the same MAC came in by another port is a copy,
 /// in ms.
 const FORWARDED_MS: u64 = 2_000;
 /// Maximum time between two hosts' replies to the same request, in ms.
-const TOGETHER_MS: u64 = 200;
+const SAME_REQUEST_MS: u64 = 200;
 /// Two claims within this time count as simultaneous, in ms.
-const SAME_MS: u64 = 1_000;
+const SIMULTANEOUS_MS: u64 = 1_000;
 /// Time after which a sender repeats a request, in ms. A reading may fall between the two.
 const REPEAT_MS: u64 = 1_000;
 
@@ -52,7 +52,7 @@ pub struct Neighbour {
     moved: Option<(Mac, Millis)>,
     /// The times of the MAC changes within [`DISPUTE_MS`]. A reading that shows a duplicate address counts as at least
     /// one change.
-    turns: VecDeque<Millis>,
+    mac_changes: VecDeque<Millis>,
     /// The times of the MAC changes within `RECENT_MS` at which the former MAC kept sending.
     overlaps: VecDeque<Millis>,
     /// The current series of replies from changing MACs, with one reply for each request.
@@ -119,7 +119,10 @@ impl Neighbour {
         last_request: Option<Millis>,
         now: Millis,
     ) {
-        let unresolved = std::mem::replace(&mut self.unresolved, (!is_resolved).then_some(now));
+        let unresolved = self.unresolved.take();
+        if !is_resolved {
+            self.unresolved = Some(now);
+        }
         if let Some((after, last)) = unresolved.zip(last_request)
             && last >= after
         {
@@ -127,7 +130,7 @@ impl Neighbour {
         }
         if let Some(dispute) = &mut self.dispute {
             self.broadcast
-                .take_if(|request| dispute.judge(&self.claims, *request, now));
+                .take_if(|request| dispute.check_repair(&self.claims, *request, now));
         }
     }
 
@@ -141,9 +144,9 @@ impl Neighbour {
                     .is_some_and(|at| now.since(at) <= DISPUTE_MS)
             });
             // Hosts that send at the same time change the MAC several times in a reading. So does one long reading.
-            let readings = self.turns.iter().collect::<BTreeSet<_>>().len();
-            readings >= QUICK_TURNS
-                && readings + 1 >= self.turns.len()
+            let readings = self.mac_changes.iter().collect::<BTreeSet<_>>().len();
+            readings >= OVERLAPPING_CHANGES
+                && readings + 1 >= self.mac_changes.len()
                 && macs.is_subset(&announcers)
         };
         let new = |kind, macs| Dispute {
@@ -153,6 +156,7 @@ impl Neighbour {
             at: now,
             is_repaired: false,
         };
+
         let rivals = self.rivals(now);
         let dispute = match former {
             _ if self.duplicated == Some(now) => new(DisputeKind::TwoReplies, self.duplicates()),
@@ -186,9 +190,12 @@ impl Neighbour {
 
     /// A lower bound for the MAC changes within `DISPUTE_MS`, and the seconds since the first, plus 2 for its reading.
     pub(crate) fn changes(&self, now: Millis) -> (usize, u64) {
-        let first = self.turns.front().map_or(0, |first| now.since(*first));
+        let first = self
+            .mac_changes
+            .front()
+            .map_or(0, |first| now.since(*first));
         // A change is noted at the end of its reading.
-        (self.turns.len(), first.div_ceil(1_000) + 2)
+        (self.mac_changes.len(), first.div_ceil(1_000) + 2)
     }
 
     /// When a host last sent a reply or an announcement for the address.
@@ -203,12 +210,12 @@ impl Neighbour {
     pub(crate) fn same_host_macs(&self, now: Millis) -> BTreeSet<Mac> {
         let mut macs = self.sharing_macs(now);
         if let Some((replier, requesters)) = self.requesters(now) {
-            let was_there = |claim: &Claim| {
+            let overlaps_replier = |claim: &Claim| {
                 Some(claim.first) < replier.last_answer && claim.last > replier.first
             };
             // A host that has appeared after the last reply may have taken the address over, and one that has been
             // silent since the first reply may have lost it.
-            if requesters.len() > 1 || !self.macs(was_there).is_disjoint(&requesters) {
+            if requesters.len() > 1 || !self.macs(overlaps_replier).is_disjoint(&requesters) {
                 macs.extend(requesters.into_iter().chain([replier.mac]));
             }
         }
@@ -229,7 +236,7 @@ impl Neighbour {
             return BTreeSet::new();
         };
         let mut macs = self.macs(|claim| {
-            holder.last.since(claim.last) < SAME_MS || are_forwarders(holder.mac, claim.mac)
+            holder.last.since(claim.last) < SIMULTANEOUS_MS || are_forwarders(holder.mac, claim.mac)
         });
         let shared = self.same_host_macs(now);
         if shared.contains(&holder.mac) {
@@ -275,12 +282,15 @@ impl Neighbour {
     /// Whether a new MAC, first seen around `before` or later, and an older MAC have replied to the same request. In a
     /// failover the older MAC is silent.
     fn has_two_answers(&self, before: Millis) -> bool {
-        let new = self.claims.iter();
-        let new = new.filter(|claim| before.since(claim.first) < REPEAT_MS);
-        let mut answers = new.filter_map(|new| Some((new, new.last_answer?)));
+        let mut answers = self
+            .claims
+            .iter()
+            .filter(|claim| before.since(claim.first) < REPEAT_MS)
+            .filter_map(|new| Some((new, new.last_answer?)));
         answers.any(|(new, answer)| {
-            let is_same =
-                |at: Millis| at > new.first && at.since(answer).max(answer.since(at)) < TOGETHER_MS;
+            let is_same = |at: Millis| {
+                at > new.first && at.since(answer).max(answer.since(at)) < SAME_REQUEST_MS
+            };
             let mut others = self.claims.iter().filter(|other| other.mac != new.mac);
             others.any(|other| other.first <= new.first && other.last_answer.is_some_and(is_same))
         })
@@ -325,19 +335,20 @@ impl Neighbour {
         let [former_announcer, former_replier] = self.senders;
 
         // Requests of routers that serve the address together are no claims against each other.
-        let mut together = self.sharing_macs(now);
-        let requesters = self.requesters(now).map(|(_, requesters)| requesters);
-        together.extend(
-            requesters
-                .filter(|macs| macs.len() > 1)
-                .into_iter()
-                .flatten(),
-        );
-        let unsolicited = self.follow_sender(false, before, now, |claim| {
-            claim.new[2] > 0 || claim.new[0] > 0 && !together.contains(&claim.mac)
+        let mut shared_macs = self.sharing_macs(now);
+        if let Some((_, requesters)) = self.requesters(now)
+            && requesters.len() > 1
+        {
+            shared_macs.extend(requesters);
+        }
+        let unsolicited = self.update_sender(false, before, now, |claim| {
+            claim.new[2] > 0 || claim.new[0] > 0 && !shared_macs.contains(&claim.mac)
         });
-        let mut replied = self.follow_sender(true, before, now, |claim| claim.new[1] > 0);
-        self.claims.iter_mut().for_each(|claim| claim.new = [0; 3]);
+        let mut replied = self.update_sender(true, before, now, |claim| claim.new[1] > 0);
+        for claim in &mut self.claims {
+            claim.new = [0; 3];
+        }
+
         // The first reading has frames of unknown order.
         let Some(before) = before else { return };
         if former != self.mac() || senders.len() > 1 && unsolicited.count + replied.count > 0 {
@@ -361,20 +372,23 @@ impl Neighbour {
         }
 
         let both = [unsolicited, replied];
-        let turns = unsolicited
+        let mac_changes = unsolicited
             .count
             .max(replied.count)
             .max(usize::from(is_duplicate));
         let overlaps = both.iter().filter(|changes| changes.is_overlap);
         let overlaps = overlaps.map(|changes| changes.count).max().unwrap_or(0);
-        self.turns.extend(repeat_n(now, turns));
-        self.turns.retain(|at| now.since(*at) <= DISPUTE_MS);
+        self.mac_changes.extend(repeat_n(now, mac_changes));
+        self.mac_changes.retain(|at| now.since(*at) <= DISPUTE_MS);
         self.overlaps.extend(repeat_n(now, overlaps));
         self.overlaps.retain(|at| now.since(*at) <= RECENT_MS);
-        let is_frequent = self.turns.len() >= TURNS || self.overlaps.len() >= QUICK_TURNS;
-        if is_duplicate || turns > 0 && (is_frequent || self.is_disputed(now)) {
+
+        let is_frequent =
+            self.mac_changes.len() >= DISPUTE_CHANGES || self.overlaps.len() >= OVERLAPPING_CHANGES;
+        if is_duplicate || mac_changes > 0 && (is_frequent || self.is_disputed(now)) {
             self.note_dispute(is_duplicate || is_frequent, now);
         }
+
         // Unicast probes of two hosts with one address get one reply each, too.
         let is_failover = announcers.iter().any(|mac| Some(*mac) != former_announcer);
         if is_failover || was_duplicate || self.is_disputed(now) {
@@ -384,7 +398,7 @@ impl Neighbour {
 
     /// Stores the MAC of the last reply if `is_reply`, or else of the last request or announcement, and returns how
     /// often that MAC has changed. `has_sent` selects the claims with such a frame.
-    fn follow_sender(
+    fn update_sender(
         &mut self,
         is_reply: bool,
         before: Option<Millis>,
@@ -397,7 +411,9 @@ impl Neighbour {
         };
         let other = senders.find(|claim| claim.mac != last.mac);
         let [announcer, replier] = &mut self.senders;
-        let former = if is_reply { replier } else { announcer }.replace(last.mac);
+        let slot = if is_reply { replier } else { announcer };
+        let former = slot.replace(last.mac);
+
         // In a failover the old host has stopped before the new one begins.
         let is_failover = other.is_some_and(|other| other.last < last.first);
         let is_new = before.is_some_and(|before| last.first >= before);
@@ -406,13 +422,14 @@ impl Neighbour {
             let mut others = self.claims.iter().filter(|claim| claim.mac != to);
             to == last.mac && others.all(|claim| claim.last < at)
         });
+
         let count = match other {
             _ if is_counted && other.is_none() => 0,
             // The order was old MAC, new MAC, old MAC, new MAC.
             Some(other)
                 if is_new
                     && former == Some(other.mac)
-                    && other.last.since(last.first) >= TOGETHER_MS =>
+                    && other.last.since(last.first) >= SAME_REQUEST_MS =>
             {
                 3
             }
@@ -436,7 +453,7 @@ impl Neighbour {
         if changes == 0 {
             return;
         }
-        let begin = || {
+        let new_series = || {
             let claims = self.claims.iter();
             let claims = claims.filter(|claim| former.is_none_or(|former| former == claim.mac));
             Sharing {
@@ -448,9 +465,10 @@ impl Neighbour {
                 last: now,
             }
         };
-        let sharing = self.sharing;
-        let sharing = sharing.filter(|sharing| now.since(sharing.last) < REPLY_VALID_MS);
-        let sharing = sharing.unwrap_or_else(begin);
+        let sharing = self
+            .sharing
+            .filter(|sharing| now.since(sharing.last) < REPLY_VALID_MS)
+            .unwrap_or_else(new_series);
         self.sharing = Some(Sharing {
             changes: sharing.changes.saturating_add(changes),
             last: now,

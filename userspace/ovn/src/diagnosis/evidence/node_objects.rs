@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// What a Node or `UplinkState` object says of a node on one bridge's network.
+/// A node's MAC and addresses on one bridge's network, from its Node or `UplinkState` object.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeObject {
     pub(crate) name: Arc<str>,
@@ -38,15 +38,14 @@ impl NodeObjects {
             mac,
             addresses: networks.iter().map(|network| network.address).collect(),
         };
-        let nodes = inventory.nodes.iter().filter(|_| group.is_default_bridge());
-        let nodes = nodes.filter_map(|(name, node)| {
+        let nodes = inventory.nodes.iter().filter_map(|(name, node)| {
             let gateway = node.gateway.as_ref().ok()?;
             Some(object(name, gateway.mac, &gateway.networks))
         });
         let uplinks = inventory.uplinks.values().filter(|state| {
-            let is_elsewhere =
+            let is_on_other_bridge =
                 Some(&state.node) == own && state.bridge.as_ref() != Some(&group.bridge);
-            !group.is_default_bridge() && !is_elsewhere
+            !is_on_other_bridge
         });
         let uplinks = uplinks.filter_map(|state| {
             Some(object(
@@ -55,7 +54,12 @@ impl NodeObjects {
                 &state.addresses,
             ))
         });
-        let mut others: Vec<_> = nodes.chain(uplinks).collect();
+        let mut others: Vec<_> = if group.is_default_bridge() {
+            nodes.collect()
+        } else {
+            uplinks.collect()
+        };
+
         // A clone may have this node's chassis too, so the addresses decide before the name.
         let has_address = |node: &NodeObject| {
             let mut addresses = node.addresses.iter();
@@ -93,11 +97,16 @@ pub(crate) fn disagreements(
     objects: &NodeObjects,
 ) -> Vec<Disagreement> {
     let bridge = &group.bridge;
-    let mut found: Vec<_> = group.other_mac.map(|mac| Disagreement {
-        what: format!("the host has {mac} on {bridge}"),
-        effect: "hosts outside learn both MACs for the node's address, but one reaches only the host, and the other only the pods",
-        mac: Some(mac),
-    }).into_iter().collect();
+    let mut found = Vec::new();
+    if let Some(mac) = group.other_mac {
+        found.push(Disagreement {
+            what: format!("the host has {mac} on {bridge}"),
+            effect: "hosts outside learn both MACs for the node's address, but one \
+                reaches only the host, and the other only the pods",
+            mac: Some(mac),
+        });
+    }
+
     let mut routers = BTreeMap::<Mac, Vec<String>>::new();
     for router in &group.followers {
         if let Some(mac) = router.external_mac.filter(|mac| *mac != group.bridge_mac) {
@@ -110,8 +119,9 @@ pub(crate) fn disagreements(
         effect: "these routers drop packets that are sent to the node's MAC",
         mac: Some(mac),
     }));
+
     // A host or Node object without any address of a family is not compared for that family.
-    let instead = |addresses: &[IpAddr]| {
+    let differing_addresses = |addresses: &[IpAddr]| {
         let missing = group.node_addresses.iter();
         let missing = missing.filter(|own| !addresses.contains(own));
         let families: BTreeSet<_> = missing.map(IpAddr::is_ipv4).collect();
@@ -119,28 +129,31 @@ pub(crate) fn disagreements(
         let others = others.filter(|ip| families.contains(&ip.is_ipv4()));
         Some(names(others)).filter(|others| !others.is_empty())
     };
-    let host = gateway.host_addresses();
-    let host = host.filter(|ip| matches!(gateway.role(*ip), Role::Node | Role::Host));
-    let host: Vec<_> = host.filter(|ip| !is_link_local(*ip)).collect();
-    if let Some(others) = instead(&host).filter(|_| group.host == HostEndpoint::Local) {
+    let host: Vec<_> = gateway
+        .host_addresses()
+        .filter(|ip| matches!(gateway.role(*ip), Role::Node | Role::Host))
+        .filter(|ip| !is_link_local(*ip))
+        .collect();
+    if group.host == HostEndpoint::Local
+        && let Some(others) = differing_addresses(&host)
+    {
         found.push(Disagreement {
             what: format!("the host has {others} on {bridge}"),
             effect: "pods are masqueraded to an address that the host has given up",
             mac: None,
         });
     }
+
     if let Some(node) = &objects.own {
         let mac = Some(node.mac).filter(|mac| *mac != group.bridge_mac);
         let differences = mac.iter().map(Mac::to_string);
-        found.extend(
-            differences
-                .chain(instead(&node.addresses))
-                .map(|other| Disagreement {
-                    what: format!("the object of the node {} has {other}", node.name),
-                    effect: "static bindings of other nodes do not lead to this node's routers",
-                    mac,
-                }),
-        );
+        for other in differences.chain(differing_addresses(&node.addresses)) {
+            found.push(Disagreement {
+                what: format!("the object of the node {} has {other}", node.name),
+                effect: "static bindings of other nodes do not lead to this node's routers",
+                mac,
+            });
+        }
     }
     found
 }

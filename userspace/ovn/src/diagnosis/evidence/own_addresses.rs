@@ -48,39 +48,46 @@ impl OwnAddresses {
         nodes: Option<(&Inventory, Option<&Arc<str>>)>,
         now: Millis,
     ) {
-        self.macs.retain(|_, at| now.since(*at) <= 2 * RECENT_MS);
+        self.macs
+            .retain(|_, seen| now.since(*seen) <= 2 * RECENT_MS);
         let routers = group.routers().filter_map(|router| router.external_mac);
         let macs = routers.chain(group.other_mac).chain([group.bridge_mac]);
         self.macs.extend(macs.map(|mac| (mac, now)));
+
         self.objects = nodes
             .map(|(inventory, name)| NodeObjects::of(inventory, name, group))
             .unwrap_or_default();
         let disagrees = !disagreements(group, gateway, &self.objects).is_empty();
-        self.disagreed = disagrees.then(|| self.disagreed.unwrap_or(now));
+        if disagrees {
+            self.disagreed.get_or_insert(now);
+        } else {
+            self.disagreed = None;
+        }
     }
 
     /// Updates which of this node's addresses another host claims. `mac` is this node's MAC.
     pub fn read(&mut self, neighbors: &NeighborTable, gateway: &Gateway, mac: Mac, now: Millis) {
-        let contested = neighbors.neighbours().filter(|(at, neighbour)| {
+        let contested = neighbors.neighbours().filter(|(place, neighbour)| {
             let mut claims = neighbour.claims.iter();
-            let is_own = match gateway.role(at.address) {
+            let is_own = match gateway.role(place.address) {
                 Role::Host => true,
                 // Every node has a load balancer's VIP in its NAT addresses, and one of them answers.
                 Role::Nat => claims.any(|claim| claim.mac == mac && claim.is_recent(now)),
                 _ => false,
             };
-            at.vlan == gateway.vlan() && is_own && self.rival(neighbour, mac, now).is_some()
+            place.vlan == gateway.vlan() && is_own && self.rival(neighbour, mac, now).is_some()
         });
         let since = |address| self.contested.get(&address).copied().unwrap_or(now);
         self.contested = contested
-            .map(|(at, _)| (at.address, since(at.address)))
+            .map(|(place, _)| (place.address, since(place.address)))
             .collect();
-        let here = neighbors
+
+        let on_gateway_vlan = neighbors
             .neighbours()
-            .filter(|(at, _)| at.vlan == gateway.vlan());
-        let taken = here.filter_map(|(at, neighbour)| {
-            let address = at.address;
-            let role = gateway.role(at.address);
+            .filter(|(place, _)| place.vlan == gateway.vlan());
+        let taken = on_gateway_vlan.filter_map(|(place, neighbour)| {
+            let address = place.address;
+            let role = gateway.role(place.address);
             let recent = self
                 .rival(neighbour, mac, now)
                 .filter(|claim| role == Role::Node || self.is_conflict(address, claim.last));

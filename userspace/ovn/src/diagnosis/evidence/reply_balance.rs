@@ -80,7 +80,7 @@ impl OpenRequests {
                 total: counts.requests,
                 last: counts.last,
                 new,
-                open: new + pending * u64::from(is_pending),
+                open: if is_pending { new + pending } else { new },
                 early: known.early,
             };
             (counts.target, balance)
@@ -96,7 +96,9 @@ impl OpenRequests {
     /// The addresses whose last replies were [`Replies::Early`].
     pub(crate) fn undecided(&self) -> impl Iterator<Item = VlanAddress> {
         let balances = self.balances.iter().flatten();
-        balances.filter_map(|(place, balance)| (balance.early > 0).then_some(*place))
+        balances
+            .filter(|(_, balance)| balance.early > 0)
+            .map(|(place, _)| *place)
     }
 
     /// Matches the new replies in `claims` with the open requests for the address, and classifies them.
@@ -115,6 +117,7 @@ impl OpenRequests {
         let Some(balance) = balances.get_mut(&place) else {
             return Replies::Unsolicited;
         };
+
         let early = std::mem::take(&mut balance.early);
         let new: u64 = repliers.clone().map(|(claim, _)| claim.new_replies()).sum();
         let requests = balance.open;
@@ -128,7 +131,8 @@ impl OpenRequests {
             balance.early = surplus;
             return Replies::Early;
         }
-        let are_several_within = |ms: u64| {
+
+        let several_replied_within = |ms: u64| {
             // The last of several requests may be the agent's unicast probe, which only one of the hosts gets.
             let earlier = if requests > 1 {
                 ms.min(REPLY_TIMEOUT_MS / 2)
@@ -136,16 +140,16 @@ impl OpenRequests {
                 0
             };
             let window = Millis(balance.last.0.saturating_sub(earlier))..balance.last.after(ms);
-            let inside = repliers.clone().filter(|(_, at)| window.contains(at));
-            inside
+            let in_window = repliers.clone().filter(|(_, at)| window.contains(at));
+            in_window
                 .map(|(claim, _)| claim.mac)
                 .collect::<BTreeSet<_>>()
                 .len()
                 > 1
         };
-        if are_several_within(REPLY_TIMEOUT_MS) {
+        if several_replied_within(REPLY_TIMEOUT_MS) {
             Replies::TwoForOne {
-                is_prompt: are_several_within(PROMPT_MS),
+                is_prompt: several_replied_within(PROMPT_MS),
             }
         } else {
             Replies::Unsolicited
@@ -190,11 +194,11 @@ impl ProbeReplies {
     /// replies, because the others get copies.
     #[must_use]
     pub fn surplus(&self) -> isize {
-        let of_mac = |mac: &Mac| {
+        let replies_from = |mac: &Mac| {
             let copies = self.replies.range((*mac, 0)..=(*mac, usize::MAX));
             copies.map(|(_, count)| *count).max()
         };
-        let replies: usize = self.repliers().iter().filter_map(of_mac).sum();
+        let replies: usize = self.repliers().iter().filter_map(replies_from).sum();
         replies.cast_signed() - self.requests.cast_signed()
     }
 

@@ -107,20 +107,21 @@ impl RequestTable {
         now: Millis,
     ) {
         if let Some(bindings) = bindings {
-            // A row that came and went since the last reading shows that OVN has learnt from a reply.
+            // A row that was added and deleted since the last reading shows that OVN has learnt from a reply.
             for address in bindings.table().deletions.since(&mut self.deletions_read) {
                 if let Some(target) = self.targets.get_mut(&address) {
                     target.unlearnt = None;
                 }
             }
         }
-        let counts = counts.into_iter();
-        let counts = counts.filter(|counts| {
-            gateway
-                .accepts(counts.target.vlan, counts.target.address)
-                .is_ok()
-        });
+
         let counts: BTreeMap<_, _> = counts
+            .into_iter()
+            .filter(|counts| {
+                gateway
+                    .accepts(counts.target.vlan, counts.target.address)
+                    .is_ok()
+            })
             .map(|counts| (counts.target.address, (counts.requests, counts.last)))
             .collect();
         let is_next_hop = |address| gateway.role(address) == Role::NextHop;
@@ -128,6 +129,7 @@ impl RequestTable {
             let vlan = gateway.vlan();
             neighbors.get(VlanAddress { vlan, address })?.last_reply()
         };
+
         for (&address, &(requests, last)) in &counts {
             // The first reading has requests of unknown age.
             let Some(counted) = &self.counted else { break };
@@ -152,7 +154,8 @@ impl RequestTable {
             }
         }
         self.counted = Some(counts);
-        let not_read = bindings.map_or(0, Bindings::routers_not_read);
+
+        let unread_routers = bindings.map_or(0, Bindings::routers_not_read);
         let index = bindings.map(Bindings::index);
         let probes = std::mem::take(&mut self.probes);
         self.targets.retain(|&address, target| {
@@ -164,6 +167,7 @@ impl RequestTable {
             target
                 .unanswered
                 .take_if(|series| is_probe_answered || reply >= Some(series.since));
+
             // Any frame shows that a next hop is back, and its request may give the routers their rows.
             let neighbour = neighbors.get(VlanAddress {
                 vlan: gateway.vlan(),
@@ -174,20 +178,25 @@ impl RequestTable {
             target
                 .unanswered
                 .take_if(|series| is_idle && has_sent && series.max_rows == 0);
+
             if let Some(series) = &mut target.unanswered {
                 // Routers whose rows are not read may have one, if a router that is read does.
-                let rows = rows.map_or(0, |rows| rows + not_read * usize::from(rows > 0));
+                let rows = match rows {
+                    None | Some(0) => 0,
+                    Some(rows) => rows + unread_routers,
+                };
                 series.max_rows = series.max_rows.max(rows);
             }
             if rows != Some(0) {
                 target.unlearnt = None;
             }
-            let of_source = index
+            let source_timestamp = index
                 .as_ref()
                 .and_then(|index| index.source_learnt(address));
-            if rows != Some(1) || of_source.is_none() {
+            if rows != Some(1) || source_timestamp.is_none() {
                 target.unmirrored = None;
             }
+
             let timeout = match rows {
                 _ if !is_next_hop(address) || target.unanswered.is_none() => BUFFER_TIMEOUT_MS,
                 Some(0) if has_sent => BUFFER_TIMEOUT_MS,
@@ -196,6 +205,7 @@ impl RequestTable {
             };
             now.since(target.last) < timeout
         });
+
         let unanswered = self.targets.values().filter_map(|target| target.unanswered);
         if unanswered.filter(|series| series.max_rows == 0).count() > Self::MAX_UNANSWERED {
             self.last_sweep = Some(now);

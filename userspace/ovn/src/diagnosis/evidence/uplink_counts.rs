@@ -49,7 +49,7 @@ impl UplinkCounts {
     ) -> (Vec<SenderCounts>, u64) {
         let interfaces = reading.iter().map(|(name, _)| Arc::clone(name)).collect();
         let former_interfaces = std::mem::replace(&mut self.interfaces, interfaces);
-        let copies = copies(group, reading);
+        let copies = group_by_sender(group, reading);
         let is_bond = group
             .uplink_path
             .as_ref()
@@ -62,6 +62,7 @@ impl UplinkCounts {
                 && (mac == group.bridge_mac
                     || sent.any(|(_, copy)| last.since(copy.last) < REFLECTION_MS))
         };
+
         let mut former = std::mem::take(&mut self.senders);
         let mut frames = 0;
         for (&key, copies) in &copies {
@@ -74,22 +75,24 @@ impl UplinkCounts {
                 if is_known && !former_interfaces.contains(interface) {
                     continue;
                 }
-                for (new, more) in new.iter_mut().zip(merged.since(interface, copy.frames)) {
+                for (new, increase) in new
+                    .iter_mut()
+                    .zip(merged.new_frames(interface, copy.frames))
+                {
                     // A frame leaves by one member, and may come in by all.
                     *new = if is_leaving {
-                        *new + more
+                        *new + increase
                     } else {
-                        more.max(*new)
+                        increase.max(*new)
                     };
                 }
                 merged.note_times(copy);
             }
+
             if let Some(total) = &mut merged.total {
-                total
-                    .frames
-                    .iter_mut()
-                    .zip(new)
-                    .for_each(|(total, new)| *total += new);
+                for (total, new) in total.frames.iter_mut().zip(new) {
+                    *total += new;
+                }
             }
             if !is_leaving && self.interfaces.is_subset(&former_interfaces) {
                 frames += new.iter().sum::<u64>();
@@ -100,6 +103,7 @@ impl UplinkCounts {
             merged.counted = counted.collect();
             self.senders.insert(key, merged);
         }
+
         let totals = self
             .senders
             .values()
@@ -130,7 +134,7 @@ impl UplinkCounts {
 
 impl Merged {
     /// The sender's new frames on an interface since the last reading. The eBPF program may have restarted its counts.
-    fn since(&self, interface: &Arc<str>, mut frames: [u64; 3]) -> [u64; 3] {
+    fn new_frames(&self, interface: &Arc<str>, mut frames: [u64; 3]) -> [u64; 3] {
         let before = self.counted.iter().find(|(name, _)| name == interface);
         let before = before.map_or([0; 3], |(_, before)| *before);
         if frames
@@ -138,10 +142,9 @@ impl Merged {
             .zip(before)
             .all(|(now, before)| *now >= before)
         {
-            frames
-                .iter_mut()
-                .zip(before)
-                .for_each(|(now, before)| *now -= before);
+            for (now, before) in frames.iter_mut().zip(before) {
+                *now -= before;
+            }
         }
         frames
     }
@@ -158,7 +161,7 @@ impl Merged {
 }
 
 /// The senders of the VLANs that reach the group's bridge, each with its counts by interface.
-fn copies(
+fn group_by_sender(
     group: &BridgeGroup,
     reading: Vec<InterfaceSenders>,
 ) -> BTreeMap<Key, Vec<(Arc<str>, SenderCounts)>> {
@@ -251,9 +254,9 @@ mod tests {
             port: None,
             ..incoming(HOST, 4, 1)
         };
-        let back = [incoming(HOST, 4, 1), incoming(group.bridge_mac, 9, 1)];
+        let reflected = [incoming(HOST, 4, 1), incoming(group.bridge_mac, 9, 1)];
         let sent = std::slice::from_ref(&leaving);
-        let (senders, _) = counts.read(&group, reading(sent, &back));
+        let (senders, _) = counts.read(&group, reading(sent, &reflected));
         assert!(matches!(&senders[..], [only] if only.port.is_none()));
         // The virtual machine has moved to another node.
         let moved = [incoming(HOST, 5, 9)];

@@ -25,30 +25,32 @@ impl Inspection<'_> {
         let table = self.evidence.book;
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
-        let here = || {
+        let on_gateway_vlan = || {
             table
                 .neighbours()
                 .filter(|(at, _)| at.vlan == self.gateway.vlan())
         };
         let disputes_by_mac = LazyCell::new(|| {
             let mut disputes = BTreeMap::<Mac, usize>::new();
-            for dispute in here().filter_map(|(_, neighbour)| neighbour.dispute(now.at)) {
+            for dispute in on_gateway_vlan().filter_map(|(_, neighbour)| neighbour.dispute(now.at))
+            {
                 for &mac in &dispute.macs {
                     *disputes.entry(mac).or_default() += 1;
                 }
             }
             disputes
         });
-        for (at, neighbour) in here() {
+
+        for (at, neighbour) in on_gateway_vlan() {
             let address = at.address;
             let role = self.gateway.role(at.address);
             match role {
                 Role::Node | Role::Host | Role::Nat => {
                     let other = self.own.taken_by(address);
-                    found.extend(other.map(|claim| self.taken(address, role, claim)));
+                    found.extend(other.map(|claim| self.address_taken(address, role, claim)));
                 }
                 Role::NextHop | Role::Neighbor if let Some(dispute) = neighbour.dispute(now.at) => {
-                    found.push(self.disputed(
+                    found.push(self.address_disputed(
                         address,
                         dispute.macs.clone(),
                         Some(dispute),
@@ -62,6 +64,7 @@ impl Inspection<'_> {
                 Role::Masquerade | Role::NoHost | Role::Remote => {}
             }
         }
+
         // Without a program that counts, only the source's row shows a dispute.
         let moving = self.evidence.mirror.map(|mirror| mirror.moving(now));
         for Moving { ip, macs, .. } in moving.unwrap_or_default() {
@@ -69,35 +72,45 @@ impl Inspection<'_> {
                 && self.gateway.role(ip).is_neighbor()
                 && !are_forwarders(macs[0], macs[1])
             {
-                found.push(self.disputed(ip, macs.into_iter().collect(), None, &BTreeMap::new()));
+                found.push(self.address_disputed(
+                    ip,
+                    macs.into_iter().collect(),
+                    None,
+                    &BTreeMap::new(),
+                ));
             }
         }
     }
 
     /// Builds `node-address-taken`: another host claims an address of this node.
-    fn taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
+    fn address_taken(&self, address: IpAddr, role: Role, other: &Claim) -> Finding {
         let own = self.evidence.group.bridge_mac;
         let mac = other.mac;
         let frames: u64 = other.frames.iter().sum();
-        let (whose, effect, advice) = match role {
+        let (description, effect, advice) = match role {
             _ if is_link_local(address) => (
                 "a link-local address of this node",
-                "hosts that learn this MAC send this node's traffic for the address to the other host",
+                "hosts that learn this MAC send this node's traffic for the address to the other \
+                 host",
                 format!("find the host with {mac} and remove the address from it"),
             ),
             Role::Node => (
                 "this node's address",
-                "hosts that learn this MAC lose this node, and all pods that are masqueraded to this address",
+                "hosts that learn this MAC lose this node, and all pods that are masqueraded to \
+                 this address",
                 format!("find the host with {mac} and remove the address from it"),
             ),
             _ => (
                 "a VIP or EgressIP of this node",
-                "hosts that learn this MAC send this node's traffic for the address to the other host",
+                "hosts that learn this MAC send this node's traffic for the address to the other \
+                 host",
                 format!(
-                    "find out whether this node or the host with {mac} should have the address, and remove it from the other"
+                    "find out whether this node or the host with {mac} should have the address, \
+                     and remove it from the other"
                 ),
             ),
         };
+
         let (sender, advice) = match self.own.interfaces.macs.get(&mac) {
             Some(name) if address.is_ipv4() => (
                 format!("this node's interface {name} ({mac})"),
@@ -107,7 +120,7 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!(
-                "{sender} claims {address}, which is {whose} ({own}), in {}",
+                "{sender} claims {address}, which is {description} ({own}), in {}",
                 counted(frames, "frame")
             ),
             effect: effect.to_owned(),
@@ -127,7 +140,7 @@ impl Inspection<'_> {
 
     /// Builds `address-disputed`: several hosts have one address. Without `dispute`, the MAC in the source's row keeps
     /// changing.
-    fn disputed(
+    fn address_disputed(
         &self,
         address: IpAddr,
         macs: BTreeSet<Mac>,
@@ -140,20 +153,28 @@ impl Inspection<'_> {
         let proxies: Vec<_> = disputes
             .filter(|(count, _)| *count >= PROXY_ADDRESSES)
             .collect();
-        let proxy = proxies.first().copied().filter(|_| proxies.len() == 1);
+        let proxy = match proxies.as_slice() {
+            [only] => Some(*only),
+            _ => None,
+        };
         let kind = dispute.map(|dispute| dispute.kind);
         let advice = match kind {
             Some(DisputeKind::Flapping) => format!(
-                "this looks like a flapping failover: read the logs of keepalived, MetalLB or whatever moves the address on these hosts; `neighsteer why NETWORK {address}` shows whether several reply at once"
+                "this looks like a flapping failover: read the logs of keepalived, MetalLB or \
+                 whatever moves the address on these hosts; `neighsteer why NETWORK {address}` \
+                 shows whether several reply at once"
             ),
             Some(_) => format!(
-                "{}; after the repair, `neighsteer why NETWORK {address}` checks it and ends this incident",
+                "{}; after the repair, `neighsteer why NETWORK {address}` checks it and ends \
+                 this incident",
                 advice::for_dispute(address, &macs, proxy)
             ),
             None => format!(
-                "`neighsteer why NETWORK {address}` shows whether several hosts reply at once; if only one does, a failover is flapping"
+                "`neighsteer why NETWORK {address}` shows whether several hosts reply at once; \
+                 if only one does, a failover is flapping"
             ),
         };
+
         let name = self.named(address);
         let hosts = names(macs.iter().map(|mac| self.own.objects.named(*mac)));
         let count = Figures::of(macs.len(), "hosts");
@@ -165,7 +186,8 @@ impl Inspection<'_> {
             None => (format!("{name} is claimed in turn by {hosts}"), count),
             Some((_, (changes, seconds))) => (
                 format!(
-                    "{name} is claimed in turn by {hosts}: its MAC changed at least {} in {seconds} s",
+                    "{name} is claimed in turn by {hosts}: its MAC changed at least {} in \
+                     {seconds} s",
                     counted(changes, "time")
                 ),
                 Figures {
@@ -178,7 +200,8 @@ impl Inspection<'_> {
             what,
             effect: if self.is_next_hop(address) {
                 format!(
-                    "whole networks send everything that is routed through {address} to the host that has sent last"
+                    "whole networks send everything that is routed through {address} to the host \
+                     that has sent last"
                 )
             } else {
                 format!("traffic of pods to {address} goes to the host that has sent last")

@@ -9,7 +9,8 @@ use crate::ids::Mac;
 pub(super) fn announce_command(address: IpAddr, are_requests_learnt: bool) -> String {
     match address {
         IpAddr::V4(_) if !are_requests_learnt => format!(
-            "`arping -A -I INTERFACE {address}`; OVN ignores ARP requests from outside the node's subnet"
+            "`arping -A -I INTERFACE {address}`; OVN ignores ARP requests from outside the \
+             node's subnet"
         ),
         IpAddr::V4(_) => format!("`arping -U -I INTERFACE {address}`"),
         IpAddr::V6(_) => format!("`ndptool -t na -U -i INTERFACE -T {address} send`"),
@@ -23,31 +24,38 @@ pub(super) fn for_dispute(
     macs: &BTreeSet<Mac>,
     proxy: Option<(usize, Mac)>,
 ) -> String {
-    let (protocol, one_port) = match address {
+    let (protocol, multihoming_rule) = match address {
         IpAddr::V4(_) => ("ARP", "must answer on one of them (arp_ignore)"),
         IpAddr::V6(_) => ("NDP", "must have the address on one of them"),
     };
     if let Some((count, mac)) = proxy {
         return format!(
-            "{mac} answers for {count} addresses of different hosts: turn off proxy {protocol} on it"
+            "{mac} answers for {count} addresses of different hosts: turn off proxy {protocol} \
+             on it"
         );
     }
+    // VRRP's virtual MACs are 00:00:5e:00:01:VRID for IPv4, and 00:00:5e:00:02:VRID for IPv6.
     let virtual_mac = macs.iter().find_map(|mac| match mac.0 {
         [0, 0, 0x5e, 0, 1 | 2, router] => Some((mac, router)),
         _ => None,
     });
     if let Some((mac, router)) = virtual_mac {
         return format!(
-            "{mac} is the virtual MAC of VRRP router {router}: look for a second interface of its master first, since a host with several interfaces {one_port}; otherwise remove the address from the other host"
+            "{mac} is the virtual MAC of VRRP router {router}: look for a second interface of \
+             its master first, since a host with several interfaces {multihoming_rule}; \
+             otherwise remove the address from the other host"
         );
     }
     if are_ports_of_one_card(macs) {
         return format!(
-            "these MACs are consecutive, as those of one network card: a host with several ports {one_port}; for MetalLB, name the interface in the L2Advertisement"
+            "these MACs are consecutive, as those of one network card: a host with several ports \
+             {multihoming_rule}; for MetalLB, name the interface in the L2Advertisement"
         );
     }
     format!(
-        "look up these MACs in the switch, and remove the address from all hosts but one (VRRP routers or load balancer nodes may both be active); if the MACs are ports of one host, it {one_port}"
+        "look up these MACs in the switch, and remove the address from all hosts but one (VRRP \
+         routers or load balancer nodes may both be active); if the MACs are ports of one host, \
+         it {multihoming_rule}"
     )
 }
 

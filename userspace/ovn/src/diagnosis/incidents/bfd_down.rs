@@ -21,7 +21,9 @@ impl Inspection<'_> {
     pub(super) fn routes(&self, found: &mut Vec<Finding>) {
         let mut dead = BTreeSet::new();
         found.retain_mut(|Finding { diagnosis, .. }| {
-            let (Cause::NoAnswer | Cause::SilentHost, Some(address)) = (diagnosis.cause, diagnosis.subject.address()) else {
+            let (Cause::NoAnswer | Cause::SilentHost, Some(address)) =
+                (diagnosis.cause, diagnosis.subject.address())
+            else {
                 return true;
             };
             dead.insert(address);
@@ -30,12 +32,16 @@ impl Inspection<'_> {
                 Some(NextHop::Node | NextHop::Withdrawn) => return false,
                 Some(NextHop::Ecmp) => {
                     diagnosis.effect = format!(
-                        "the connections that ECMP sends through {address} are lost; those through its other next hops are not"
+                        "the connections that ECMP sends through {address} are lost; those \
+                         through its other next hops are not"
                     );
-                    diagnosis.advice.push_str("; if the host is gone for good, delete its routes");
+                    diagnosis
+                        .advice
+                        .push_str("; if the host is gone for good, delete its routes");
                 }
                 Some(NextHop::Lost) => {
-                    diagnosis.effect = format!("BFD has taken out the routes for its packets: {REROUTED}");
+                    diagnosis.effect =
+                        format!("BFD has taken out the routes for its packets: {REROUTED}");
                 }
                 Some(NextHop::Gateway) | None => {}
             }
@@ -61,7 +67,9 @@ impl Inspection<'_> {
                 outage.example
             ),
             effect: REROUTED.to_owned(),
-            advice: "check the BFD daemon of each next hop, and that UDP port 3784 passes; `ovn-nbctl list BFD` shows the sessions".to_owned(),
+            advice: "check the BFD daemon of each next hop, and that UDP port 3784 \
+                passes; `ovn-nbctl list BFD` shows the sessions"
+                .to_owned(),
             ..self.about(Cause::BfdDown, *hops.first()?)
         };
         Some(diagnosis.with(Figures {

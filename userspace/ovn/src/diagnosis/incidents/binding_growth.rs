@@ -69,22 +69,17 @@ impl BindingGrowth {
         for router in group.routers() {
             // The threshold may differ by prefix. The node's addresses stand for those of its neighbours.
             let never_ages = |address| router.mac_binding_age_threshold.of(address).is_none();
-            for (option, is_wrong) in [
-                (
-                    WrongOption::AlwaysLearns,
-                    always_learning.contains(&router.name),
-                ),
-                (
-                    WrongOption::NeverAges,
-                    group.node_addresses.iter().copied().any(never_ages),
-                ),
-            ] {
-                if is_wrong {
-                    routers
-                        .entry(option)
-                        .or_default()
-                        .insert(Arc::clone(&router.name));
-                }
+            let mut record = |option| {
+                routers
+                    .entry(option)
+                    .or_default()
+                    .insert(Arc::clone(&router.name));
+            };
+            if always_learning.contains(&router.name) {
+                record(WrongOption::AlwaysLearns);
+            }
+            if group.node_addresses.iter().copied().any(never_ages) {
+                record(WrongOption::NeverAges);
             }
         }
         Self { routers }
@@ -131,13 +126,15 @@ impl WrongOption {
             Self::AlwaysLearns => (
                 ALWAYS_LEARN,
                 format!("{ALWAYS_LEARN}=true"),
-                "each of these routers gets a row for every host whose ARP request or announcement reaches it",
+                "each of these routers gets a row for every host whose ARP request or \
+                 announcement reaches it",
                 "false",
             ),
             Self::NeverAges => (
                 AGE_THRESHOLD_OPTION,
                 format!("no {AGE_THRESHOLD_OPTION} in effect"),
-                "these routers keep the row of every neighbour that they have ever resolved, also with an old MAC",
+                "these routers keep the row of every neighbour that they have ever resolved, \
+                 also with an old MAC",
                 "300",
             ),
         };
@@ -153,10 +150,12 @@ impl WrongOption {
                 names(router_names)
             ),
             effect: format!(
-                "{growth}; each row costs ovn-controller and ovs-vswitchd memory and time, which delays first packets of all networks"
+                "{growth}; each row costs ovn-controller and ovs-vswitchd memory and time, which \
+                 delays first packets of all networks"
             ),
             advice: format!(
-                "run `ovn-nbctl set Logical_Router ROUTER options:{option}={value}` for each, as OVN-Kubernetes sets it, and find out what has changed it"
+                "run `ovn-nbctl set Logical_Router ROUTER options:{option}={value}` for each, as \
+                 OVN-Kubernetes sets it, and find out what has changed it"
             ),
         };
         let networks = routers
@@ -180,7 +179,7 @@ mod tests {
     };
 
     /// The findings on a node with 20 UDNs, whose routers have `option` set to `value`, and `rows_each` rows each.
-    fn found(option: &str, value: Option<&str>, rows_each: usize) -> Vec<Finding> {
+    fn findings_with(option: &str, value: Option<&str>, rows_each: usize) -> Vec<Finding> {
         let udns =
             (0..20).map(|number| Network::user_defined(&format!("net{number}"), 10 + number));
         let networks: Vec<_> = udns.chain([Network::default_network()]).collect();
@@ -206,29 +205,30 @@ mod tests {
     #[test]
     fn routers_that_learn_from_every_request_are_named_with_the_option_once_they_have_many_rows() {
         for value in [Some("true"), Some("no"), None] {
-            let [finding] = &*found(ALWAYS_LEARN, value, 250) else {
+            let [finding] = &*findings_with(ALWAYS_LEARN, value, 250) else {
                 panic!("{value:?}");
             };
             let what = &finding.diagnosis.what;
-            let start = "MAC_Binding has 5000 rows for 20 gateway routers with always_learn_from_arp_request=true: GR_";
+            let start = "MAC_Binding has 5000 rows for 20 gateway routers with \
+                always_learn_from_arp_request=true: GR_";
             assert!(what.starts_with(start), "{what}");
             assert_eq!(finding.figures.as_ref().unwrap().networks.len(), 20);
-            assert_eq!(found(ALWAYS_LEARN, value, 5), []);
+            assert_eq!(findings_with(ALWAYS_LEARN, value, 5), []);
         }
-        assert_eq!(found(ALWAYS_LEARN, Some("False"), 250), []);
+        assert_eq!(findings_with(ALWAYS_LEARN, Some("False"), 250), []);
     }
 
     #[test]
     fn routers_whose_rows_never_age_are_named_too() {
         for value in [None, Some("0"), Some("5m"), Some("10.0.0.0/8:300")] {
-            let findings = found(AGE_THRESHOLD_OPTION, value, 250);
+            let findings = findings_with(AGE_THRESHOLD_OPTION, value, 250);
             assert_eq!(
                 findings[0].diagnosis.subject, AGE_THRESHOLD_OPTION,
                 "{value:?}"
             );
         }
         assert_eq!(
-            found(AGE_THRESHOLD_OPTION, Some("10.0.0.0/8:0;60"), 250),
+            findings_with(AGE_THRESHOLD_OPTION, Some("10.0.0.0/8:0;60"), 250),
             []
         );
     }

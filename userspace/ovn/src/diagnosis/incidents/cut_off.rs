@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{base::time::Millis, model::constants::BUFFER_TIMEOUT_MS};
 
+/// The findings that are merged if the routers are cut off.
 const EFFECTS: [Cause; 3] = [Cause::NoAnswer, Cause::SilentHost, Cause::Scan];
 
 impl Inspection<'_> {
@@ -17,10 +18,11 @@ impl Inspection<'_> {
     pub(super) fn cut_off(&self, found: &mut Vec<Finding>) {
         let is_effect = |finding: &Finding| EFFECTS.contains(&finding.cause());
         let address_of = |finding: &Finding| finding.diagnosis.subject.address();
-        // Without a program, nothing shows whether other hosts send.
+        // Without an eBPF program, nothing shows whether other hosts send.
         let Some(requests) = self.requests else {
             return;
         };
+
         // `scan` needs one reading less than `no-answer`, so it waits for a next hop's verdict.
         let is_undecided = |hop| {
             let series = requests.target(hop).and_then(|target| target.unanswered);
@@ -33,24 +35,26 @@ impl Inspection<'_> {
         if self.gateway.next_hops().any(is_undecided) {
             found.retain(|finding| finding.cause() != Cause::Scan);
         }
+
         let unanswered = found
             .iter()
             .filter(|finding| finding.cause() == Cause::NoAnswer);
-        let telling = unanswered
+        let candidates = unanswered
             .filter_map(address_of)
             .filter(|ip| self.is_next_hop(*ip) || self.other_vlan(*ip).is_some());
-        let Some(address) = telling.min_by_key(|ip| (!self.is_next_hop(*ip), *ip)) else {
+        let Some(address) = candidates.min_by_key(|ip| (!self.is_next_hop(*ip), *ip)) else {
             return;
         };
+
         let effects: Vec<_> = found.iter().filter(|finding| is_effect(finding)).collect();
         let series = requests
             .target(address)
             .and_then(|target| target.unanswered);
-        let lately = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
-        let since = series.map_or(lately, |series| series.since.max(lately));
+        let window_start = Millis(self.now.at.0.saturating_sub(BUFFER_TIMEOUT_MS));
+        let since = series.map_or(window_start, |series| series.since.max(window_start));
         let last_frame = self.last_frame_of_a_neighbour();
         let mut addresses = effects.iter().map(|finding| address_of(finding));
-        let elsewhere = addresses
+        let on_other_vlan = addresses
             .clone()
             .flatten()
             .find_map(|ip| Some((ip, self.other_vlan(ip)?)));
@@ -59,17 +63,18 @@ impl Inspection<'_> {
             .flatten()
             .all(|ip| ip.is_ipv4() == address.is_ipv4());
         // Next hops alone show only that gateways are down, unless nothing has ever worked in either family.
-        let is_gateway = (last_frame.is_some() || is_one_family)
-            && elsewhere.is_none()
+        let only_gateways_down = (last_frame.is_some() || is_one_family)
+            && on_other_vlan.is_none()
             && addresses.all(|ip| ip.is_some_and(|ip| self.is_next_hop(ip)));
-        if effects.len() < 2 || last_frame >= Some(since) || is_gateway {
+        if effects.len() < 2 || last_frame >= Some(since) || only_gateways_down {
             return;
         }
-        let mut first = None;
+
+        let mut primary = None;
         let mut others = Vec::<IpAddr>::new();
         for finding in found.extract_if(.., |finding| is_effect(finding)) {
             match address_of(&finding) {
-                Some(ip) if ip == address => first = Some(finding),
+                Some(ip) if ip == address => primary = Some(finding),
                 Some(ip) => others.push(ip),
                 None => others.extend(
                     finding
@@ -79,7 +84,9 @@ impl Inspection<'_> {
                 ),
             }
         }
-        found.extend(first.map(|first| self.for_all(first, others, elsewhere)));
+        if let Some(primary) = primary {
+            found.push(self.merged_finding(primary, others, on_other_vlan));
+        }
     }
 
     /// The time of the last ARP or NDP frame or answer that has come in by the uplink from the routers' subnets.
@@ -98,17 +105,17 @@ impl Inspection<'_> {
         frames.chain(answered.map(|attempts| attempts.last)).max()
     }
 
-    fn for_all(
+    fn merged_finding(
         &self,
-        mut first: Finding,
+        mut primary: Finding,
         mut others: Vec<IpAddr>,
-        elsewhere: Option<(IpAddr, String)>,
+        on_other_vlan: Option<(IpAddr, String)>,
     ) -> Finding {
         let vlan = match self.gateway.vlan() {
             0 => "untagged".to_owned(),
             vlan => format!("on VLAN {vlan}"),
         };
-        let diagnosis = &mut first.diagnosis;
+        let diagnosis = &mut primary.diagnosis;
         diagnosis.what = format!(
             "no neighbour answers the gateway routers, which send {vlan}; {}; the same holds for {}",
             diagnosis.what,
@@ -117,12 +124,12 @@ impl Inspection<'_> {
         "all networks on this bridge are cut off from the external network"
             .clone_into(&mut diagnosis.effect);
         let agree = "the switch port's VLAN and the gateway VLAN of ovnkube-node agree";
-        diagnosis.advice = match elsewhere {
+        diagnosis.advice = match on_other_vlan {
             Some((ip, vlan)) => format!("make {agree}: {ip} sends {vlan}"),
             None => format!("check that {agree}, and that the switch and the gateway are up"),
         };
         others.truncate(MAX_LISTED);
-        first.figures.get_or_insert_default().addresses = others;
-        first
+        primary.figures.get_or_insert_default().addresses = others;
+        primary
     }
 }

@@ -41,24 +41,32 @@ impl Inspection<'_> {
                     busiest.unwrap_or_default()
                 ),
                 effect: format!(
-                    "{condition}each new host evicts another, whose frames {bridge} floods to all ports"
+                    "{condition}each new host evicts another, whose frames {bridge} floods to \
+                     all ports"
                 ),
                 advice: format!(
-                    "look for forged MAC addresses in `neighsteer neighbors`, or raise other_config:mac-table-size of {bridge}"
+                    "look for forged MAC addresses in `neighsteer neighbors`, or raise \
+                     other_config:mac-table-size of {bridge}"
                 ),
                 ..self.about(Cause::ForwardingTableFull, "forwarding table")
             };
             found.push(diagnosis.with(Figures::of_table(entries, max)));
         }
+
         // Until the bridge is steered, all gateway routers send with the node's own address.
         for ((_, mac), ports) in forwarding
             .moving()
             .filter(|((_, mac), _)| *mac != group.bridge_mac)
         {
             let diagnosis = Diagnosis {
-                what: format!("{mac} goes back and forth between the ports {}", names(ports)),
+                what: format!(
+                    "{mac} goes back and forth between the ports {}",
+                    names(ports)
+                ),
                 effect: "frames for this host go to each of these ports in turn".to_owned(),
-                advice: "look for a loop between these ports, or for a pod or host that sends with the address of another".to_owned(),
+                advice: "look for a loop between these ports, or for a pod or host that \
+                    sends with the address of another"
+                    .to_owned(),
                 ..self.about(Cause::MacMoves, mac)
             };
             found.push(diagnosis.with(Figures {
@@ -66,6 +74,7 @@ impl Inspection<'_> {
                 ..Figures::of(ports.len(), "ports")
             }));
         }
+
         // A full table evicts hosts that send, and a stalled switch learns nothing.
         let is_evidence = !is_full && self.has_lasted(Millis(0), SETTLE_MS);
         // Another VLAN may end before the bridge: at a pod's VLAN interface, or at a port that does not trunk it.
@@ -75,7 +84,9 @@ impl Inspection<'_> {
             let diagnosis = Diagnosis {
                 what: format!("{mac} sends to {bridge}, which does not learn its port"),
                 effect: format!("{bridge} floods frames for this host to all ports"),
-                advice: "look for a flow that takes its frames without the action NORMAL: `neighsteer trace` shows the flows of a frame".to_owned(),
+                advice: "look for a flow that takes its frames without the action \
+                    NORMAL: `neighsteer trace` shows the flows of a frame"
+                    .to_owned(),
                 ..self.about(Cause::NotLearnt, mac)
             };
             found.push(diagnosis.with(Figures {

@@ -4,26 +4,30 @@ use super::{Cause, Diagnosis, Figures, Finding, Inspection, Scope};
 use crate::diagnosis::evidence::Rate;
 
 /// ARP and NDP frames a second from which `flood` is reported. Busy networks have a few hundred.
-const FLOOD: u64 = 1_000;
+const FLOOD_RATE: u64 = 1_000;
 
 impl Inspection<'_> {
     pub(super) fn flood(&self) -> Option<Finding> {
         let table = self.evidence.book;
         let Rate { frames, most } = table.rate();
-        let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets of all networks are delayed".to_owned();
+        let effect = "ovs-vswitchd and ovn-controller are busy with them: first packets \
+            of all networks are delayed"
+            .to_owned();
         let figures = |count| Figures {
             seconds: Some(1),
-            limit: Some(FLOOD),
+            limit: Some(FLOOD_RATE),
             ..Figures::of(count, "frames")
         };
+
         // The two counts are not read at the same instant: a small excess over many replies is no evidence.
-        if frames.saturating_sub(table.solicited()) >= FLOOD.max(table.solicited()) {
+        if frames.saturating_sub(table.solicited()) >= FLOOD_RATE.max(table.solicited()) {
             let sender = most.filter(|(_, most)| most * 2 >= frames);
             let diagnosis = Diagnosis {
                 what: match sender {
                     Some((mac, most)) => format!("{mac} sends {most} ARP and NDP frames a second"),
                     None => format!(
-                        "many hosts, or one that forges addresses, send {frames} ARP and NDP frames a second"
+                        "many hosts, or one that forges addresses, send {frames} ARP and NDP \
+                         frames a second"
                     ),
                 },
                 effect,
@@ -37,18 +41,20 @@ impl Inspection<'_> {
                 ..figures(frames)
             }));
         }
+
         // One round of OVN's probes is a burst, which ends within a reading or two.
         let replies = table.solicited();
-        (table.solicited_lately() >= FLOOD).then(|| {
-            let diagnosis = Diagnosis {
-                what: format!(
-                    "this node's own requests cause {replies} ARP and NDP replies a second"
-                ),
-                effect,
-                advice: "the hosts only answer: `neighsteer top` shows which addresses this node requests most".to_owned(),
-                ..self.about(Cause::Flood, Scope::ThisNode)
-            };
-            diagnosis.with(figures(replies))
-        })
+        if table.solicited_lately() < FLOOD_RATE {
+            return None;
+        }
+        let diagnosis = Diagnosis {
+            what: format!("this node's own requests cause {replies} ARP and NDP replies a second"),
+            effect,
+            advice: "the hosts only answer: `neighsteer top` shows which addresses this \
+                node requests most"
+                .to_owned(),
+            ..self.about(Cause::Flood, Scope::ThisNode)
+        };
+        Some(diagnosis.with(figures(replies)))
     }
 }

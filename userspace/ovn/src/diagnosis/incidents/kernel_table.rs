@@ -89,12 +89,14 @@ impl KernelTableUse {
         let search = match busiest {
             _ if self.in_other_namespaces() * 2 > entries => {
                 format!(
-                    "; `ip {option} neigh` lists the entries of pods only in their own network namespaces"
+                    "; `ip {option} neigh` lists the entries of pods only in their own network \
+                     namespaces"
                 )
             }
             Some(interface) if interface.unresolved * 2 > entries => {
                 format!(
-                    ", or stop what sends to absent addresses: `ip {option} neigh show dev {}` lists them",
+                    ", or stop what sends to absent addresses: `ip {option} neigh show dev {}` \
+                     lists them",
                     interface.name
                 )
             }
@@ -106,7 +108,8 @@ impl KernelTableUse {
             subject: family.into(),
             what: format!("the host's {family} neighbour table has {self}"),
             effect: format!(
-                "{condition}neither this node nor its pods can reach new neighbours: all network namespaces share this table"
+                "{condition}neither this node nor its pods can reach new neighbours: all network \
+                 namespaces share this table"
             ),
             advice: format!("raise {sysctl}.gc_thresh3, and gc_thresh2 with it{search}"),
         };
@@ -201,8 +204,8 @@ mod tests {
             .diagnosis;
         assert_eq!(
             found.what,
-            "the host's IPv4 neighbour table has 1020 of 1024 entries (gc_thresh3); the interface with most is br-ex: 200; \
-             in other network namespaces, such as pods': 820"
+            "the host's IPv4 neighbour table has 1020 of 1024 entries (gc_thresh3); the \
+             interface with most is br-ex: 200; in other network namespaces, such as pods': 820"
         );
         assert!(found.effect.starts_with("once it is full"), "{found:?}");
         assert!(found.advice.contains("entries of pods"), "{found:?}");

@@ -15,7 +15,8 @@ impl Inspection<'_> {
         let advice = match self.mode {
             AgentMode::Paused => "`neighsteer resume` steers this bridge again",
             AgentMode::StandingDown => {
-                "another program steers this bridge: `neighsteer audit` names the flow that still fans out"
+                "another program steers this bridge: `neighsteer audit` names the flow that \
+                 still fans out"
             }
             AgentMode::Observing => {
                 "steer this bridge: start the agent with --steer (in the chart, `steer: true`)"
@@ -26,7 +27,9 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!(
-                "ARP or NDP from the uplink does not reach {count} of {all} networks, because copying a frame to every gateway router exceeds Open vSwitch's limit of 4,096 resubmits: {networks}"
+                "ARP or NDP from the uplink does not reach {count} of {all} networks, because \
+                 copying a frame to every gateway router exceeds Open vSwitch's limit of 4,096 \
+                 resubmits: {networks}"
             ),
             effect: "these networks cannot reach new neighbours".to_owned(),
             advice: advice.to_owned(),

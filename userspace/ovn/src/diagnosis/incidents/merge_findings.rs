@@ -6,9 +6,9 @@ use super::{Affected, Diagnosis, Figures, Finding, Scope, finding::MAX_LISTED};
 use crate::base::text::names;
 
 /// More findings than this with the same cause are merged into one incident.
-const MANY: usize = 8;
+const MERGE_THRESHOLD: usize = 8;
 
-/// Replaces more than `MANY` findings of one cause by one. Findings about next hops are never merged: they come first,
+/// Replaces more than `MERGE_THRESHOLD` findings of one cause by one. Findings about next hops are never merged: they come first,
 /// with `Figures::is_next_hop` set.
 pub(super) fn merge_by_cause(
     mut found: Vec<Finding>,
@@ -31,12 +31,14 @@ pub(super) fn merge_by_cause(
     hops
 }
 
-/// Merges more than [`MANY`] findings of one cause into one. Forged addresses or a dead switch would fill the log
+/// Merges more than [`MERGE_THRESHOLD`] findings of one cause into one. Forged addresses or a dead switch would fill the log
 /// otherwise.
 fn merged(findings: &[Finding]) -> Vec<Finding> {
-    let Some(first) = findings.first().filter(|_| findings.len() > MANY) else {
-        return findings.to_vec();
+    let first = match findings.first() {
+        Some(first) if findings.len() > MERGE_THRESHOLD => first,
+        _ => return findings.to_vec(),
     };
+
     let count = findings.len();
     let subjects = names(findings.iter().map(|finding| &finding.diagnosis.subject));
     let diagnosis = Diagnosis {

@@ -102,37 +102,39 @@ impl Inspection<'_> {
         let now = self.now;
         let bindings = self.bindings.map(Bindings::index);
         let group = evidence.group;
-        let book = evidence.book;
+        let table = evidence.book;
         let mirror = evidence.mirror;
         let own_vlan = group.gateway_vlan.unwrap_or_default();
-        let mut asked = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
+
+        let mut requesters = BTreeMap::<IpAddr, Vec<Arc<str>>>::new();
         for (address, port, _) in mirror.iter().flat_map(|mirror| mirror.unanswered(now)) {
             let network = evidence.network(&port);
-            asked.entry(address).or_default().push(network);
+            requesters.entry(address).or_default().push(network);
         }
-        let own = |address| VlanAddress {
+
+        let on_gateway_vlan = |address| VlanAddress {
             vlan: own_vlan,
             address,
         };
         let known = bindings
             .iter()
             .flat_map(|rows| rows.addresses(MAX_NEIGHBOURS));
-        let places = known.chain(asked.keys().copied()).map(own);
-        let seen = book.neighbours().map(|(place, _)| *place);
+        let places = known.chain(requesters.keys().copied()).map(on_gateway_vlan);
+        let seen = table.neighbours().map(|(place, _)| *place);
         // A host that checks whether its address is free sends from the unspecified one.
         let places = seen
             .chain(places)
             .filter(|place| !place.address.is_unspecified());
         let places: BTreeSet<VlanAddress> = places.collect();
+
         let listed = places.into_iter().map(|place| {
             let VlanAddress { vlan, address } = place;
-            let is_own = vlan == own_vlan;
-            let neighbour = book.get(place);
-            let rows = bindings
-                .as_ref()
-                .filter(|_| is_own)
-                .map(|rows| rows.macs(address))
-                .unwrap_or_default();
+            let is_gateway_vlan = vlan == own_vlan;
+            let neighbour = table.get(place);
+            let rows = match &bindings {
+                Some(bindings) if is_gateway_vlan => bindings.macs(address),
+                _ => Vec::new(),
+            };
             let source = rows
                 .iter()
                 .find(|(port, _)| **port == group.source.external_port);
@@ -141,13 +143,32 @@ impl Inspection<'_> {
                 .and_then(|known| known.mac())
                 .or(source)
                 .or_else(|| Some(rows.first()?.1));
-            let shared = self.shared_mac(address).filter(|_| is_own);
-            let with_mac = shared.map_or(rows.len(), |_| rows.len().max(group.followers.len() + 1));
+
+            let shared = if is_gateway_vlan {
+                self.shared_mac(address)
+            } else {
+                None
+            };
+            let routers_with_mac = if shared.is_some() {
+                rows.len().max(group.followers.len() + 1)
+            } else {
+                rows.len()
+            };
             let mut routers = rows.iter().filter(|(_, known)| Some(*known) == mac).count();
             if shared == mac {
-                routers += with_mac - rows.len();
+                routers += routers_with_mac - rows.len();
             }
-            let node = evidence.node_mac(address).filter(|_| is_own);
+
+            let node = if is_gateway_vlan {
+                evidence.node_mac(address)
+            } else {
+                None
+            };
+            let host = if is_gateway_vlan {
+                evidence.host.get(&address).copied()
+            } else {
+                None
+            };
             let claims = neighbour.iter().flat_map(|known| &known.claims);
             Listed {
                 bridge: Arc::clone(&group.bridge),
@@ -155,12 +176,14 @@ impl Inspection<'_> {
                 address,
                 role: match self.gateway.role(address) {
                     gateway::Role::Node | gateway::Role::Host | gateway::Role::Masquerade
-                        if is_own =>
+                        if is_gateway_vlan =>
                     {
                         Some(Role::ThisNode)
                     }
-                    gateway::Role::NextHop if is_own => Some(Role::NextHop),
-                    _ if is_own && self.gateway.routes.get(address) == Some(NextHop::Node) => {
+                    gateway::Role::NextHop if is_gateway_vlan => Some(Role::NextHop),
+                    _ if is_gateway_vlan
+                        && self.gateway.routes.get(address) == Some(NextHop::Node) =>
+                    {
                         Some(Role::Node)
                     }
                     _ => node.map(|_| Role::Node),
@@ -182,12 +205,12 @@ impl Inspection<'_> {
                     .collect(),
                 is_disputed: neighbour.is_some_and(|known| known.is_disputed(now.at)),
                 source,
-                host: evidence.host.get(&address).copied().filter(|_| is_own),
+                host,
                 port: mac.and_then(|mac| evidence.forwarding.port((vlan, mac)).cloned()),
                 routers,
-                others: with_mac - routers,
-                asked_by: if is_own {
-                    asked.get(&address).cloned().unwrap_or_default()
+                others: routers_with_mac - routers,
+                asked_by: if is_gateway_vlan {
+                    requesters.get(&address).cloned().unwrap_or_default()
                 } else {
                     Vec::new()
                 },

@@ -39,26 +39,30 @@ impl Inspection<'_> {
             let attempts = self.attempts.iter();
             let attempts = attempts.filter(|attempts| attempts.address == address);
             record.unanswered_packets = attempts.map(|attempts| attempts.count).max().unwrap_or(0);
-            let next_hop_macs = record
-                .sent_to
-                .iter()
-                .copied()
-                .filter(|_| self.is_next_hop(address));
+
+            let mut next_hop_macs = Vec::new();
+            if self.is_next_hop(address) {
+                next_hop_macs.extend(record.sent_to.iter().copied());
+            }
             for answer in answers.of(address, next_hop_macs) {
                 record.answered_ms = record.answered_ms.max(Some(now.wall_ms_of(answer.last)));
                 record.answered_from.extend(&answer.from);
             }
         }
+
         let Some(neighbour) = self.evidence.book.get(VlanAddress { vlan, address }) else {
             return record;
         };
         for claim in neighbour.claims.iter().filter(|claim| claim.port.is_some()) {
-            let [announced, replied] = [claim.last_announcement(), claim.last_answer]
-                .map(|at| at.map(|at| now.wall_ms_of(at)));
+            let announced = claim.last_announcement().map(|at| now.wall_ms_of(at));
+            let replied = claim.last_answer.map(|at| now.wall_ms_of(at));
             record.announced_ms = record.announced_ms.max(announced);
             record.replied_ms = record.replied_ms.max(replied);
-            record.replied_from.extend(replied.map(|_| claim.mac));
+            if replied.is_some() {
+                record.replied_from.insert(claim.mac);
+            }
         }
+
         if let Some(dispute) = neighbour.dispute(now.at) {
             if dispute.kind == DisputeKind::TwoReplies {
                 record.duplicates.clone_from(&dispute.macs);

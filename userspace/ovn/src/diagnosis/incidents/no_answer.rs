@@ -67,6 +67,7 @@ impl Inspection<'_> {
                 waiting.ms = waiting.ms.max(ms);
             }
         }
+
         let scanned = self.scans(&waiting, found);
         let Some(requests) = self.requests else {
             // No program sees the requests leave: there are only the packet-ins.
@@ -83,12 +84,13 @@ impl Inspection<'_> {
             }
             return;
         };
-        let nobody = Waiting::default();
+
+        let none_waiting = Waiting::default();
         for (address, target) in requests
             .targets()
             .filter(|(address, _)| !scanned.contains(address))
         {
-            let waiting = waiting.get(&address).unwrap_or(&nobody);
+            let waiting = waiting.get(&address).unwrap_or(&none_waiting);
             if let Some(series) = target
                 .unanswered
                 .filter(|series| self.is_loss(address, series, waiting))
@@ -108,28 +110,7 @@ impl Inspection<'_> {
         let is_lasting = series.readings >= 2
             && series.requests >= MIN_REQUESTS
             && series.span_ms() >= REPLY_TIMEOUT_MS;
-        let is_more_than_probes = || {
-            // ovn-controller probes a row every 3/16 of the age threshold at most.
-            let age = self
-                .evidence
-                .group
-                .source
-                .mac_binding_age_threshold
-                .of(address);
-            let period_ms = age.map(|age| {
-                u64::try_from(age.as_millis() * u128::from(PROBE_INTERVAL_SIXTEENTHS) / 16)
-                    .unwrap_or(u64::MAX)
-            });
-            // A busy node sends a round late, which shortens the time to the next.
-            let rounds = period_ms.and_then(|period| {
-                series
-                    .span_ms()
-                    .saturating_add(period / 2)
-                    .checked_div(period)
-            });
-            let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
-            self.bindings.is_some() && series.requests - series.untimed > probes
-        };
+
         // Routers that kept their rows send no new request after a repair, so only their traffic shows it.
         let is_repaired = || {
             let mac = self.neighbour(address).and_then(Neighbour::mac);
@@ -139,13 +120,43 @@ impl Inspection<'_> {
         is_lasting
             && !is_repaired()
             && !self.gateway.is_service(address)
-            && (self.is_next_hop(address) || waiting.is_repeated() || is_more_than_probes())
+            && (self.is_next_hop(address)
+                || waiting.is_repeated()
+                || self.exceeds_probes(address, series))
+    }
+
+    /// Whether the series has more requests than OVN's periodic probes of its rows explain.
+    fn exceeds_probes(&self, address: IpAddr, series: &Series) -> bool {
+        // ovn-controller probes a row every 3/16 of the age threshold at most.
+        let age = self
+            .evidence
+            .group
+            .source
+            .mac_binding_age_threshold
+            .of(address);
+        let period_ms = age.map(|age| {
+            u64::try_from(age.as_millis() * u128::from(PROBE_INTERVAL_SIXTEENTHS) / 16)
+                .unwrap_or(u64::MAX)
+        });
+        // A busy node sends a round late, which shortens the time to the next.
+        let rounds = period_ms.and_then(|period| {
+            series
+                .span_ms()
+                .saturating_add(period / 2)
+                .checked_div(period)
+        });
+        let probes = rounds.map_or(0, |rounds| (rounds + 1) * series.max_rows as u64);
+        self.bindings.is_some() && series.requests - series.untimed > probes
     }
 
     /// The series of requests that are answered, and still repeated because a router creates no row.
     fn lost_replies(&self, target: &Target, waiting: &Waiting) -> Option<Series> {
-        let of_followers = target.answered.filter(|_| waiting.is_repeated());
-        let mut series = [target.unlearnt, of_followers].into_iter().flatten();
+        let follower_series = if waiting.is_repeated() {
+            target.answered
+        } else {
+            None
+        };
+        let mut series = [target.unlearnt, follower_series].into_iter().flatten();
         series.find(|series| self.outlasts_learning(series))
     }
 
@@ -166,12 +177,14 @@ impl Inspection<'_> {
         if !reads_followers || nodes.any(|node| node.addresses.contains(&address)) {
             return None;
         }
+
         let mut finding = self.answer_lost(address, Some(series), waiting);
         finding.diagnosis = Diagnosis {
             what: format!(
-                "{} answers, but the program that steers this bridge does not mirror the source's MAC binding: {}",
+                "{} answers, but the program that steers this bridge does not mirror the \
+                 source's MAC binding: {}",
                 self.named(address),
-                self.sent(address, Some(series), waiting)
+                self.describe_requests(address, Some(series), waiting)
             ),
             advice: "check that ovnkube-node runs on this node, and read its log".to_owned(),
             ..finding.diagnosis
@@ -181,7 +194,7 @@ impl Inspection<'_> {
 
     fn no_answer(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
         let name = self.named(address);
-        let sent = self.sent(address, series, waiting);
+        let sent = self.describe_requests(address, series, waiting);
         let mut rows = self
             .bindings
             .map(|rows| rows.index().macs(address))
@@ -189,6 +202,7 @@ impl Inspection<'_> {
         self.add_shared(address, &mut rows);
         let last_seen = self.neighbour(address).and_then(Neighbour::mac);
         let mac = rows.first().map(|(_, mac)| *mac).or(last_seen);
+
         let check = "check that the host is up, and that its switch port is in this network";
         let (what, advice) = match (mac, self.other_vlan(address)) {
             (_, Some(vlan)) => (
@@ -222,7 +236,7 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what,
-            effect: self.unreachable(address),
+            effect: self.unreachable_effect(address),
             advice,
             ..self.about(Cause::NoAnswer, address)
         };
@@ -234,24 +248,25 @@ impl Inspection<'_> {
 
     fn answer_lost(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> Finding {
         let name = self.named(address);
-        let sent = self.sent(address, series, waiting);
+        let sent = self.describe_requests(address, series, waiting);
         let claim = self
             .neighbour(address)
             .and_then(|neighbour| neighbour.claims.first());
-        let at = claim
+        let mac = claim
             .map(|claim| format!(" ({})", claim.mac))
             .unwrap_or_default();
         let (what, advice) = if claim.is_some_and(|claim| claim.last_answer.is_none()) {
             (
                 format!(
-                    "{name}{at} only announces itself, from which OVN creates no MAC binding: {sent}"
+                    "{name}{mac} only announces itself, from which OVN creates no MAC binding: \
+                     {sent}"
                 ),
                 "have the host send a reply to the requester".to_owned(),
             )
         } else {
             (
                 format!(
-                    "{name}{at} answers, but OVN creates no MAC binding from its replies: {sent}"
+                    "{name}{mac} answers, but OVN creates no MAC binding from its replies: {sent}"
                 ),
                 format!(
                     "`neighsteer why {} {address}` traces the reply",
@@ -261,7 +276,7 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what,
-            effect: self.unreachable(address),
+            effect: self.unreachable_effect(address),
             advice,
             ..self.about(Cause::AnswerLost, address)
         };
@@ -280,7 +295,12 @@ impl Inspection<'_> {
     }
 
     /// A clause that says which networks have sent how many requests for an address.
-    fn sent(&self, address: IpAddr, series: Option<Series>, waiting: &Waiting) -> String {
+    fn describe_requests(
+        &self,
+        address: IpAddr,
+        series: Option<Series>,
+        waiting: &Waiting,
+    ) -> String {
         let networks = names(waiting.ports.iter().map(|port| self.evidence.network(port)));
         let Some(series) = series else {
             return format!(
@@ -320,7 +340,7 @@ impl Inspection<'_> {
     }
 
     /// The `effect` sentence for an address that routers cannot resolve.
-    fn unreachable(&self, address: IpAddr) -> String {
+    fn unreachable_effect(&self, address: IpAddr) -> String {
         if self.is_next_hop(address) {
             format!("whole networks are cut off from everything that is routed through {address}")
         } else {

@@ -73,10 +73,13 @@ impl Carrier {
     ) -> bool {
         let losses = self.losses_until(&links);
         self.losses.retain(|(at, _)| now.since(*at) < FLAP_MS);
-        self.losses.extend((losses > 0).then_some((now, losses)));
+        if losses > 0 {
+            self.losses.push_back((now, losses));
+        }
         let is_down = !links.is_empty() && links.values().all(|link| !link.has_carrier);
         self.links = links;
         let before = std::mem::replace(&mut self.read_at, now);
+
         let state = match self.state {
             Some(State::Down(since)) if is_down => State::Down(since),
             _ if is_down => State::Down(now),
@@ -128,9 +131,11 @@ impl Carrier {
             };
             findings.extract_if(.., is_effect).count() > 0
         };
+
         let flaps: u64 = self.losses.iter().map(|(_, losses)| losses).sum();
         let interfaces = names(self.links.keys());
-        let cable = format!("check the cable, the transceiver and the switch port of {interfaces}");
+        let check_cable =
+            format!("check the cable, the transceiver and the switch port of {interfaces}");
         let (what, advice, figures) = match self.state {
             _ if flaps >= MIN_FLAPS => {
                 hide_effects();
@@ -139,22 +144,34 @@ impl Carrier {
                     seconds: Some(seconds),
                     ..Figures::of(flaps, "losses")
                 };
-                (format!("has lost its carrier {flaps} times in {seconds} s"), cable, figures)
+                (
+                    format!("has lost its carrier {flaps} times in {seconds} s"),
+                    check_cable,
+                    figures,
+                )
             }
             Some(State::Down(since)) => {
                 hide_effects();
                 if now.since(since) < MIN_DOWN_MS {
                     return;
                 }
-                let advice = format!("{cable}; `ip link` shows whether it was set down");
-                ("has lost its carrier".to_owned(), advice, Figures::of(self.links.len(), "interfaces"))
+                let advice = format!("{check_cable}; `ip link` shows whether it was set down");
+                (
+                    "has lost its carrier".to_owned(),
+                    advice,
+                    Figures::of(self.links.len(), "interfaces"),
+                )
             }
             Some(State::Back(_)) if hide_effects() => (
                 "has a carrier again, but no answer has come in since".to_owned(),
-                "if the switch runs spanning tree, make its port an edge port (portfast): otherwise it forwards only after 30 s".to_owned(),
+                "if the switch runs spanning tree, make its port an edge port (portfast): \
+                 otherwise it forwards only after 30 s"
+                    .to_owned(),
                 Figures::of(self.links.len(), "interfaces"),
             ),
-            Some(State::Working(since)) if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS => {
+            Some(State::Working(since))
+                if !sees_requests && now.since(since) <= BUFFER_TIMEOUT_MS =>
+            {
                 hide_effects();
                 return;
             }
@@ -168,8 +185,9 @@ impl Carrier {
             }
             _ => return,
         };
+
         let uplink = group.uplink_name();
-        let behind = if group.uplink_path.is_some() {
+        let members = if group.uplink_path.is_some() {
             format!(" ({interfaces})")
         } else {
             String::new()
@@ -178,8 +196,10 @@ impl Carrier {
             cause: Cause::NoCarrier,
             bridge: Some(Arc::clone(&group.bridge)),
             subject: uplink.to_string().into(),
-            what: format!("the uplink {uplink}{behind} {what}"),
-            effect: "all networks on this bridge, and the host, lose their packets to and from other machines".to_owned(),
+            what: format!("the uplink {uplink}{members} {what}"),
+            effect: "all networks on this bridge, and the host, lose their packets to \
+                and from other machines"
+                .to_owned(),
             advice,
         };
         findings.push(diagnosis.with(figures));

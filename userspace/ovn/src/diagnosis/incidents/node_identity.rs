@@ -51,6 +51,7 @@ impl Inspection<'_> {
             let role = self.gateway.role(ip);
             !role.is_own() && role != Role::NoHost
         };
+
         for node in self
             .own
             .objects
@@ -64,6 +65,7 @@ impl Inspection<'_> {
                 clones.addresses.extend(&node.addresses);
             }
         }
+
         // A switch may send this node's frames back. Only a program that sees them leave can show that.
         if self.requests.is_none() {
             return clones;
@@ -71,13 +73,13 @@ impl Inspection<'_> {
         for (at, neighbour) in self.evidence.book.neighbours() {
             let claims = || neighbour.claims.iter().filter(|claim| claim.mac == mac);
             // An idle host seldom sends ARP. Another MAC for its address shows the repair.
-            let has_come_in = claims().any(|claim| {
+            let was_received = claims().any(|claim| {
                 !claim.is_proxied
                     && claim.port.is_some()
                     && self.now.at.since(claim.last) < BINDING_AGE_MS
                     && (claim.is_recent(self.now.at) || neighbour.mac() == Some(mac))
             });
-            if has_come_in
+            if was_received
                 && !claims().any(Claim::has_left)
                 && at.vlan == self.gateway.vlan()
                 && is_foreign(at.address)
@@ -91,7 +93,7 @@ impl Inspection<'_> {
 
     fn mac_taken(&self, mac: Mac, clones: &Clones) -> Finding {
         let addresses = names(&clones.addresses);
-        let (what, stale) = if clones.nodes.is_empty() {
+        let (what, stale_node_hint) = if clones.nodes.is_empty() {
             (format!("it sends ARP or NDP as {addresses}"), "")
         } else if clones.is_on_wire {
             (
@@ -107,9 +109,13 @@ impl Inspection<'_> {
         };
         let diagnosis = Diagnosis {
             what: format!("another host has this node's MAC {mac}: {what}"),
-            effect: "switches send this node's packets to whichever of the two has sent last, and the two cannot reach each other".to_owned(),
+            effect: "switches send this node's packets to whichever of the two has sent \
+                last, and the two cannot reach each other"
+                .to_owned(),
             advice: format!(
-                "give one of them another MAC, and restart its ovnkube-node; machines that are cloned from one image need their own /etc/machine-id and network profiles{stale}"
+                "give one of them another MAC, and restart its ovnkube-node; machines that are \
+                 cloned from one image need their own /etc/machine-id and network \
+                 profiles{stale_node_hint}"
             ),
             ..self.about(Cause::NodeAddressTaken, mac)
         };
@@ -132,11 +138,13 @@ impl Inspection<'_> {
         if !self.has_lasted(since, AGREEMENT_TIMEOUT_MS) && !group.other_mac.is_some_and(has_sent) {
             return None;
         }
+
         let all = disagreements(group, self.gateway, &self.own.objects);
         let mac = group.bridge_mac;
         let first = all.first()?;
         let differences: Vec<_> = all.iter().map(|difference| &*difference.what).collect();
-        let restart = "restart ovnkube-node, which gives the routers and the Node object the host's MAC and addresses";
+        let restart = "restart ovnkube-node, which gives the routers and the Node \
+            object the host's MAC and addresses";
         let diagnosis = Diagnosis {
             what: format!(
                 "{} has {mac} and {}, but {}",

@@ -30,6 +30,7 @@ impl Inspection<'_> {
         if !self.has_lasted(since, LEARN_TIMEOUT_MS) {
             return None;
         }
+
         let holder = neighbour.holder()?;
         let mac = holder.mac;
         let current = LazyCell::new(|| neighbour.current_macs(self.now.at));
@@ -40,55 +41,67 @@ impl Inspection<'_> {
                 && !current.contains(&other)
                 && !working.contains(&other)
         };
+
         let host = self.evidence.host.get(&address).copied();
-        let beside = [
+        let other_stale: Vec<_> = [
             (host, HOST),
             (self.evidence.node_mac(address), "its Node object"),
         ]
-        .into_iter();
-        let beside = beside.filter_map(|(known, name)| Some((known?, name)));
-        let beside: Vec<_> = beside.filter(|(known, _)| is_old(*known)).collect();
+        .into_iter()
+        .filter_map(|(known, name)| Some((known?, name)))
+        .filter(|(known, _)| is_old(*known))
+        .collect();
         let routers = bindings.map(|rows| rows.macs_on_wire(address, self.is_next_hop(address)));
         let mut routers = routers.unwrap_or_default();
+
         // The source also receives frames from ports that no eBPF program counts, so a later row with an unknown MAC
         // overrides the claim. A later timestamp alone does not: OVN renews a row that is in use, even a wrong one.
         let source = &self.evidence.group.source.external_port;
         let is_counted = |known: Mac| neighbour.claims.iter().any(|claim| claim.mac == known);
         let learnt_ms = bindings.and_then(|rows| rows.source_learnt(address));
-        if learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000)
-            && !routers
-                .iter()
-                .any(|(port, known)| *port == source && is_counted(*known))
-        {
+        let is_row_newer =
+            learnt_ms.is_some_and(|at| at > self.now.wall_ms_of(holder.last) + 1_000);
+        let is_row_mac_counted = routers
+            .iter()
+            .any(|(port, known)| *port == source && is_counted(*known));
+        if is_row_newer && !is_row_mac_counted {
             return None;
         }
+
         if routers.iter().any(|(_, known)| is_old(*known)) {
             self.add_shared(address, &mut routers);
         }
-        let with_mac = routers.len();
+        let routers_with_mac = routers.len();
         routers.retain(|(port, known)| is_old(*known) && !self.gateway.is_bypassed(port));
         let is_source_stale = routers.iter().any(|(port, _)| *port == source);
         let has_only_solicited =
             address.is_ipv6() && holder.last_answer.max(holder.last_announcement()) < Some(since);
-        let (effect, advice) = match (routers.is_empty(), beside.first()) {
+
+        let (effect, advice) = match (routers.is_empty(), other_stale.first()) {
             (false, _) => (
                 self.stale_rows_effect(address, host.is_some_and(is_old)),
                 self.stale_rows_advice(address, is_source_stale, has_only_solicited),
             ),
             (true, Some((_, HOST))) => (
                 format!("this node itself cannot reach {address}"),
-                format!("`ip neigh del {address} dev {}` makes the kernel resolve it again", self.evidence.group.bridge),
+                format!(
+                    "`ip neigh del {address} dev {}` makes the kernel resolve it again",
+                    self.evidence.group.bridge
+                ),
             ),
             (true, Some(_)) => (
                 format!("gateway routers with a static binding cannot reach {address}"),
-                "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node writes it".to_owned(),
+                "check the annotation k8s.ovn.org/l3-gateway-config of that node: ovnkube-node \
+                 writes it"
+                    .to_owned(),
             ),
             (true, None) => return None,
         };
+
         let old = routers.iter().map(|(_, mac)| *mac);
-        let old: BTreeSet<Mac> = old.chain(beside.iter().map(|(mac, _)| *mac)).collect();
+        let old: BTreeSet<Mac> = old.chain(other_stale.iter().map(|(mac, _)| *mac)).collect();
         let stale = routers.iter().map(|(port, _)| self.evidence.network(port));
-        let stale = stale.chain(beside.iter().map(|(_, name)| (*name).into()));
+        let stale = stale.chain(other_stale.iter().map(|(_, name)| (*name).into()));
         let diagnosis = Diagnosis {
             what: format!(
                 "{} is at {mac}. Still with {}: {}",
@@ -101,7 +114,7 @@ impl Inspection<'_> {
             ..self.about(Cause::OldMac, address)
         };
         Some(diagnosis.with(Figures {
-            limit: Some(with_mac as u64),
+            limit: Some(routers_with_mac as u64),
             macs: std::iter::once(mac).chain(old).collect(),
             networks: self.network_names(routers.iter().map(|(port, _)| *port)),
             ..Figures::of(routers.len(), "routers")
@@ -127,7 +140,8 @@ impl Inspection<'_> {
     pub(super) fn stale_rows_effect(&self, address: IpAddr, is_host_stale: bool) -> String {
         if self.gateway.is_local && !is_host_stale {
             format!(
-                "in local gateway mode pods leave by the host, so only traffic of an EgressIP or to an external gateway cannot reach {address}"
+                "in local gateway mode pods leave by the host, so only traffic of an EgressIP or \
+                 to an external gateway cannot reach {address}"
             )
         } else if self.is_next_hop(address) {
             format!("these networks are cut off from everything that is routed through {address}")
@@ -148,8 +162,8 @@ impl Inspection<'_> {
             .and_then(|mirror| mirror.refuses(address, self.now));
         let are_requests_learnt = self.gateway.learns_from_requests_of(address);
         let manual = format!(
-            "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host announce its address ({}); \
-             --heal repairs the paths that are in use",
+            "run `neighsteer why NETWORK {address}`, whose probe corrects rows, or have the host \
+             announce its address ({}); --heal repairs the paths that are in use",
             advice::announce_command(address, are_requests_learnt)
         );
         match self.mode {
@@ -160,11 +174,13 @@ impl Inspection<'_> {
             // The agent corrects rows only from frames that OVN accepts.
             _ if is_source_stale && !are_requests_learnt => manual,
             _ if is_source_stale && has_only_solicited => format!(
-                "the new MAC has only sent neighbour solicitations, and OVN ignores those for other hosts: {manual}"
+                "the new MAC has only sent neighbour solicitations, and OVN ignores those for \
+                 other hosts: {manual}"
             ),
             AgentMode::Steering { .. } => {
                 format!(
-                    "see `neighsteer status`: the mirror corrects followers' rows unless it lacks a database or the lock; or {manual}"
+                    "see `neighsteer status`: the mirror corrects followers' rows unless it \
+                     lacks a database or the lock; or {manual}"
                 )
             }
             AgentMode::Paused => {
@@ -174,7 +190,8 @@ impl Inspection<'_> {
                 if address.is_ipv4() && self.evidence.group.routers().count() > METER_RATE =>
             {
                 format!(
-                    "start the agent with {}: with this many networks, OVN's meter can keep an announcement from some routers",
+                    "start the agent with {}: with this many networks, OVN's meter can keep an \
+                     announcement from some routers",
                     if self.gateway.is_local {
                         "--heal"
                     } else {
@@ -188,21 +205,25 @@ impl Inspection<'_> {
 }
 
 impl From<Failover> for Diagnosis {
-    fn from(
-        Failover {
+    fn from(failover: Failover) -> Self {
+        let Failover {
             bridge,
             ip,
             node,
             wire,
-        }: Failover,
-    ) -> Self {
+        } = failover;
         Self {
             cause: Cause::OldMac,
             bridge: Some(bridge),
             subject: ip.into(),
             what: format!("{ip} answers at {wire}, and not at {node}, which its Node object has"),
-            effect: format!("its static bindings have {wire} until {node} answers again or the object changes"),
-            advice: "restart ovnkube-node on that node, which writes k8s.ovn.org/l3-gateway-config; if the node is down, another host has taken its address".to_owned(),
+            effect: format!(
+                "its static bindings have {wire} until {node} answers again or the object changes"
+            ),
+            advice: "restart ovnkube-node on that node, which writes \
+                k8s.ovn.org/l3-gateway-config; if the node is down, another host has \
+                taken its address"
+                .to_owned(),
         }
     }
 }

@@ -8,7 +8,8 @@ use crate::{base::text::names, ids::Mac};
 /// The advice for an interface that answers for the node's address.
 pub(super) fn advice(interface: &str) -> String {
     format!(
-        "set the sysctls net.ipv4.conf.all.arp_ignore=1 and net.ipv4.conf.all.arp_announce=2, or move {interface} to another subnet"
+        "set the sysctls net.ipv4.conf.all.arp_ignore=1 and net.ipv4.conf.all.arp_announce=2, or \
+         move {interface} to another subnet"
     )
 }
 
@@ -29,6 +30,7 @@ impl Inspection<'_> {
                     .all(is_own);
             !is_internal
         });
+
         let mut own = self.evidence.group.node_addresses.iter().copied();
         let Some(own) = own.find(IpAddr::is_ipv4) else {
             return;
@@ -45,11 +47,11 @@ impl Inspection<'_> {
             let hosts: Vec<_> = diverted
                 .filter_map(|finding| finding.diagnosis.subject.address())
                 .collect();
-            let is_named = |finding: &Finding| {
+            let is_reported = |finding: &Finding| {
                 finding.cause() == Cause::NodeAddressTaken
                     && finding.diagnosis.subject.address() == Some(own)
             };
-            if !hosts.is_empty() && !found.iter().any(is_named) {
+            if !hosts.is_empty() && !found.iter().any(is_reported) {
                 found.push(self.diverted(own, responder, &hosts));
             }
         }
@@ -61,7 +63,8 @@ impl Inspection<'_> {
         let silent = names(hosts.iter().map(|host| self.named(*host)));
         let diagnosis = Diagnosis {
             what: format!(
-                "this node's interface {name} ({mac}) also answers ARP for {own}, the address of {bridge}, and nothing comes back to {bridge} from {silent}"
+                "this node's interface {name} ({mac}) also answers ARP for {own}, the address of \
+                 {bridge}, and nothing comes back to {bridge} from {silent}"
             ),
             effect: format!(
                 "hosts that learn this MAC send the pods' packets to {name}, where they are lost"

@@ -126,11 +126,14 @@ impl MeterHistory {
         mode: AgentMode,
         busiest: Option<&NeighborTable>,
     ) -> Vec<Finding> {
-        let new = self.meters.iter_mut().filter_map(|(meter, drops)| {
-            let is_found = std::mem::take(&mut drops.is_new) && drops.are_harmful(meter, busiest);
-            is_found.then(|| drops.finding(meter, remedy(mode), busiest, None, &[]))
-        });
-        new.collect()
+        let mut found = Vec::new();
+        for (meter, drops) in &mut self.meters {
+            let is_new = std::mem::take(&mut drops.is_new);
+            if is_new && drops.are_harmful(meter, busiest) {
+                found.push(drops.finding(meter, remedy(mode), busiest, None, &[]));
+            }
+        }
+        found
     }
 
     /// Like `take_findings`, with the effect that the rows of `bridges` show, and the cause that the `others`
@@ -146,32 +149,40 @@ impl MeterHistory {
         let table = Some(busiest.evidence.book);
         let remedy = match busiest.mode {
             AgentMode::Observing if busiest.gateway.is_local => {
-                "in local gateway mode, only pods with an EgressIP or an external gateway need these MACs: for them, start the agent with --heal; "
+                "in local gateway mode, only pods with an EgressIP or an external gateway need \
+                 these MACs: for them, start the agent with --heal; "
             }
             AgentMode::Observing if busiest.evidence.group.followers.is_empty() => "",
             mode => remedy(mode),
         };
-        let found = self.meters.iter_mut().filter_map(|(meter, drops)| {
+
+        let mut found = Vec::new();
+        for (meter, drops) in &mut self.meters {
             let is_for_learning = !meter.contains("resolve");
             let is_due = std::mem::take(&mut drops.is_new)
                 || is_for_learning && busiest.now.at.since(drops.last) < ASSESS_MS;
             if !is_due || !drops.are_harmful(meter, table) {
-                return None;
+                continue;
             }
-            let unlearnt = bridges
-                .iter()
-                .map(|bridge| bridge.unlearnt(meter, drops.since));
-            let unlearnt: Option<Vec<_>> = is_for_learning.then(|| unlearnt.collect()).flatten();
-            let unlearnt = unlearnt.map(|addresses| addresses.concat());
+
+            let by_bridge: Option<Vec<_>> = if is_for_learning {
+                bridges
+                    .iter()
+                    .map(|bridge| bridge.unlearnt(meter, drops.since))
+                    .collect()
+            } else {
+                None
+            };
+            let unlearnt = by_bridge.map(|addresses| addresses.concat());
             drops.is_reported |= drops.reads >= LASTING_READS
                 || unlearnt
                     .as_ref()
                     .is_none_or(|addresses| !addresses.is_empty());
-            drops
-                .is_reported
-                .then(|| drops.finding(meter, remedy, table, unlearnt.as_deref(), others))
-        });
-        found.collect()
+            if drops.is_reported {
+                found.push(drops.finding(meter, remedy, table, unlearnt.as_deref(), others));
+            }
+        }
+        found
     }
 }
 
@@ -199,6 +210,7 @@ impl Inspection<'_> {
             .iter()
             .flat_map(|mirror| mirror.unanswered(self.now));
         let waiting: BTreeSet<_> = waiting.map(|(address, ..)| address).collect();
+
         let unlearnt = self.evidence.book.neighbours().filter(|(at, neighbour)| {
             let address = at.address;
             if neighbour.last() < since
@@ -207,6 +219,7 @@ impl Inspection<'_> {
             {
                 return false;
             }
+
             let mut macs = rows.macs_on_wire(address, self.is_next_hop(address));
             macs.retain(|(port, _)| !self.gateway.is_bypassed(port));
             let current = neighbour.current_macs(now);
@@ -236,7 +249,7 @@ pub(in crate::diagnosis) fn limits_family_of(meter: &str, address: IpAddr) -> bo
 
 /// The advice for a meter that limits requests. It names another incident only if that is among `others`.
 fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
-    let is_of_family = |finding: &&Finding| {
+    let is_same_family = |finding: &&Finding| {
         let listed = finding
             .figures
             .iter()
@@ -246,13 +259,21 @@ fn advice_for_requests(meter: &str, others: &[Finding]) -> String {
     };
     let causes = others
         .iter()
-        .filter(is_of_family)
+        .filter(is_same_family)
         .map(|finding| finding.diagnosis.cause);
     let causes =
         causes.filter(|cause| matches!(cause, Cause::Scan | Cause::NoAnswer | Cause::AnswerLost));
     causes.max().map_or_else(
-        || "pods have sent many packets at once to neighbours without a MAC binding; senders retry, so a single burst needs no action".to_owned(),
-        |cause| format!("packets for addresses that stay unresolved use it up: see the `{cause}` incident"),
+        || {
+            "pods have sent many packets at once to neighbours without a MAC binding; senders \
+             retry, so a single burst needs no action"
+                .to_owned()
+        },
+        |cause| {
+            format!(
+                "packets for addresses that stay unresolved use it up: see the `{cause}` incident"
+            )
+        },
     )
 }
 
@@ -271,10 +292,12 @@ fn advice_for_learning(remedy: &str, busiest: Option<&NeighborTable>) -> String 
 const fn remedy(mode: AgentMode) -> &'static str {
     match mode {
         AgentMode::Observing => {
-            "steer this node (--steer): a frame then counts once, and not once for each gateway router; "
+            "steer this node (--steer): a frame then counts once, and not once for each gateway \
+             router; "
         }
         AgentMode::Paused => {
-            "run `neighsteer resume`: a frame then counts once, and not once for each gateway router; "
+            "run `neighsteer resume`: a frame then counts once, and not once for each gateway \
+             router; "
         }
         AgentMode::Steering { .. } | AgentMode::StandingDown => "",
     }
@@ -310,13 +333,21 @@ impl Drops {
             .rate
             .map(|rate| format!(", which allows {} a second,", counted(rate, "packet")));
         let (effect, advice) = if meter.contains("resolve") {
-            let effect = "each is a pod's packet for which no request was sent: first packets to new neighbours are lost in all networks";
+            let effect = "each is a pod's packet for which no request was sent: first \
+                packets to new neighbours are lost in all networks";
             (effect.to_owned(), advice_for_requests(meter, others))
         } else {
             let effect = match unlearnt {
-                None => "while it drops frames, gateway routers may learn new neighbours late".to_owned(),
-                Some([]) => "no gateway router lacks a MAC now; while it drops frames, routers may learn new neighbours late".to_owned(),
-                Some(addresses) => format!("gateway routers lack the current MAC of {}: packets to these addresses may be delayed or lost", names(addresses)),
+                None => "while it drops frames, gateway routers may learn new neighbours late"
+                    .to_owned(),
+                Some([]) => "no gateway router lacks a MAC now; while it drops frames, \
+                    routers may learn new neighbours late"
+                    .to_owned(),
+                Some(addresses) => format!(
+                    "gateway routers lack the current MAC of {}: packets to these addresses may \
+                     be delayed or lost",
+                    names(addresses)
+                ),
             };
             (effect, advice_for_learning(remedy, busiest))
         };

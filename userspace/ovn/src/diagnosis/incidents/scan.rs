@@ -29,10 +29,11 @@ impl Inspection<'_> {
                 // The mirror drops the sender of a request when OVN's buffer times out, so the address must leave the
                 // scan earlier.
                 let is_silent = |series: Series| {
-                    let [first, last] = [series.since, series.last].map(|at| self.now.at.since(at));
+                    let first_age = self.now.at.since(series.since);
+                    let last_age = self.now.at.since(series.last);
                     series.max_rows == 0
-                        && first >= REPLY_TIMEOUT_MS
-                        && last < BUFFER_TIMEOUT_MS - 1_000
+                        && first_age >= REPLY_TIMEOUT_MS
+                        && last_age < BUFFER_TIMEOUT_MS - 1_000
                 };
                 let targets = requests
                     .targets()
@@ -46,6 +47,7 @@ impl Inspection<'_> {
                 lasting.map(|(address, _)| *address).collect()
             }
         };
+
         let mut by_sender = BTreeMap::<Option<&Arc<str>>, Vec<IpAddr>>::new();
         // Hosts that were there and are gone are no scan, nor are the cluster's services.
         let is_unknown = |address: &IpAddr| {
@@ -65,6 +67,7 @@ impl Inspection<'_> {
                 None => by_sender.entry(None).or_default().push(address),
             }
         }
+
         let excess = self
             .evidence
             .mirror
@@ -74,6 +77,7 @@ impl Inspection<'_> {
             addresses.len() > RequestTable::MAX_UNANSWERED
                 || port.is_some_and(|port| excess.contains_key(port))
         });
+
         let mut scanned: BTreeSet<_> = by_sender.values().flatten().copied().collect();
         if let Some(requests) = self.requests {
             // The first and the last addresses of a sweep are too few for a scan, and no fault of their own.
@@ -87,15 +91,14 @@ impl Inspection<'_> {
                 .filter(|(_, target)| target.unanswered.is_some_and(is_swept));
             scanned.extend(swept.map(|(address, _)| address).filter(is_unknown));
         }
+
         // The mirror does not track all requests of a follower that scans: the rest is that follower's too.
         if by_sender.len() > 1 {
             by_sender.remove(&None);
         }
-        found.extend(
-            by_sender
-                .iter()
-                .map(|(port, addresses)| self.scan(*port, addresses)),
-        );
+        for (port, addresses) in &by_sender {
+            found.push(self.scan(*port, addresses));
+        }
         scanned
     }
 
@@ -111,22 +114,26 @@ impl Inspection<'_> {
                 "find the pod that scans"
             }
             (AgentMode::Steering { limits_scans: true }, Some(_)) => {
-                "find the pod that scans; `neighsteer status` shows whether --scan-limit has given its router a meter of its own"
+                "find the pod that scans; `neighsteer status` shows whether --scan-limit has \
+                 given its router a meter of its own"
             }
             (AgentMode::Steering { .. }, Some(_)) => {
                 "find the pod that scans, or set --scan-limit to give its router a meter of its own"
             }
             (AgentMode::Steering { .. }, None) => {
-                "find the pod or process that scans: the default network's router gets no scan limit"
+                "find the pod or process that scans: the default network's router gets no scan \
+                 limit"
             }
             (AgentMode::Observing, _) => {
                 "find the pod or process that scans; an agent that steers names the network"
             }
             (AgentMode::Paused, _) => {
-                "find the pod or process that scans; after `neighsteer resume` the agent names the network"
+                "find the pod or process that scans; after `neighsteer resume` the agent names \
+                 the network"
             }
             (AgentMode::StandingDown, _) => "find the pod or process that scans",
         };
+
         let targets = match addresses.len() {
             1 => "1 address that does not answer".to_owned(),
             count => format!("{count} addresses that do not answer"),
@@ -136,8 +143,13 @@ impl Inspection<'_> {
             None => Scope::ThisNode.into(),
         };
         let diagnosis = Diagnosis {
-            what: format!("{sender} sends requests for {targets}: {}", names(addresses)),
-            effect: "its packets to these addresses are lost; if its requests exceed a meter of OVN, other networks lose first packets too".to_owned(),
+            what: format!(
+                "{sender} sends requests for {targets}: {}",
+                names(addresses)
+            ),
+            effect: "its packets to these addresses are lost; if its requests exceed a \
+                meter of OVN, other networks lose first packets too"
+                .to_owned(),
             advice: advice.to_owned(),
             ..self.about(Cause::Scan, subject)
         };

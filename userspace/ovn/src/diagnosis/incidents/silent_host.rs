@@ -43,11 +43,13 @@ impl Series {
     fn add(&mut self, other: &Attempts) {
         let sum = &mut self.attempts;
         sum.count = sum.count.saturating_add(other.count);
-        (sum.first, sum.last) = (sum.first.min(other.first), sum.last.max(other.last));
+        sum.first = sum.first.min(other.first);
+        sum.last = sum.last.max(other.last);
         sum.silent_since = sum.silent_since.min(other.silent_since);
         self.destinations += 1;
     }
 
+    /// Whether the series is long enough for a finding.
     /// The time before `stalled` does not count: the node itself may have lost the packets.
     fn is_lasting(&self, stalled: Millis) -> bool {
         let Attempts {
@@ -65,6 +67,7 @@ impl Inspection<'_> {
         if lasting.peek().is_none() {
             return;
         }
+
         let rows = self.bindings.map(|rows| rows.index());
         let mut silent = BTreeMap::<IpAddr, Series>::new();
         for series in lasting {
@@ -81,15 +84,15 @@ impl Inspection<'_> {
                 silent.entry(neighbor).or_insert(series);
             }
         }
+
         silent.retain(|address, _| {
             !found
                 .iter()
                 .any(|finding| finding.diagnosis.subject.address() == Some(*address))
         });
-        let findings = silent.iter();
-        found.extend(
-            findings.map(|(address, series)| self.silent_host(*address, series, rows.as_ref())),
-        );
+        for (address, series) in &silent {
+            found.push(self.silent_host(*address, series, rows.as_ref()));
+        }
     }
 
     /// The recent unanswered attempts: first summed up for each next hop's MAC, then for each destination alone. A
@@ -220,6 +223,7 @@ impl Inspection<'_> {
             0 => String::new(),
             count => format!(", used by {}", counted(count, "gateway router")),
         };
+
         let has_host_moved = self
             .evidence
             .host
@@ -232,6 +236,7 @@ impl Inspection<'_> {
         } else {
             format!("pods cannot reach {address} until routers resolve it again")
         };
+
         let name = self.named(address);
         let count = attempts.count;
         let destinations = match series.destinations - 1 {
@@ -252,6 +257,7 @@ impl Inspection<'_> {
         } else {
             format!("if this node sends to no other remote address, only {destination} may be down")
         };
+
         let (what, effect, advice) = if let Some(port) = self.local_port(mac) {
             let group = self.evidence.group;
             (
@@ -261,7 +267,9 @@ impl Inspection<'_> {
                     group.uplink_name()
                 ),
                 format!("the pods that send them cannot reach {address}"),
-                "no flow takes their network's packets to a localnet pod or another port of the same bridge: move one of the two to another node".to_owned(),
+                "no flow takes their network's packets to a localnet pod or another port of the \
+                 same bridge: move one of the two to another node"
+                    .to_owned(),
             )
         } else if self.is_resolved_meanwhile(address, attempts) {
             (
@@ -270,17 +278,22 @@ impl Inspection<'_> {
                 ),
                 format!("connections to {destinations} that worked before get no answer"),
                 format!(
-                    "check that {address} is up and has a working link: a switch may answer {protocol} for it from a table (suppression, proxy); {other_reason}"
+                    "check that {address} is up and has a working link: a switch may answer \
+                     {protocol} for it from a table (suppression, proxy); {other_reason}"
                 ),
             )
         } else if let Some(replier) = self.displaced_replier(address, mac) {
             (
                 format!(
-                    "{name} answers no packets (MAC {mac}{known}): {sent}. That MAC has only sent requests, and the last reply came from {replier}"
+                    "{name} answers no packets (MAC {mac}{known}): {sent}. That MAC has only \
+                     sent requests, and the last reply came from {replier}"
                 ),
                 format!("if {mac} is not the address's new MAC, {effect}"),
                 format!(
-                    "look up {mac} in the switch: another host, or a switch that tracks devices, may send requests with the address {address}; `neighsteer why NETWORK {destination}` sends a probe, whose reply corrects the routers"
+                    "look up {mac} in the switch: another host, or a switch that tracks devices, \
+                     may send requests with the address {address}; \
+                     `neighsteer why NETWORK {destination}` sends a probe, whose reply corrects \
+                     the routers"
                 ),
             )
         } else {
@@ -288,10 +301,13 @@ impl Inspection<'_> {
                 format!("{name} answers no packets (MAC {mac}{known}): {sent}"),
                 format!("if the host is down or has another MAC, {effect}"),
                 format!(
-                    "`neighsteer why NETWORK {destination}` sends a probe, which shows whether {protocol} is answered, and with which MAC; a host with a new MAC should send {announce}, unless the agent runs with --heal; {other_reason}"
+                    "`neighsteer why NETWORK {destination}` sends a probe, which shows whether \
+                     {protocol} is answered, and with which MAC; a host with a new MAC should \
+                     send {announce}, unless the agent runs with --heal; {other_reason}"
                 ),
             )
         };
+
         let diagnosis = Diagnosis {
             what,
             effect,

@@ -13,7 +13,7 @@ use crate::base::time::{Millis, Now};
 /// Maximum number of open incidents.
 const MAX_OPEN: usize = 200;
 /// Maximum number of ended incidents that are kept for each cause.
-const MAX_OVER: usize = 20;
+const MAX_ENDED: usize = 20;
 /// Time without a finding after which an incident ends, in ms.
 const QUIET_MS: u64 = 10_000;
 
@@ -92,7 +92,9 @@ impl Incidents {
                 if incident.issue != issue {
                     incident.changed_ms = Some(now.wall_ms);
                 }
-                (incident.issue, incident.last_ms, incident.seen) = (issue, now.wall_ms, now.at);
+                incident.issue = issue;
+                incident.last_ms = now.wall_ms;
+                incident.seen = now.at;
                 incident.figures = figures;
             } else if self.open.len() < MAX_OPEN {
                 *self.opened.entry(cause).or_default() += 1;
@@ -112,6 +114,7 @@ impl Incidents {
                 self.left_out += 1;
             }
         }
+
         let is_over = |_: &Key, incident: &mut Incident| {
             let quiet_ms = match incident.issue.cause {
                 Cause::SilentHost => silent_host::QUIET_MS,
@@ -123,9 +126,9 @@ impl Incidents {
             incident.is_over = true;
             changes.push(incident.clone());
             let over = self.over.iter().enumerate();
-            let mut same = over.filter(|(_, other)| other.cause() == incident.cause());
-            if let Some((oldest, _)) = same.next()
-                && same.count() + 1 >= MAX_OVER
+            let mut same_cause = over.filter(|(_, other)| other.cause() == incident.cause());
+            if let Some((oldest, _)) = same_cause.next()
+                && same_cause.count() + 1 >= MAX_ENDED
             {
                 self.over.remove(oldest);
             }

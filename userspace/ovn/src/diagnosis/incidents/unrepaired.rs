@@ -27,7 +27,8 @@ impl Unrepaired {
     ) {
         let now = inspection.now.at;
         let last_reading = std::mem::replace(&mut self.last_reading, now);
-        let mut former = std::mem::take(&mut self.kept);
+        let mut previous = std::mem::take(&mut self.kept);
+
         for finding in &*found {
             if let Some(figures) = finding
                 .figures
@@ -35,23 +36,24 @@ impl Unrepaired {
                 .filter(|figures| figures.is_next_hop)
             {
                 // The next hop's finding stands for these too.
-                former.retain(|address, _| !figures.addresses.contains(address));
+                previous.retain(|address, _| !figures.addresses.contains(address));
             }
             let Some(address) = finding.diagnosis.subject.address() else {
                 continue;
             };
             let count = |finding: &Finding| finding.figures.as_ref().map(|figures| figures.count);
-            let same = former
+            let unchanged = previous
                 .remove(&address)
                 .filter(|(old, _)| count(old) == count(finding));
             let has_room =
-                self.kept.len() + former.len() < MAX_KEPT || inspection.is_next_hop(address);
+                self.kept.len() + previous.len() < MAX_KEPT || inspection.is_next_hop(address);
             if has_room && matches!(finding.diagnosis.cause, Cause::NoAnswer | Cause::SilentHost) {
-                let since = same.map_or(last_reading, |(_, since)| since);
+                let since = unchanged.map_or(last_reading, |(_, since)| since);
                 self.kept.insert(address, (finding.clone(), since));
             }
         }
-        for (address, (mut finding, since)) in former {
+
+        for (address, (mut finding, since)) in previous {
             let Some(figures) = &mut finding.figures else {
                 continue;
             };

@@ -90,6 +90,7 @@ impl Cost {
         }
     }
 
+    /// Estimates the main thread's time in µs.
     /// The factors were measured with Open vSwitch 4.0 on an AMD EPYC, at 50 networks.
     const fn micros(self, ports: usize) -> u64 {
         (self.turns * (50 + 4 * ports) + self.entries * 4 + self.resubmits * 19) as u64

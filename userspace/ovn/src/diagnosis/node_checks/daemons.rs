@@ -75,7 +75,9 @@ impl Daemon {
         let fault = self.fault(DaemonState::Stalled).unwrap_or_default();
         Fault {
             what: format!("the ovsdb-server of {} cannot write: {error}", self.name()),
-            advice: "check the free space and the state of the file system that has its database, and read its log".to_owned(),
+            advice: "check the free space and the state of the file system that has its \
+                database, and read its log"
+                .to_owned(),
             nature: Nature::Certain,
             ..fault
         }
@@ -103,7 +105,8 @@ impl Daemon {
             ),
             DaemonState::Disconnected => (
                 "is not connected to the southbound database",
-                "check that database's ovsdb-server, and `external_ids:ovn-remote` in the Open_vSwitch table",
+                "check that database's ovsdb-server, and `external_ids:ovn-remote` in the \
+                 Open_vSwitch table",
             ),
         };
         let effect = match self {

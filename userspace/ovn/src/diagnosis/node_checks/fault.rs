@@ -96,12 +96,12 @@ impl Fault {
     /// Whether the fault loses the replies of this neighbour's IP family.
     #[must_use]
     pub fn loses_replies_of(&self, neighbour: IpAddr) -> bool {
-        self.subject
-            == if neighbour.is_ipv4() {
-                ARP_REPLIES
-            } else {
-                ADVERTISEMENTS
-            }
+        let replies = if neighbour.is_ipv4() {
+            ARP_REPLIES
+        } else {
+            ADVERTISEMENTS
+        };
+        self.subject == replies
     }
 
     /// Whether the fault concerns this router's network.
@@ -162,7 +162,7 @@ pub(super) fn networks_of<'a>(routers: impl IntoIterator<Item = &'a GatewayRoute
         .collect()
 }
 
-/// «network blue», or «networks blue, red».
+/// Formats a list as «network blue» or «networks blue, red».
 pub(super) fn listed(networks: &[String]) -> String {
     let plural = if networks.len() == 1 { "" } else { "s" };
     format!("network{plural} {}", names(networks))

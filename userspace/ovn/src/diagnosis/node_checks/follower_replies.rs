@@ -12,7 +12,7 @@ use crate::{
     model::topology::{BridgeGroup, GatewayRouter},
 };
 
-/// Maximum number of followers whose turn it is in one check. Each trace is a turn of ovs-vswitchd's main loop.
+/// Maximum number of followers that one check traces in round-robin order. Each trace takes an iteration of ovs-vswitchd's main loop.
 const MAX_TRACED: usize = 8;
 /// Maximum number of followers with a lost reply. Each check traces all of them again.
 const MAX_LOST: usize = 32;
@@ -52,16 +52,18 @@ impl FollowerReplies {
             let present: BTreeSet<_> = followers.iter().map(|router| &router.name).collect();
             self.traced.retain(|router, _| present.contains(router));
         }
-        let turns = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
-        let in_turn = self.next..self.next + turns;
-        self.next = if in_turn.end < followers.len() {
-            in_turn.end
+
+        let batch_size = MAX_LOST.saturating_sub(lost.len()).min(MAX_TRACED);
+        let batch = self.next..self.next + batch_size;
+        self.next = if batch.end < followers.len() {
+            batch.end
         } else {
             0
         };
+
         let due = followers.iter().enumerate();
         let replies: Vec<_> = due
-            .filter(|(index, router)| in_turn.contains(index) || lost.contains_key(&router.name))
+            .filter(|(index, router)| batch.contains(index) || lost.contains_key(&router.name))
             .filter_map(|(_, router)| {
                 let (bridge, port) = subject.names.peer_of(&router.patch_port)?;
                 Some(FollowerReply {
@@ -75,6 +77,7 @@ impl FollowerReplies {
                 })
             })
             .collect();
+
         // A trace can fail, so a reply stays lost until a trace shows the repair, or it is no longer traced.
         self.lost.retain(|router, kinds| {
             kinds.retain(|kind| frames.iter().any(|(traced, _)| traced == kind));
@@ -83,6 +86,7 @@ impl FollowerReplies {
         replies
     }
 
+    /// Stores the trace of one reply, and returns whether the reply is lost.
     pub(super) fn insert(
         &mut self,
         reply: &FollowerReply,
@@ -98,6 +102,7 @@ impl FollowerReplies {
                 .visits
                 .iter()
                 .all(|visit| visit.to_controller == 0);
+
         let mut kinds = self.lost.remove(&reply.router).unwrap_or_default();
         // After a reply that arrives, a further one may not be traced.
         let earlier = reply.frames.iter().map(|(other, _)| *other);
@@ -163,10 +168,7 @@ mod tests {
         for expected in [0..8, 8..16, 16..20, 0..8] {
             let traced = replies.start(&subject).into_iter();
             let traced = traced.map(|reply| reply.router.parse::<u8>().unwrap());
-            assert_eq!(
-                traced.into_iter().collect::<Vec<_>>(),
-                expected.into_iter().collect::<Vec<_>>()
-            );
+            assert_eq!(traced.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
         }
     }
 
@@ -194,8 +196,8 @@ mod tests {
         let bridge = &subject.group.bridge;
         let port = &subject.group.source.patch_port;
         let steered = Translation::parse(&format!(
-            "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority {STEERING_PRIORITY}\n    output:{port}\n\n\
-             Datapath actions: drop\n"
+            "bridge(\"{bridge}\")\n----------------\n 0. arp,in_port=1, priority \
+             {STEERING_PRIORITY}\n    output:{port}\n\nDatapath actions: drop\n"
         ));
         let mut probes = subject.probes(&[], &[].into()).into_iter();
         let probe = probes.find(|(probe, ..)| probe.kind == TrafficKind::UnicastArp);
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn one_check_says_how_many_followers_it_has_left_out() {
+    fn one_check_reports_how_many_followers_it_has_left_out() {
         let mut subject = subject();
         let note = with_all_replies_dropped(&subject).untraced_followers(&subject.group);
         assert!(note.unwrap().contains("only 8 of 20 followers"));

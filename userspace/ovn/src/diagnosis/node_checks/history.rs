@@ -13,7 +13,7 @@ use crate::{
 
 /// How long a fault must last, in ms: longer than a daemon's restart, and than the 15 s between ovnkube-node's syncs.
 pub(super) const GRACE_MS: u64 = 15_500;
-/// The same while ovnkube-node starts, and for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
+/// The grace period while ovnkube-node starts, and for a network in a backlog. ovnkube-node and ovn-controller add and delete networks at different rates.
 const BACKLOG_GRACE_MS: u64 = 300_000;
 /// For how long a repaired fault still explains lost packets, in ms. `silent-host` counts attempts for 15 s.
 const AFTERMATH_MS: u64 = 16_000;
@@ -65,15 +65,19 @@ impl Entry {
         let mut parts = self.parts.iter();
         let has_progressed =
             parts.any(|(part, since)| *since < self.checked && !waiting.contains(part));
-        has_progressed.then_some(now).or(self.progressed)
+        if has_progressed {
+            Some(now)
+        } else {
+            self.progressed
+        }
     }
 
     fn explains(&self, finding: &Finding) -> bool {
         let fault = &self.fault;
         let other = &finding.diagnosis;
-        let is_elsewhere =
+        let is_on_other_bridge =
             fault.bridge.is_some() && other.bridge.is_some() && fault.bridge != other.bridge;
-        if is_elsewhere || fault.is(Cause::LookupLimit) || other.subject.is(Scope::ThisNode) {
+        if is_on_other_bridge || fault.is(Cause::LookupLimit) || other.subject.is(Scope::ThisNode) {
             return false;
         }
         if !fault.networks.is_empty() {
@@ -112,7 +116,8 @@ impl FaultHistory {
         is_unchecked: impl Fn(&Fault) -> bool,
         [began, ended]: [Millis; 2],
     ) {
-        let mut former: BTreeMap<_, _> = self.0.extract_if(.., |key, _| key.0 == *check).collect();
+        let mut previous: BTreeMap<_, _> =
+            self.0.extract_if(.., |key, _| key.0 == *check).collect();
         for fault in faults {
             let key = (
                 check.clone(),
@@ -120,11 +125,15 @@ impl FaultHistory {
                 fault.bridge.clone(),
                 fault.subject.clone(),
             );
-            let old = former.remove(&key).filter(|old| old.repaired.is_none());
-            let parts = [&fault.neighbours, &fault.networks]
-                .into_iter()
-                .find(|parts| !parts.is_empty());
-            let parts = parts.cloned().unwrap_or_else(|| vec![String::new()]);
+            let old = previous.remove(&key).filter(|old| old.repaired.is_none());
+            let parts = if !fault.neighbours.is_empty() {
+                fault.neighbours.clone()
+            } else if !fault.networks.is_empty() {
+                fault.networks.clone()
+            } else {
+                vec![String::new()]
+            };
+
             let since = |part: &String| old.as_ref()?.parts.get(part).copied();
             let progressed = old.as_ref().and_then(|old| old.progress(&fault, ended));
             let grace = match progressed {
@@ -136,6 +145,7 @@ impl FaultHistory {
                 .iter()
                 .filter_map(since)
                 .any(|since| ended.since(since) >= grace);
+
             let entry = Entry {
                 is_confirmed: has_lasted || fault.nature == Nature::Certain,
                 parts: parts
@@ -150,7 +160,8 @@ impl FaultHistory {
             };
             self.0.insert(key, entry);
         }
-        for (key, mut entry) in former {
+
+        for (key, mut entry) in previous {
             if entry.is_confirmed && entry.repaired.is_none() && is_unchecked(&entry.fault) {
                 self.0.insert(key, entry);
                 continue;
@@ -206,11 +217,12 @@ impl FaultHistory {
             };
             findings.retain(|finding| !entry.explains(finding) || is_older(finding));
         }
+
         let lasting = self
             .0
             .values()
             .filter(|entry| entry.is_confirmed && entry.repaired.is_none());
-        // First, because the number of open incidents is limited.
+        // The faults go first, because the number of open incidents is limited.
         findings.splice(..0, lasting.map(|entry| entry.fault.clone().into()));
     }
 }

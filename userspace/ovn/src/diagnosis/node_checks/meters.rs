@@ -72,9 +72,13 @@ impl Meters {
     fn try_insert(&mut self, table: &str, uuid: Uuid, row: &Row) -> Result<(), RowError> {
         let packets = |column| Ok(u32::try_from(row.integer(column)?).unwrap_or(u32::MAX));
         match table {
-            ROUTER => drop(self.routers.insert(row.string("name")?, row.uuids("copp")?)),
+            ROUTER => {
+                self.routers.insert(row.string("name")?, row.uuids("copp")?);
+            }
             ROUTE => self.is_local_gateway |= leads_to_host(row)?,
-            POLICY => drop(self.policies.insert(uuid, row.string_map("meters")?)),
+            POLICY => {
+                self.policies.insert(uuid, row.string_map("meters")?);
+            }
             METER => {
                 let meter = (row.string("unit")?, row.uuids("bands")?);
                 self.meters.insert(row.string("name")?, meter);
@@ -155,8 +159,13 @@ impl Meters {
         let Some((unit, bands)) = name.and_then(|name| self.meters.get(name)) else {
             return Some(Vec::new());
         };
-        let bands = bands.iter().map(|band| self.bands.get(band).copied());
-        bands.collect::<Option<_>>().filter(|_| &**unit == "pktps")
+        if &**unit != "pktps" {
+            return None;
+        }
+        bands
+            .iter()
+            .map(|band| self.bands.get(band).copied())
+            .collect()
     }
 }
 

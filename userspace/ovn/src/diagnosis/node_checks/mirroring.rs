@@ -25,6 +25,7 @@ pub fn not_mirrored(
     if bindings.routers_not_read() >= group.followers.len() {
         return None;
     }
+
     // For a node, OVN-Kubernetes gives followers static bindings instead.
     let nodes: BTreeSet<_> = nodes
         .into_iter()
@@ -40,9 +41,14 @@ pub fn not_mirrored(
             && matches!(index.macs(*ip).as_slice(), [(port, mac)]
                 if **port == group.source.external_port && members.refuse(*ip, *mac).is_none())
     });
-    (addresses.len() >= MIN_NEIGHBOURS).then(|| Fault {
+    if addresses.len() < MIN_NEIGHBOURS {
+        return None;
+    }
+
+    Some(Fault {
         what: format!(
-            "another program steers {}, and no program mirrors: only the source has MAC bindings for {}",
+            "another program steers {}, and no program mirrors: only the source has MAC bindings \
+             for {}",
             group.bridge,
             names(&addresses)
         ),

@@ -38,7 +38,7 @@ pub fn node_requests(group: &BridgeGroup) -> Vec<Fields> {
 }
 
 /// One copy of a request behind a patch port.
-struct Copy {
+struct RequestCopy {
     lookups: usize,
     is_for_router: bool,
     is_cut_off: bool,
@@ -50,16 +50,16 @@ struct Copy {
 /// count. A copy that they have pushed over the limit counts like a whole one.
 #[must_use]
 pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> Cost {
-    let mut outside = 0;
+    let mut bridge_lookups = 0;
     let mut copies = Vec::new();
     let mut deliveries = deliveries.iter();
     for visit in &translation.visits {
         let lookups = visit.steps.len();
         match (visit.depth, copies.last_mut()) {
-            (0, _) => outside += lookups,
+            (0, _) => bridge_lookups += lookups,
             (1, _) => {
-                let delivery = (lookups > 1).then(|| deliveries.next()).flatten();
-                copies.push(Copy {
+                let delivery = if lookups > 1 { deliveries.next() } else { None };
+                copies.push(RequestCopy {
                     lookups,
                     is_for_router: delivery.is_some_and(|delivery| delivery.router.is_some()),
                     is_cut_off: visit.cut_off,
@@ -69,25 +69,33 @@ pub fn node_request_cost(translation: &Translation, deliveries: &[Delivery]) -> 
             _ => {}
         }
     }
-    let of_routers = copies.iter().filter(|copy| copy.is_for_router);
-    let whole = of_routers
+
+    let router_copies = copies.iter().filter(|copy| copy.is_for_router);
+    let lookups_per_router = router_copies
         .map(|copy| copy.lookups)
         .max()
         .unwrap_or_default();
-    let lookups = |copy: &Copy| if copy.is_cut_off { whole } else { copy.lookups };
-    let resubmits = outside + copies.iter().map(lookups).sum::<usize>();
+    let lookups = |copy: &RequestCopy| {
+        if copy.is_cut_off {
+            lookups_per_router
+        } else {
+            copy.lookups
+        }
+    };
+    let resubmits = bridge_lookups + copies.iter().map(lookups).sum::<usize>();
     let routers = copies
         .iter()
         .filter(|copy| copy.is_for_router || copy.is_cut_off);
     // The source alone may get two copies.
-    let grows = routers.count() > 2;
-    Cost {
-        resubmits,
-        room: RESUBMIT_LIMIT
+    let is_fanned_out = routers.count() > 2;
+    let room = if is_fanned_out {
+        RESUBMIT_LIMIT
             .saturating_sub(resubmits)
-            .checked_div(whole)
-            .filter(|_| grows),
-    }
+            .checked_div(lookups_per_router)
+    } else {
+        None
+    };
+    Cost { resubmits, room }
 }
 
 #[cfg(test)]

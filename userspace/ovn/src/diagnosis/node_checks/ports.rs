@@ -22,7 +22,7 @@ use crate::{
     steering::plan::{MANAGER_COOKIE, ManagerSigns},
 };
 
-const RESTART: &str =
+const RESTART_ADVICE: &str =
     "restart ovnkube-node on this node, so that it writes its flows for the current ports";
 
 /// The number of followers whose flows one round reads completely.
@@ -82,14 +82,16 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         .clone()
         .filter_map(|flow| Some((flow.matches.in_port?, kind(flow))))
         .collect();
-    let of_manager =
+    let source_egress =
         egress.filter(|flow| flow.cookie == MANAGER_COOKIE && flow.matches.in_port == source);
-    let expected: BTreeSet<_> = of_manager.map(kind).collect();
-    let of_source: Vec<_> = flows
+    let expected: BTreeSet<_> = source_egress.map(kind).collect();
+
+    let source_flows: Vec<_> = flows
         .filter(|flow| flow.matches.in_port == source)
         .collect();
     let mut faults: Vec<_> = blocked_ports(subject).into_iter().collect();
-    faults.extend(stale_uplink(subject, &of_source));
+    faults.extend(stale_uplink(subject, &source_flows));
+
     let manager = ManagerSigns::of(installed);
     // ovnkube-node writes the fan-out and the egress flows of all routers together.
     let lacks_egress = |port: OfPort| {
@@ -102,6 +104,7 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         .routers()
         .filter(|router| manager.leaves_out(router.ofport) || lacks_egress(router.ofport))
         .collect();
+
     // Rebuilt databases give all patch ports new numbers, and ovnkube-node exits if the default network's changes. Its
     // first flows then have only that network.
     let is_starting = group.is_default_bridge()
@@ -115,10 +118,12 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
         let networks = networks_of(left_out);
         faults.push(Fault {
             what: format!(
-                "ovnkube-node is probably starting: its flows on {bridge} lack the patch ports of {}",
+                "ovnkube-node is probably starting: its flows on {bridge} lack the patch ports \
+                 of {}",
                 listed(&networks)
             ),
-            effect: "their pods cannot reach the external network through the gateway router".to_owned(),
+            effect: "their pods cannot reach the external network through the gateway router"
+                .to_owned(),
             advice: Fault::STARTUP_ADVICE.to_owned(),
             networks,
             nature: Nature::Startup,
@@ -134,18 +139,18 @@ pub fn port_faults(subject: &Subject, installed: &[InstalledFlow]) -> Vec<Fault>
             ),
             effect: "their pods cannot reach the external network through the gateway router"
                 .to_owned(),
-            advice: RESTART.to_owned(),
+            advice: RESTART_ADVICE.to_owned(),
             networks,
             ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
         });
-    } else if of_source.is_empty() && group.is_default_bridge() && !group.followers.is_empty() {
+    } else if source_flows.is_empty() && group.is_default_bridge() && !group.followers.is_empty() {
         faults.push(Fault {
             what: format!(
                 "{bridge} has no flow of ovnkube-node for the default network's patch port"
             ),
             effect: "pods cannot reach the external network through their gateway routers"
                 .to_owned(),
-            advice: RESTART.to_owned(),
+            advice: RESTART_ADVICE.to_owned(),
             ..Fault::on(bridge, Cause::StaleFlows, "patch ports")
         });
     }
@@ -185,9 +190,9 @@ fn blocked_ports(subject: &Subject) -> Option<Fault> {
     })
 }
 
-fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {
+fn stale_uplink(subject: &Subject, source_flows: &[&Flow]) -> Option<Fault> {
     let group = &subject.group;
-    let flows = of_source
+    let flows = source_flows
         .iter()
         .filter(|flow| flow.cookie == MANAGER_COOKIE);
     let outputs = flows
@@ -200,6 +205,7 @@ fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {
     if outputs.contains(&group.uplink.ofport) {
         return None;
     }
+
     // A new patch port may have taken the number. Any other port may be a bond's member, or the host's representor.
     outputs.retain(|port| {
         subject
@@ -210,14 +216,18 @@ fn stale_uplink(subject: &Subject, of_source: &[&Flow]) -> Option<Fault> {
     });
     let bridge = &group.bridge;
     let uplink = group.uplink_name();
-    (!outputs.is_empty()).then(|| Fault {
+    if outputs.is_empty() {
+        return None;
+    }
+    Some(Fault {
         what: format!(
-            "the flows of ovnkube-node on {bridge} output to the stale port number {}, and the uplink {uplink} is now port {}",
+            "the flows of ovnkube-node on {bridge} output to the stale port number {}, and the \
+             uplink {uplink} is now port {}",
             names(&outputs),
             group.uplink.ofport
         ),
         effect: "packets that these flows send to the external network are lost".to_owned(),
-        advice: RESTART.to_owned(),
+        advice: RESTART_ADVICE.to_owned(),
         ..Fault::on(bridge, Cause::StaleFlows, uplink)
     })
 }
@@ -236,7 +246,7 @@ struct KnownPort {
 pub struct KnownPorts(BTreeMap<Arc<str>, KnownPort>);
 
 impl KnownPorts {
-    /// Notes the current ports, and returns a fault for those that have gone while their bridge or router remains.
+    /// Notes the current ports, and returns a fault for those that were removed while their bridge or router remains.
     pub fn check(&mut self, topology: &Topology, rows: &Rows) -> Vec<Fault> {
         let skipped: BTreeSet<_> = topology
             .skipped
@@ -258,9 +268,13 @@ impl KnownPorts {
         } else {
             self.faults(rows)
         };
+
         for group in &topology.groups {
             self.note(&group.bridge, &group.bridge, group.uplink_name(), None);
-            for router in group.routers().filter(|_| !group.is_egress_gateway) {
+            if group.is_egress_gateway {
+                continue;
+            }
+            for router in group.routers() {
                 let network = network_name(router.network.as_deref());
                 self.note(
                     &router.name,
@@ -303,33 +317,43 @@ impl KnownPorts {
                 existing.extend([&port.name, &interface.name]);
             }
         }
+
         let mut faults = Vec::new();
         let mut patches = BTreeMap::<_, Vec<_>>::new();
-        for KnownPort {
-            bridge,
-            name,
-            network,
-        } in self
+        let missing = self
             .0
             .values()
-            .filter(|port| !existing.contains(&port.name))
-        {
+            .filter(|port| !existing.contains(&port.name));
+        for port in missing {
+            let KnownPort {
+                bridge,
+                name,
+                network,
+            } = port;
             match network {
                 Some(network) => patches.entry(bridge).or_default().push(network.clone()),
                 None => faults.push(Fault {
                     what: format!("the uplink {name} is not a working port of {bridge}"),
-                    effect: "all networks on this bridge are cut off from the external network".to_owned(),
-                    advice: format!("see `ovs-vsctl show`, put {name} back into the bridge, and restart ovnkube-node"),
+                    effect: "all networks on this bridge are cut off from the external network"
+                        .to_owned(),
+                    advice: format!(
+                        "see `ovs-vsctl show`, put {name} back into the bridge, and restart \
+                         ovnkube-node"
+                    ),
                     ..Fault::on(bridge, Cause::PortMissing, name)
                 }),
             }
         }
-        faults.extend(patches.into_iter().map(|(bridge, networks)| Fault {
-            what: format!("{bridge} has lost the patch port of {}", listed(&networks)),
-            effect: "their gateway routers are cut off from the external network".to_owned(),
-            advice: "ovn-controller creates these ports from `ovn-bridge-mappings`: see `neighsteer topology`, and its log".to_owned(),
-            networks,
-            ..Fault::on(bridge, Cause::PortMissing, "patch ports")
+        faults.extend(patches.into_iter().map(|(bridge, networks)| {
+            Fault {
+                what: format!("{bridge} has lost the patch port of {}", listed(&networks)),
+                effect: "their gateway routers are cut off from the external network".to_owned(),
+                advice: "ovn-controller creates these ports from `ovn-bridge-mappings`: \
+                    see `neighsteer topology`, and its log"
+                    .to_owned(),
+                networks,
+                ..Fault::on(bridge, Cause::PortMissing, "patch ports")
+            }
         }));
         faults
     }

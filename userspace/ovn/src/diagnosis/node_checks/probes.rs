@@ -35,7 +35,7 @@ pub struct Subject {
     pub blocked: BTreeMap<OfPort, &'static str>,
     /// The meter and the gateway mode, if the caller has read them.
     pub setup: Setup,
-    /// What a running agent has seen go wrong, if the caller has asked it.
+    /// What a running agent has seen go wrong, if the caller has queried the agent.
     pub observed: Observed,
     /// The name and VLAN of each secondary localnet network, by its patch port.
     pub(super) localnets: BTreeMap<Arc<str>, (String, Option<u16>)>,
@@ -85,11 +85,13 @@ impl Subject {
             .skip(2)
             .filter(|port| suspects.contains(&Port::from(*port)));
         let senders: Vec<_> = ports().take(2).chain(suspects.take(MAX_SUSPECTS)).collect();
+
         let vlans = self.localnets.values().map(|(_, vlan)| *vlan);
-        let others: BTreeSet<_> = vlans.filter(|vlan| *vlan != group.gateway_vlan).collect();
+        let localnet_vlans: BTreeSet<_> =
+            vlans.filter(|vlan| *vlan != group.gateway_vlan).collect();
         let mut all = Vec::new();
         let mut on_vlan = group.clone();
-        for vlan in [group.gateway_vlan].into_iter().chain(others) {
+        for vlan in [group.gateway_vlan].into_iter().chain(localnet_vlans) {
             on_vlan.gateway_vlan = vlan;
             for (kind, frame) in probes(&on_vlan) {
                 if kind.is_multicast() || vlan == group.gateway_vlan {
@@ -105,6 +107,7 @@ impl Subject {
                 }
             }
         }
+
         for (kind, message, is_ipv4) in [
             (TrafficKind::BroadcastArp, Message::ArpRequest, true),
             (
@@ -154,6 +157,7 @@ fn localnets(group: &BridgeGroup, rows: &Rows) -> BTreeMap<Arc<str>, (String, Op
     let patches: BTreeMap<_, _> = patches
         .filter_map(|port| Some((port.external_ids.get(LOCALNET_PORT_KEY)?, &port.name)))
         .collect();
+
     for switch in rows.switches.values() {
         let topology = switch.external_ids.get("k8s.ovn.org/topology");
         if topology.is_none_or(|topology| &**topology != "localnet") {

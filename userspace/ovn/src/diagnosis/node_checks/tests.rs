@@ -254,7 +254,8 @@ fn the_flow_of_a_starting_ovnkube_node_means_to_wait_and_is_an_incident_only_aft
     let subject = subject();
     for (cookie, advice, second) in [("0x305", "wait", 300), ("0xbad", "they take the flow", 18)] {
         let trace = format!(
-            "bridge(\"breth0\")\n----------------\n 0. arp,in_port=2,arp_op=1, priority 499, cookie {cookie}\n    drop\n\nDatapath actions: drop\n"
+            "bridge(\"breth0\")\n----------------\n 0. arp,in_port=2,arp_op=1, priority 499, \
+             cookie {cookie}\n    drop\n\nDatapath actions: drop\n"
         );
         let mut probes = subject.probes(&[], &[].into()).into_iter();
         let (request, ..) = probes.find(|(probe, ..)| probe.router.is_some()).unwrap();
@@ -296,12 +297,12 @@ fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovere
     let bridge = "br-ex".into();
     incidents.update([Cause::OldMac, Cause::Flood].map(finding), at(0));
     let failed = "not checked: the MAC bindings (refused)";
-    for (second, error, open, said) in [
+    for (second, error, open, expected_text) in [
         (2, Some("refused"), 2, failed),
         (600, Some("refused"), 1, failed),
         (602, None, 1, ""),
         (612, None, 0, ""),
-        // A restart is not worth a line.
+        // An outage as short as a restart is not reported.
         (614, Some("refused"), 0, ""),
         (630, Some("refused"), 0, failed),
     ] {
@@ -312,7 +313,11 @@ fn an_incident_stays_open_and_is_called_not_checked_until_its_input_has_recovere
             .sentences(&incidents)
             .map(|(.., text)| text)
             .collect();
-        assert_eq!((incidents.open().count(), &*text), (open, said), "{second}");
+        assert_eq!(
+            (incidents.open().count(), &*text),
+            (open, expected_text),
+            "{second}"
+        );
     }
 }
 

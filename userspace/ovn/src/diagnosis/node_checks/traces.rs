@@ -30,7 +30,7 @@ use crate::{
 /// The summary of one trace.
 #[derive(Clone, Debug, Default)]
 struct Traced {
-    /// The number of traces before this one.
+    /// The sequence number of this trace.
     turn: u64,
     lookups: usize,
     is_over_limit: bool,
@@ -71,7 +71,8 @@ impl Traced {
             }
             (0, _) => format!("steering does not cure localnet floods: {SPREAD}"),
             (_, lookups) => format!(
-                "steering does not cure localnet floods, and saves only the UDNs' {lookups} resubmits: {SPREAD}"
+                "steering does not cure localnet floods, and saves only the UDNs' {lookups} \
+                 resubmits: {SPREAD}"
             ),
         }
     }
@@ -140,14 +141,15 @@ impl Traces {
         let outputs: BTreeSet<_> = actions
             .filter_map(|action| action.strip_prefix("output:"))
             .collect();
+
         // No router has the probe's MAC, so a reply must end in a packet-in. After conntrack, a trace names no port.
         let must_learn = !probe.kind.is_multicast()
             && !translation.over_limit
             && translation.datapath_actions.len() == 1;
-        let whole = deliveries
+        let complete = deliveries
             .iter()
             .filter(|delivery| !delivery.cut_off && (delivery.learns || !must_learn));
-        let reached: BTreeSet<_> = whole.map(|delivery| &delivery.port).collect();
+        let reached: BTreeSet<_> = complete.map(|delivery| &delivery.port).collect();
         let output = steps.iter().find(|step| has_output(step));
         let missed: Vec<_> = group
             .routers()
@@ -158,13 +160,16 @@ impl Traces {
                 None => probe.vlan == group.gateway_vlan && !reached.contains(&router.patch_port),
             })
             .collect();
-        let followers = unrequested(translation, deliveries).filter(|delivery| !delivery.is_source);
-        let followers: Vec<_> = followers.into_iter().collect();
+
+        let followers: Vec<_> = unrequested(translation, deliveries)
+            .filter(|delivery| !delivery.is_source)
+            .collect();
         let source = deliveries.iter().find(|delivery| delivery.is_source);
         let localnets = deliveries
             .iter()
             .filter(|delivery| subject.localnets.contains_key(&delivery.port));
         let last = steps.iter().rfind(|step| step.priority.is_some());
+
         let traced = Traced {
             turn: self.turns,
             lookups: translation.lookups,
@@ -196,6 +201,7 @@ impl Traces {
             is_startup: last.is_some_and(|step| step.cookie == STARTUP_COOKIE),
             flow: output.or(last).and_then(|step| flow_text(step)),
         };
+
         if let Some(last) = self.traced.get(&probe) {
             self.are_outdated |= last.lookups != traced.lookups || last.missed != traced.missed;
         }
@@ -229,16 +235,17 @@ impl Traces {
     pub fn untraced_followers(&self, group: &BridgeGroup) -> Option<String> {
         let traced = self.followers.count_traced();
         let all = group.followers.len();
-        (self.is_steered() && traced < all).then(|| {
-            format!(
-                "replies were traced inside the integration bridge for only {traced} of {all} followers; a running agent \
-                 traces all in turn"
-            )
-        })
+        if !self.is_steered() || traced >= all {
+            return None;
+        }
+        Some(format!(
+            "replies were traced inside the integration bridge for only {traced} of {all} \
+             followers; a running agent traces all in turn"
+        ))
     }
 
     /// The routers that need a probe's frame and lose it. On a steered bridge, followers need no frame from the uplink.
-    fn losers<'a>(
+    fn affected_routers<'a>(
         &self,
         group: &'a BridgeGroup,
         probe: Probe,
@@ -246,12 +253,12 @@ impl Traces {
     ) -> Vec<&'a GatewayRouter> {
         let is_steered = traced.is_steered
             || probe.kind.is_multicast() && self.traced.values().any(|other| other.is_steered);
-        let needing = if is_steered && probe.router.is_none() {
+        let receiver_count = if is_steered && probe.router.is_none() {
             1
         } else {
             usize::MAX
         };
-        let routers = group.routers().take(needing);
+        let routers = group.routers().take(receiver_count);
         routers
             .filter(|router| traced.missed.contains(&router.ofport))
             .collect()
@@ -261,7 +268,7 @@ impl Traces {
     #[must_use]
     pub fn lost(&self, group: &BridgeGroup) -> BTreeSet<Probe> {
         let lost = self.traced.iter().filter(|(probe, traced)| {
-            !traced.is_over_limit && !self.losers(group, **probe, traced).is_empty()
+            !traced.is_over_limit && !self.affected_routers(group, **probe, traced).is_empty()
         });
         lost.map(|(probe, _)| *probe).collect()
     }
@@ -272,7 +279,7 @@ impl Traces {
         self.followers.has_losses() || !self.lost(group).is_empty()
     }
 
-    fn of_uplink(&self) -> impl DoubleEndedIterator<Item = (&Probe, &Traced)> {
+    fn uplink_traces(&self) -> impl DoubleEndedIterator<Item = (&Probe, &Traced)> {
         self.traced
             .iter()
             .filter(|(probe, _)| probe.router.is_none())
@@ -282,10 +289,10 @@ impl Traces {
     #[must_use]
     pub fn beyond_limit(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
         let over = self
-            .of_uplink()
+            .uplink_traces()
             .filter(|(_, traced)| traced.is_over_limit && !traced.is_localnet_flood());
-        let mut losers = over.map(|(probe, traced)| self.losers(group, *probe, traced));
-        let routers = losers
+        let mut affected = over.map(|(probe, traced)| self.affected_routers(group, *probe, traced));
+        let routers = affected
             .find(|routers| !routers.is_empty())
             .into_iter()
             .flatten();
@@ -305,13 +312,13 @@ impl Traces {
             }
         };
         let (probe, traced) = self
-            .of_uplink()
+            .uplink_traces()
             .rev()
             .max_by_key(|(_, traced)| used(traced))?;
         let used = used(traced);
         // A cheaper frame may grow faster.
         let rooms = self
-            .of_uplink()
+            .uplink_traces()
             .filter_map(|(_, traced)| traced.room(traced.followers));
         let left = RESUBMIT_LIMIT - used;
         Some(Resubmits {
@@ -331,12 +338,12 @@ impl Traces {
 
     /// Whether a steering flow takes a frame from the uplink.
     pub(super) fn is_steered(&self) -> bool {
-        self.of_uplink().any(|(_, traced)| traced.is_steered)
+        self.uplink_traces().any(|(_, traced)| traced.is_steered)
     }
 
     /// How many followers fit on a bridge that has none, if each costs as much as the source.
     pub(super) fn room_by_source(&self) -> Option<usize> {
-        self.of_uplink()
+        self.uplink_traces()
             .filter_map(|(_, traced)| traced.room((1, traced.source_lookups)))
             .min()
     }
@@ -349,12 +356,12 @@ impl Traces {
         faults: &mut Vec<Fault>,
     ) {
         let group = &subject.group;
-        let of_ports = faults.len();
+        let port_fault_count = faults.len();
         let behind_patch = Traced {
             is_lost_behind_patch: true,
             ..Traced::default()
         };
-        let of_followers = [TrafficKind::UnicastArp, TrafficKind::UnicastNa].map(|kind| {
+        let follower_traces = [TrafficKind::UnicastArp, TrafficKind::UnicastNa].map(|kind| {
             let probe = Probe {
                 router: None,
                 kind,
@@ -365,10 +372,11 @@ impl Traces {
         let all = self
             .traced
             .iter()
-            .map(|(&probe, traced)| (probe, traced, self.losers(group, probe, traced)));
-        for (probe, traced, mut losers) in all.chain(of_followers) {
+            .map(|(&probe, traced)| (probe, traced, self.affected_routers(group, probe, traced)));
+
+        for (probe, traced, mut affected) in all.chain(follower_traces) {
             let fault = if traced.is_over_limit {
-                localnet_flood(subject, probe, traced, losers)
+                localnet_flood(subject, probe, traced, affected)
             } else {
                 // A steering flow takes a reply to the source alone, so the followers have traces of their own.
                 let mut is_partial = false;
@@ -376,24 +384,27 @@ impl Traces {
                     let followers = group.followers.iter();
                     let others = followers.filter(|router| {
                         self.followers.is_lost(router, probe.kind)
-                            && losers.iter().all(|loser| loser.name != router.name)
+                            && affected.iter().all(|other| other.name != router.name)
                     });
-                    losers.extend(others.into_iter().collect::<Vec<_>>());
-                    is_partial = losers.len() < group.routers().count()
+                    let others: Vec<_> = others.collect();
+                    affected.extend(others);
+                    is_partial = affected.len() < group.routers().count()
                         && (self.is_steered() || self.followers.has_losses())
                         && !self.followers.has_traced_all(group, probe.kind);
                 }
+
                 let flags = flags
                     .filter(|flags| probe.router.is_none() && flags.traffic.contains(&probe.kind));
-                losers.retain(|router| {
+                affected.retain(|router| {
                     flags.is_none_or(|flags| !flags.ofports.contains(&router.ofport))
                         && !faults
                             .iter()
-                            .take(of_ports)
+                            .take(port_fault_count)
                             .any(|fault| fault.affects(router))
                 });
-                dropped(group, probe, traced, losers, is_partial)
+                dropped(group, probe, traced, affected, is_partial)
             };
+
             let is_new = |new: &Fault| {
                 faults
                     .iter()
@@ -406,7 +417,7 @@ impl Traces {
     }
 }
 
-/// `is_partial`: routers that were not traced may lose the frame too.
+/// Builds `frames-dropped` for `routers`. If `is_partial`, routers that were not traced may lose the frame too.
 fn dropped(
     group: &BridgeGroup,
     probe: Probe,
@@ -429,7 +440,8 @@ fn dropped(
     if traced.is_startup {
         return Some(Fault {
             what: format!(
-                "ovnkube-node is starting, and until its first sync {bridge} drops the {frames} of {}",
+                "ovnkube-node is starting, and until its first sync {bridge} drops the {frames} \
+                 of {}",
                 listed(&networks)
             ),
             effect,
@@ -441,16 +453,32 @@ fn dropped(
     }
     Some(Fault {
         what: match probe.router {
-            None if is_partial => format!("{frames} from the uplink of {bridge} do not reach at least the {}; not all followers were checked", listed(&networks)),
-            None => format!("{frames} from the uplink of {bridge} do not reach {}", listed(&networks)),
-            Some(_) => format!("{bridge} drops the {frames} of {}, and possibly of others", listed(&networks)),
+            None if is_partial => format!(
+                "{frames} from the uplink of {bridge} do not reach at least the {}; not all \
+                 followers were checked",
+                listed(&networks)
+            ),
+            None => format!(
+                "{frames} from the uplink of {bridge} do not reach {}",
+                listed(&networks)
+            ),
+            Some(_) => format!(
+                "{bridge} drops the {frames} of {}, and possibly of others",
+                listed(&networks)
+            ),
         },
         effect,
         advice: match &traced.flow {
             _ if traced.is_lost_behind_patch => {
-                "the frames are lost behind the patch port: look for a foreign flow on br-int and for a disabled router port, or else read the log of ovn-controller, and restart it".to_owned()
+                "the frames are lost behind the patch port: look for a foreign flow on br-int \
+                 and for a disabled router port, or else read the log of ovn-controller, and \
+                 restart it"
+                    .to_owned()
             }
-            Some(flow) => format!("they take the flow `{flow}`: remove it if it is foreign, or else restart ovnkube-node"),
+            Some(flow) => format!(
+                "they take the flow `{flow}`: remove it if it is foreign, or else restart \
+                 ovnkube-node"
+            ),
             None => "no flow matches them: restart ovnkube-node".to_owned(),
         },
         networks,
@@ -470,12 +498,19 @@ fn localnet_flood(
     let bridge = &subject.group.bridge;
     let vlan = on_vlan(probe.vlan);
     let networks = [traced.missed_localnets.clone(), networks_of(routers)].concat();
-    (!networks.is_empty()).then(|| Fault {
+    if networks.is_empty() {
+        return None;
+    }
+    Some(Fault {
         what: format!(
-            "a broadcast{vlan} exceeds Open vSwitch's limit of 4,096 resubmits, because this node has too many ports in the localnet {}",
+            "a broadcast{vlan} exceeds Open vSwitch's limit of 4,096 resubmits, because this \
+             node has too many ports in the localnet {}",
             listed(&localnets_on(subject, probe.vlan))
         ),
-        effect: format!("ports of {} miss broadcasts, such as the announcement of a failover", listed(&networks)),
+        effect: format!(
+            "ports of {} miss broadcasts, such as the announcement of a failover",
+            listed(&networks)
+        ),
         advice: traced.advice(),
         networks,
         nature: Nature::Certain,

@@ -11,7 +11,7 @@ use crate::{
 /// How long an input must be readable again until a missing finding shows a repair, in ms.
 const RECOVERY_MS: u64 = 10_000;
 
-/// The same after a stall: the longest time that a finding needs, and a few readings.
+/// The recovery time after a stall, in ms: the longest time that a finding needs, and a few readings.
 const STALL_RECOVERY_MS: u64 = 15_000;
 
 /// What the agent reads about a bridge.

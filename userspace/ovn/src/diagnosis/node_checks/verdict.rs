@@ -13,12 +13,14 @@ use crate::diagnosis::audit::{BridgeAudit, Finding, Lookups, RESUBMIT_LIMIT};
 pub fn load(subject: &Subject, traces: &Traces) -> Load {
     let worst = traces.resubmits(subject);
     let is_steered = traces.is_steered();
-    let by_source = traces
-        .room_by_source()
-        .filter(|_| !is_steered && subject.group.followers.is_empty());
+    let estimated_room = if !is_steered && subject.group.followers.is_empty() {
+        traces.room_by_source()
+    } else {
+        None
+    };
     let frames = worst.as_ref().map(|worst| Cost {
         resubmits: worst.used,
-        room: worst.networks_left.or(by_source),
+        room: worst.networks_left.or(estimated_room),
     });
     let localnet = worst.filter(|worst| !worst.localnets.is_empty());
     Load {
@@ -29,7 +31,11 @@ pub fn load(subject: &Subject, traces: &Traces) -> Load {
         is_partial: false,
         frames,
         // The localnet ports get the request too, and then take most of its resubmits.
-        node_request: traces.node_request.filter(|_| localnet.is_none()),
+        node_request: if localnet.is_none() {
+            traces.node_request
+        } else {
+            None
+        },
         is_estimate: false,
         localnet_advice: localnet.and_then(|worst| worst.advice),
     }
@@ -51,17 +57,18 @@ pub fn verdict(
             cost.lookups.min(RESUBMIT_LIMIT - 1)
         }
     });
-    let by_bypasses = bypasses.iter().filter_map(|cost| {
+    let bypass_rooms = bypasses.iter().filter_map(|cost| {
         (RESUBMIT_LIMIT.saturating_sub(cost.lookups) * cost.routers).checked_div(cost.lookups)
     });
     let cost = Cost {
         resubmits: used.fold(worst.resubmits, usize::max),
-        room: by_bypasses.chain(worst.room).min(),
+        room: bypass_rooms.chain(worst.room).min(),
     };
-    load.frames = (cost.resubmits > 0).then_some(cost);
+    load.frames = if cost.resubmits > 0 { Some(cost) } else { None };
     load.is_steered = Some(audit.steered);
-    load.localnet_advice
-        .take_if(|_| cost.resubmits > worst.resubmits);
+    if cost.resubmits > worst.resubmits {
+        load.localnet_advice = None;
+    }
 
     let limit = match (cost.limit(), cost.room) {
         (Limit::Below, None) if audit.steered && cost.resubmits > 0 => Limit::Steered,

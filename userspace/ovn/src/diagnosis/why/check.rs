@@ -92,7 +92,11 @@ impl Part {
         Check {
             part: self,
             outcome,
-            is_right: (outcome != Outcome::Unknown).then_some(outcome != Outcome::Wrong),
+            is_right: match outcome {
+                Outcome::Note | Outcome::Ok => Some(true),
+                Outcome::Unknown => None,
+                Outcome::Wrong => Some(false),
+            },
             found,
             advice,
         }

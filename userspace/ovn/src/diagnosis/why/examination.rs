@@ -30,6 +30,7 @@ impl Evidence<'_> {
                 break;
             }
         }
+
         // The flags also explain a stale row, at which the checks stop.
         if let Some(flags) = &self.no_flood
             && checks.iter().all(|check| check.found != flags.trouble())
@@ -85,21 +86,24 @@ impl Evidence<'_> {
         };
         if self.redirected.get(&mac) == Some(&on_wire) {
             return Part::Binding.ok(format!(
-                "{router} still has {mac} for {ip} ({table}), and a redirect takes its packets to {on_wire}"
+                "{router} still has {mac} for {ip} ({table}), and a redirect takes its packets \
+                 to {on_wire}"
             ));
         }
         if self.replies_from(mac) {
             return Part::Binding.note(format!(
-                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but name {on_wire}"
+                "{router} has {mac} for {ip} ({table}): the replies come from that MAC, but name \
+                 {on_wire}"
             ));
         }
+
         let advice = match (row, self.agent) {
             (Some(row), _) if !row.is_ours => {
                 "correct or delete the row: neighsteer did not write it".to_owned()
             }
             (Some(_), Agent::Steering) if self.is_standing_down => {
-                "the agent leaves this bridge to another program and corrects no row: delete its rows with \
-                 `neighsteer cleanup`"
+                "the agent leaves this bridge to another program and corrects no row: delete its \
+                 rows with `neighsteer cleanup`"
                     .to_owned()
             }
             (Some(_), Agent::Steering) => {
@@ -109,7 +113,8 @@ impl Evidence<'_> {
                 "run `neighsteer resume`: a paused agent corrects no row".to_owned()
             }
             (Some(_), Agent::Observing) => {
-                "the agent only observes: start it with --steer, or delete its rows with `neighsteer cleanup`"
+                "the agent only observes: start it with --steer, or delete its rows with \
+                 `neighsteer cleanup`"
                     .to_owned()
             }
             (Some(_), Agent::Absent) => {
@@ -133,8 +138,9 @@ impl Evidence<'_> {
                 if has_fan_out && ip.is_ipv4() && self.current_routers > 0 =>
             {
                 format!(
-                    "{} of {} gateway routers had the new MAC, as when OVN's meter drops the other copies of an \
-                 announcement: start the agent with --steer, or at least with --heal",
+                    "{} of {} gateway routers had the new MAC, as when OVN's meter drops the \
+                     other copies of an announcement: start the agent with --steer, or at least \
+                     with --heal",
                     self.current_routers,
                     self.group.routers().count()
                 )
@@ -148,7 +154,8 @@ impl Evidence<'_> {
                     "`sysctl net.ipv6.conf.INTERFACE.ndisc_notify=1`"
                 };
                 format!(
-                    "have the host announce a new MAC (on Linux: {command}); --heal repairs the paths that are in use"
+                    "have the host announce a new MAC (on Linux: {command}); --heal repairs the \
+                     paths that are in use"
                 )
             }
             Agent::Steering if !self.is_standing_down => {
@@ -168,7 +175,8 @@ impl Evidence<'_> {
         let ip = self.neighbor;
         let router = &self.router;
         let bridge = &self.group.bridge;
-        let advice = "ovnkube-node writes the flows of its gateway routers: check its log, and `neighsteer audit`";
+        let advice = "ovnkube-node writes the flows of its gateway routers: check its \
+            log, and `neighsteer audit`";
         let Egress {
             ports,
             request_ports,
@@ -179,17 +187,22 @@ impl Evidence<'_> {
                 .as_ref()
                 .map_or(ports.is_empty(), |port| !ports.contains(port))
         };
+
         let found = match (&self.port, self.egress.untranslated) {
             _ if ports.is_empty() => format!("packets of {router} for {ip} do not leave {bridge}"),
             (Some(port), _) if misses(ports) => {
                 return Part::Flows.wrong(
-                    format!("packets of {router} leave {bridge} by {}, but {ip} is behind {port}", joined(ports)),
-                    "no flow takes this network's packets to a localnet pod or another port of the same bridge: \
-                     move one of the two to another node",
+                    format!(
+                        "packets of {router} leave {bridge} by {}, but {ip} is behind {port}",
+                        joined(ports)
+                    ),
+                    "no flow takes this network's packets to a localnet pod or another port of \
+                     the same bridge: move one of the two to another node",
                 );
             }
             (_, Some(source)) => format!(
-                "packets of {router} leave {bridge} with the masquerade address {source}: no flow translates it"
+                "packets of {router} leave {bridge} with the masquerade address {source}: no \
+                 flow translates it"
             ),
             _ if self.bound().is_none() && misses(request_ports) => {
                 let kind = if ip.is_ipv4() {
@@ -224,6 +237,7 @@ impl Evidence<'_> {
         if let Some(flags) = self.no_flood.as_ref().filter(blocks_reply) {
             return Part::Answer.wrong(flags.trouble(), flags.advice());
         }
+
         let found = match reply.steering {
             _ if reply.router => format!("its replies reach {router}"),
             Steering::Ours if is_steered => {
@@ -233,7 +247,10 @@ impl Evidence<'_> {
                 if is_steered && !is_bound && self.after[1].is_some() && self.awaits_learning() =>
             {
                 return Part::Answer.unknown(
-                    format!("{source} has a binding, but the program that steers this bridge has not mirrored it to {router}"),
+                    format!(
+                        "{source} has a binding, but the program that steers this bridge has not \
+                         mirrored it to {router}"
+                    ),
                     "check that ovnkube-node runs on this node, and read its log",
                 );
             }
@@ -247,7 +264,8 @@ impl Evidence<'_> {
                 if is_steered && self.agent == Agent::Steering && !self.is_standing_down =>
             {
                 let found = format!(
-                    "its replies reach {source}, and the agent has not yet added the flows of {router}"
+                    "its replies reach {source}, and the agent has not yet added the flows of \
+                     {router}"
                 );
                 return Part::Answer
                     .unknown(found, "run this command again, and see `neighsteer status`");
@@ -268,7 +286,9 @@ impl Evidence<'_> {
                 let advice = if reply.is_over_limit {
                     self.steer_advice("the bridge has too many routers for a fan-out")
                 } else if self.is_reply_output {
-                    "they are lost behind the patch port: look for a foreign flow on br-int and for a disabled router port".to_owned()
+                    "they are lost behind the patch port: look for a foreign flow on br-int and \
+                     for a disabled router port"
+                        .to_owned()
                 } else if is_steered {
                     self.steer_advice("the flow for replies leaves this router out")
                 } else if let Some(flow) = &self.reply_flow {
@@ -285,10 +305,12 @@ impl Evidence<'_> {
                     .wrong(format!("its replies do not reach {router}{limit}"), advice);
             }
         };
+
         if !is_bound && self.awaits_learning() {
             Part::Answer.unknown(
                 format!("{found}, but the reply to the probe has created no MAC_Binding row"),
-                "check that ovn-controller runs and is connected, and `neighsteer incidents` for a meter that drops replies",
+                "check that ovn-controller runs and is connected, and `neighsteer incidents` for \
+                 a meter that drops replies",
             )
         } else if matches!(self.wire, OnWire::NotProbed { .. }) {
             Part::Answer.ok(found.replacen("its replies reach", "a reply would reach", 1))
@@ -305,7 +327,8 @@ impl Evidence<'_> {
             }
             Agent::Paused => "the agent is paused: run `neighsteer resume`",
             Agent::Steering if self.is_standing_down => {
-                "another program steers this bridge, and the agent leaves it alone: check that program"
+                "another program steers this bridge, and the agent leaves it alone: check that \
+                 program"
             }
             Agent::Steering => {
                 "the agent should steer it: see `neighsteer status` and `neighsteer audit`"
@@ -314,23 +337,26 @@ impl Evidence<'_> {
         format!("{cause}; {remedy}")
     }
 
+    /// Returns a note if no agent holds the resolver's lease.
     fn lease(&self) -> Option<Check> {
+        if !self.lacks_lease {
+            return None;
+        }
         let cause = match self.agent {
             Agent::Steering => {
-                "the agent gives it up without the southbound database or its lock: see `neighsteer status`"
+                "the agent gives it up without the southbound database or its lock: see \
+                 `neighsteer status`"
             }
             Agent::Absent => "no agent answers, and these flows may be those of one that has ended",
             Agent::Observing | Agent::Paused => {
                 "the agent does not steer, and these flows are left over"
             }
         };
-        self.lacks_lease.then(|| {
-            Part::Answer.note(format!(
-                "no agent holds the resolver's lease on {}, so the request of {} goes out unmerged, and of routers \
-                 that resolve an address together some may have to repeat it; {cause}",
-                self.group.bridge, self.router
-            ))
-        })
+        Some(Part::Answer.note(format!(
+            "no agent holds the resolver's lease on {}, so the request of {} goes out unmerged, \
+             and of routers that resolve an address together some may have to repeat it; {cause}",
+            self.group.bridge, self.router
+        )))
     }
 
     /// A note on the rows and the FDB entry that the probe's reply has created or changed.
@@ -340,7 +366,10 @@ impl Evidence<'_> {
             .into_iter()
             .zip(self.before.into_iter().zip(self.after));
         let changes = rows.filter_map(|(router, (old, after))| {
-            let new = after.filter(|_| old != after && after == self.mac())?;
+            if old == after || after != self.mac() {
+                return None;
+            }
+            let new = after?;
             let router = Arc::clone(router);
             Some(RowChange { router, old, new })
         });

@@ -37,11 +37,14 @@ impl Evidence<'_> {
 
     /// The port of the FDB entry before the probe, and the port of the probe's reply, if the two differ.
     fn moved(&self) -> Option<(&Arc<str>, &Arc<str>)> {
-        let uplink = self.is_behind_uplink.then(|| self.group.uplink_name());
         let before = self.port_before.as_ref()?;
-        let now = uplink.or(self.port.as_ref())?;
-        if before != now {
-            Some((before, now))
+        let current = if self.is_behind_uplink {
+            self.group.uplink_name()
+        } else {
+            self.port.as_ref()?
+        };
+        if before != current {
+            Some((before, current))
         } else {
             None
         }
@@ -50,7 +53,7 @@ impl Evidence<'_> {
     fn stale_entry(&self, mac: Mac) -> Option<Check> {
         let ip = self.neighbor;
         let bridge = &self.group.bridge;
-        let (before, now) = self.moved()?;
+        let (before, current) = self.moved()?;
         let is_localnet = self.group.secondary.iter().any(|port| port.name == *before);
         let kind = if is_localnet {
             "the localnet port "
@@ -58,20 +61,24 @@ impl Evidence<'_> {
             ""
         };
         let found = format!(
-            "the FDB of {bridge} had {mac} on {kind}{before}, but {ip} answers from behind {now}"
+            "the FDB of {bridge} had {mac} on {kind}{before}, but {ip} answers from behind \
+             {current}"
         );
         if !self.egress.is_switched {
             return Some(Part::Forwarding.note(format!(
-                "{found}: packets that take the action NORMAL were lost, which those of this router do not"
+                "{found}: packets that take the action NORMAL were lost, which those of this \
+                 router do not"
             )));
         }
-        let advice = if self.port.as_ref() == Some(now) {
-            "the probe has corrected the entry; have a machine that migrates send a RARP frame or announce its address"
+        let advice = if self.port.as_ref() == Some(current) {
+            "the probe has corrected the entry; have a machine that migrates send a RARP frame \
+             or announce its address"
                 .to_owned()
         } else {
             format!(
-                "the reply has not corrected the entry: `ovs-appctl fdb/show {bridge}` shows whether it is static, and \
-                 `neighsteer trace` whether replies take the action NORMAL"
+                "the reply has not corrected the entry: `ovs-appctl fdb/show {bridge}` shows \
+                 whether it is static, and `neighsteer trace` whether replies take the action \
+                 NORMAL"
             )
         };
         Some(Part::Forwarding.wrong(found, advice))
@@ -94,12 +101,15 @@ impl Evidence<'_> {
                 format!("{bridge} floods every packet for {mac}: {cause}"),
                 self.steer_advice("the flow for replies must end with NORMAL"),
             ),
-            (true, true) => Part::Forwarding.note(format!("{bridge} floods every packet for {mac}: {cause}")),
+            (true, true) => {
+                Part::Forwarding.note(format!("{bridge} floods every packet for {mac}: {cause}"))
+            }
             (true, false) => Part::Forwarding.note(format!(
                 "{bridge} has no forwarding entry for {mac}, and floods packets for it"
             )),
             (false, true) => Part::Forwarding.note(format!(
-                "{bridge} floods the packets for {mac} that it switches, which this router's are not: {cause}"
+                "{bridge} floods the packets for {mac} that it switches, which this router's are \
+                 not: {cause}"
             )),
             (false, false) => Part::Forwarding.ok(format!(
                 "{bridge} has no forwarding entry for {mac}, and this router's packets need none"
@@ -109,11 +119,11 @@ impl Evidence<'_> {
 
     /// A clause that says how the probe's reply has moved the FDB entry, if it has.
     pub(super) fn changed_entry(&self) -> Option<String> {
-        let (before, now) = self
+        let (before, current) = self
             .moved()
-            .filter(|(_, now)| self.port.as_ref() == Some(now))?;
+            .filter(|(_, current)| self.port.as_ref() == Some(current))?;
         Some(format!(
-            "moved the FDB entry of {} from {before} to {now}",
+            "moved the FDB entry of {} from {before} to {current}",
             self.mac()?
         ))
     }

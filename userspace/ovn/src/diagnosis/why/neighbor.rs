@@ -55,8 +55,8 @@ pub struct Evidence<'a> {
     pub port_before: Option<Arc<str>>,
     /// Whether the neighbour's reply to the probe came in by the uplink.
     pub is_behind_uplink: bool,
-    /// The first flow that outputs the neighbour's traced reply, or else the last flow that matches the reply. In `ovs-
-    /// ofctl` syntax, with a long action list cut short.
+    /// The first flow that outputs the neighbour's traced reply, or else the last flow that matches the reply. In
+    /// `ovs-ofctl` syntax, with a long action list cut short.
     pub reply_flow: Option<String>,
     /// Whether a flow of the bridge outputs the traced reply to the router's patch port.
     pub is_reply_output: bool,
@@ -199,8 +199,9 @@ impl OnWire {
                 return Part::Wire.unknown(found, *advice);
             }
         };
+
         // A bond may send its requests from another MAC than its replies.
-        let claims = frames
+        let mut claims = frames
             .iter()
             .filter(|frame| !matches!(frame.form, Form::Request(_) | Form::Solicitation));
         let accepted = claims
@@ -211,28 +212,34 @@ impl OnWire {
             return Part::Wire.wrong(
                 format!("{} hosts answer for {ip}: {}", macs.len(), joined(&macs)),
                 format!(
-                    "look up these MACs in the switch, and remove the address from all hosts but one; if one of them is a router, turn its proxy {} off",
+                    "look up these MACs in the switch, and remove the address from all hosts but \
+                     one; if one of them is a router, turn its proxy {} off",
                     if ip.is_ipv4() { "ARP" } else { "NDP" }
                 ),
             );
         }
         if macs.contains(&group.bridge_mac) {
             return Part::Wire.wrong(
-                format!("{ip} answers from {}: another host has this node's MAC", group.bridge_mac),
-                "give one of the two another MAC; `neighsteer incidents` names the other one if it is a node",
+                format!(
+                    "{ip} answers from {}: another host has this node's MAC",
+                    group.bridge_mac
+                ),
+                "give one of the two another MAC; `neighsteer incidents` names the other one if \
+                 it is a node",
             );
         }
         if let Some(mac) = self.mac(gateway) {
             return Part::Wire.ok(format!("{ip} answers from {mac}"));
         }
+
         let vlan = |id| match id {
             0 => "untagged".to_owned(),
             id => format!("on VLAN {id}"),
         };
-        let (found, advice) = match { claims }
+        let first_claim = claims
             .next()
-            .map(|frame| (frame, gateway.learns_from(frame)))
-        {
+            .map(|frame| (frame, gateway.learns_from(frame)));
+        let (found, advice) = match first_claim {
             Some((Received { mac, .. }, Err(Rejection::OtherVlan(id)))) => (
                 format!(
                     "{ip} answers from {mac} {}, but the gateway routers accept frames only {}",
@@ -251,20 +258,24 @@ impl OnWire {
             Some((Received { mac, .. }, Ok(Learning::Updates))) => (
                 format!("{ip} sends no reply: {mac} only announces the address"),
                 if ip.is_ipv4() {
-                    "check that the host has the address, and replies to ARP requests on this interface"
+                    "check that the host has the address, and replies to ARP requests on this \
+                     interface"
                 } else {
-                    "check that the host has the address, and that `ip address` there shows it neither as dadfailed nor as tentative"
+                    "check that the host has the address, and that `ip address` there shows it \
+                     neither as dadfailed nor as tentative"
                 },
             ),
             Some((Received { mac, .. }, Err(Rejection::NoNeighbor(_)))) => {
                 return Part::Wire.unknown(
                     format!("{ip} answers from {mac}, but is not the address of one neighbour"),
-                    "check the host's own address: a subnet's first address may be the anycast address of its routers",
+                    "check the host's own address: a subnet's first address may be the anycast \
+                     address of its routers",
                 );
             }
             _ => (
                 format!("no host answers for {ip}"),
-                "check that the address is right, the host is up, and its switch port is in this network",
+                "check that the address is right, the host is up, and its switch port is in this \
+                 network",
             ),
         };
         Part::Wire.wrong(found, advice)

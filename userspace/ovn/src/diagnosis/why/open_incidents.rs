@@ -49,11 +49,13 @@ impl CheckedPath<'_> {
     /// A failed check for each incident that affects the path, and a note for each other one that concerns it.
     #[must_use]
     pub fn incidents(&self, open: &[Incident]) -> Vec<Check> {
-        let here = open.iter().filter(|incident| {
+        let on_bridge = open.iter().filter(|incident| {
             let bridge = incident.issue.bridge.as_ref();
             bridge.is_none_or(|bridge| *bridge == self.group.bridge)
         });
-        let mut checks: Vec<_> = here.filter_map(|incident| self.check(incident)).collect();
+        let mut checks: Vec<_> = on_bridge
+            .filter_map(|incident| self.check(incident))
+            .collect();
         checks.sort_by_key(|check| Reverse(check.outcome));
         checks.truncate(MAX_INCIDENTS);
         checks
@@ -62,8 +64,8 @@ impl CheckedPath<'_> {
     fn check(&self, incident: &Incident) -> Option<Check> {
         let cause = incident.cause();
         let issue = &incident.issue;
-        let none = Figures::default();
-        let figures = incident.figures.as_ref().unwrap_or(&none);
+        let no_figures = Figures::default();
+        let figures = incident.figures.as_ref().unwrap_or(&no_figures);
         let is_about = |address| {
             issue.subject.address() == Some(address) || figures.addresses.contains(&address)
         };
@@ -76,7 +78,7 @@ impl CheckedPath<'_> {
             .iter()
             .find(|hop| is_about(hop.address) || hop.mac.is_some_and(is_about_mac));
         let is_by_host = self.route.is_by_host;
-        let leaves = is_by_host || !self.hops.is_empty();
+        let leaves_node = is_by_host || !self.hops.is_empty();
         let has_reply = self.hops.iter().any(|hop| hop.has_replied);
         let mut unresolved = self
             .hops
@@ -85,13 +87,17 @@ impl CheckedPath<'_> {
         let has_network = figures
             .networks
             .contains(&network_name(self.router.network.as_deref()));
+
         // Whether the incident affects the path, and whether it is a note even without being about a hop.
         let (affects, concerns) = match cause {
             // The incident outlasts the loss, and a reply shows that the carrier is back.
-            Cause::NoCarrier => (leaves && !has_reply, true),
+            Cause::NoCarrier => (leaves_node && !has_reply, true),
             Cause::NodeAddressTaken => {
                 let is_used = issue.subject.mac().is_some() || self.source().is_some_and(is_about);
-                (leaves && is_used && !(figures.is_past && has_reply), true)
+                (
+                    leaves_node && is_used && !(figures.is_past && has_reply),
+                    true,
+                )
             }
             Cause::AddressDisputed => (
                 hop.is_some_and(|hop| !(figures.is_past && hop.has_replied)),
@@ -129,18 +135,23 @@ impl CheckedPath<'_> {
                 has_network,
             ),
             Cause::KernelTableFull => {
-                let is_of_family = (issue.subject == "IPv4") == self.address.is_ipv4();
-                (is_by_host && is_of_family, is_of_family)
+                let is_same_family = (issue.subject == "IPv4") == self.address.is_ipv4();
+                (is_by_host && is_same_family, is_same_family)
             }
             // The checks of the binding and of the FDB judge these, from newer evidence.
             Cause::ForwardingTableFull => (false, true),
             Cause::OldMac => (false, issue.subject.is(Scope::ThisNode)),
             _ => (false, false),
         };
+
         let what = &issue.what;
+        if !affects {
+            if concerns || hop.is_some() || is_about(self.address) {
+                return Some(Part::Incident.note(format!("{cause} is open: {what}")));
+            }
+            return None;
+        }
         match hop {
-            _ if !affects => (concerns || hop.is_some() || is_about(self.address))
-                .then(|| Part::Incident.note(format!("{cause} is open: {what}"))),
             Some(hop) if issue.cause == Cause::SilentHost && hop.has_replied => {
                 Some(only_resolved(hop.address))
             }
@@ -165,14 +176,16 @@ impl CheckedPath<'_> {
 fn advice(incident: &Incident, address: IpAddr) -> String {
     match incident.cause() {
         Cause::SilentHost => format!(
-            "check that {address} is up and has a working link; a host with a new MAC should announce it"
+            "check that {address} is up and has a working link; a host with a new MAC should \
+             announce it"
         ),
         Cause::AddressDisputed => format!(
-            "look up these MACs in the switch, and remove {address} from all hosts but one; if it moves on purpose, read the \
-             logs of keepalived, MetalLB or whatever moves it"
+            "look up these MACs in the switch, and remove {address} from all hosts but one; if \
+             it moves on purpose, read the logs of keepalived, MetalLB or whatever moves it"
         ),
         Cause::AnswerLost => format!(
-            "check that {address} replies to the requester, and follow its reply with `neighsteer trace`"
+            "check that {address} replies to the requester, and follow its reply with \
+             `neighsteer trace`"
         ),
         _ => incident.issue.advice.clone(),
     }
@@ -183,6 +196,9 @@ fn only_resolved(address: IpAddr) -> Check {
     let protocol = if address.is_ipv4() { "ARP" } else { "NDP" };
     Part::Incident.wrong(
         format!("{protocol} is answered, packets are not: silent-host is open for {address}"),
-        format!("check that {address} is up and forwards: a switch may answer {protocol} for it from a table; `neighsteer incidents` has the lost packets"),
+        format!(
+            "check that {address} is up and forwards: a switch may answer {protocol} for it from \
+             a table; `neighsteer incidents` has the lost packets"
+        ),
     )
 }

@@ -52,9 +52,9 @@ impl RouterMacs {
 pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check> {
     let mut routers: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for RowChange { router, old, new } in rows {
-        let alike = routers.entry((*old, *new)).or_default();
-        if !alike.contains(&router) {
-            alike.push(router);
+        let with_same_change = routers.entry((*old, *new)).or_default();
+        if !with_same_change.contains(&router) {
+            with_same_change.push(router);
         }
     }
     let changes = routers.into_iter().map(|((old, new), routers)| {
@@ -65,19 +65,22 @@ pub fn changes_note(rows: &[RowChange], others: Option<String>) -> Option<Check>
         }
     });
     let changes: Vec<_> = changes.chain(others).collect();
+    if changes.is_empty() {
+        return None;
+    }
     let found = format!(
         "the reply to this command's probe has {}",
         changes.join(", and ")
     );
-    (!changes.is_empty()).then(|| Part::Probe.note(found))
+    Some(Part::Probe.note(found))
 }
 
 /// A note on the requests that have brought the routers back to their MAC.
 #[must_use]
 pub fn restored_note(ip: IpAddr, mac: Mac) -> Check {
     Part::Probe.note(format!(
-        "routers or the host may have learnt another MAC from the probe for a moment, so its last request went to {mac} alone, \
-         which they had for {ip} and which answers"
+        "routers or the host may have learnt another MAC from the probe for a moment, so its \
+         last request went to {mac} alone, which they had for {ip} and which answers"
     ))
 }
 
@@ -97,8 +100,8 @@ pub fn unicast_only(ip: IpAddr, mac: Mac) -> Check {
     };
     Part::Wire.wrong(
         format!(
-            "{ip} answers unicast only, from {mac}, and no {requests}: routers that have this MAC reach it, but no router \
-             can resolve it again"
+            "{ip} answers unicast only, from {mac}, and no {requests}: routers that have this \
+             MAC reach it, but no router can resolve it again"
         ),
         advice,
     )

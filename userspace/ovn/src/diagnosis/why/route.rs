@@ -42,83 +42,118 @@ pub fn check_route(
         let found = format!("{address} is {what}: no neighbour on {bridge} is resolved for it");
         Part::Route.unknown(found, advice)
     };
-    let trace = "trace the packet with ovnkube-trace or ovn-trace";
-    let own = "check the host's firewall and the service that listens there";
-    let mut pods = northbound.pods().filter(|_| role == Role::Remote);
-    let other_pod =
-        pods.find(|pod| pod.network != router.network && pod.addresses.contains(&address));
-    let other_network = northbound.service(address, &router.network);
-    let other_network = other_network.filter(|(network, _)| **network != router.network);
-    let other_network = other_network.map(|(network, _)| network_name(network.as_deref()));
+    let trace_advice = "trace the packet with ovnkube-trace or ovn-trace";
+    let host_advice = "check the host's firewall and the service that listens there";
+
+    let other_pod = if role == Role::Remote {
+        northbound
+            .pods()
+            .find(|pod| pod.network != router.network && pod.addresses.contains(&address))
+    } else {
+        None
+    };
+    let other_network = northbound
+        .service(address, &router.network)
+        .filter(|(network, _)| **network != router.network)
+        .map(|(network, _)| network_name(network.as_deref()));
+
     let mut unused = Vec::new();
     let mut check = match (role, northbound.follow(router, pod, address, &mut unused)) {
         (Role::Node, _) if router.network.is_none() => {
             Part::Route.ok(format!("{address} is this node's own address"))
         }
-        (Role::Node, _) => not_checked("this node's own address".to_owned(), own),
+        (Role::Node, _) => not_checked("this node's own address".to_owned(), host_advice),
         (_, Path::Service(service)) if let Some(network) = other_network => Part::Route.unknown(
-            format!("{address} is an address of the Service {service}, which belongs to the network {network}"),
-            "networks are isolated from each other: use an external address of that Service, and check that a load \
-             balancer such as MetalLB announces it",
+            format!(
+                "{address} is an address of the Service {service}, which belongs to \
+                the network {network}"
+            ),
+            "networks are isolated from each other: use an external address of that Service, and \
+             check that a load balancer such as MetalLB announces it",
         ),
         (_, Path::Service(service)) => not_checked(
             format!("an address of the Service {service}"),
-            "check the Service's endpoints, and run this command for one that is outside the cluster",
+            "check the Service's endpoints, and run this command for one that is outside the \
+             cluster",
         ),
         (Role::Nat, _) => not_checked(
             "this node's own EgressIP or NAT address".to_owned(),
             "run this command for the address that the pod sends to",
         ),
-        (Role::Host, _) => not_checked(format!("this node's own address on {bridge}"), own),
-        (Role::Masquerade, _) => not_checked("this node's own masquerade address".to_owned(), trace),
+        (Role::Host, _) => not_checked(format!("this node's own address on {bridge}"), host_advice),
+        (Role::Masquerade, _) => not_checked(
+            "this node's own masquerade address".to_owned(),
+            trace_advice,
+        ),
         (_, Path::Internal(subnet)) => not_checked(
             format!("in {subnet}, a pod subnet or internal subnet of this network"),
-            trace,
+            trace_advice,
         ),
         (_, Path::NoRoute(router)) => Part::Route.wrong(
             format!("{router} has no route to {address}"),
-            "check the node's routes and next hops of this address family: ovnkube-node copies them",
+            "check the node's routes and next hops of this address family: ovnkube-node \
+             copies them",
         ),
         (_, Path::Dropped { router, rule }) => Part::Route.wrong(
             format!("{router} drops packets for {address} by {rule}"),
-            "find out who wrote it: see its external_ids in `ovn-nbctl list Logical_Router_Policy` or `Logical_Router_Static_Route`",
+            "find out who wrote it: see its external_ids in \
+             `ovn-nbctl list Logical_Router_Policy` or `Logical_Router_Static_Route`",
         ),
         (_, Path::Undecided { router, rule }) => Part::Route.unknown(
-            format!("the path depends on {rule} of {router}, which addresses alone do not decide"),
-            trace,
+            format!(
+                "the path depends on {rule} of {router}, which addresses \
+                 alone do not decide"
+            ),
+            trace_advice,
         ),
         (_, Path::OtherNode(hop)) => Part::Route.unknown(
             format!("a policy reroutes the packet to {hop}, off this node, as for an EgressIP"),
             "run this command on the node that has the EgressIP",
         ),
         _ if let Some(pod) = other_pod => not_checked(
-            format!("a pod's address in the network {}", network_name(pod.network.as_deref())),
+            format!(
+                "a pod's address in the network {}",
+                network_name(pod.network.as_deref())
+            ),
             "networks are isolated from each other: use a Service with an external address",
         ),
         (_, Path::Host) => {
             is_by_host = true;
-            neighbors.extend(role.is_neighbor().then_some(address));
+            if role.is_neighbor() {
+                neighbors.push(address);
+            }
             Part::Route.unknown(
                 format!(
-                    "pods leave by the management port, not by {name} (gateway mode local): the host's routes, \
-                     firewall and neighbour table are not checked"
+                    "pods leave by the management port, not by {name} (gateway mode local): the \
+                     host's routes, firewall and neighbour table are not checked"
                 ),
-                format!("on the node, run `ip neigh show dev {bridge}` and {}", route_lookup(router, pod, address)),
+                format!(
+                    "on the node, run `ip neigh show dev {bridge}` and {}",
+                    route_lookup(router, pod, address)
+                ),
             )
         }
         (_, Path::External { next_hops, source }) => {
-            (neighbors, snat) = (next_hops, source);
+            neighbors = next_hops;
+            snat = source;
             Part::Route.ok(if neighbors == [address] {
-format!("{address} is a neighbour of {name} on {bridge}")
-} else {
-format!("{name} reaches {address} through {} on {bridge}", joined(&neighbors))
-})
+                format!("{address} is a neighbour of {name} on {bridge}")
+            } else {
+                format!(
+                    "{name} reaches {address} through {} on {bridge}",
+                    joined(&neighbors)
+                )
+            })
         }
     };
-    unused.retain(|_| !role.is_own());
+
+    if role.is_own() {
+        unused.clear();
+    }
     unused.sort_by_key(|hop| hop.next_hop);
     if let Some(outage) = next_hops::check_outage(&unused, &check.found) {
-        (check, neighbors) = (outage, Vec::new());
+        check = outage;
+        neighbors.clear();
     } else {
         check.found.push_str(&next_hops::describe(&unused));
     }
@@ -147,9 +182,13 @@ fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> Stri
         name.chars()
             .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
     };
-    let port = router.name.strip_prefix(GATEWAY_ROUTER_PREFIX).filter(is_plain).map_or_else(
-  || "MANAGEMENT_PORT".to_owned(),
-  |name| format!("$(ovs-vsctl --bare --columns=name find Interface external_ids:iface-id=k8s-{name})"));
+    let suffix = router.name.strip_prefix(GATEWAY_ROUTER_PREFIX);
+    let port = match suffix.filter(is_plain) {
+        Some(name) => format!(
+            "$(ovs-vsctl --bare --columns=name find Interface external_ids:iface-id=k8s-{name})"
+        ),
+        None => "MANAGEMENT_PORT".to_owned(),
+    };
     format!("`{lookup} {port}`, which reads the table of the network's VRF")
 }
 
@@ -157,6 +196,7 @@ fn route_lookup(router: &GatewayRouter, pod: &[IpAddr], address: IpAddr) -> Stri
 fn has_routes_of_pods(northbound: &Northbound, router: &GatewayRouter) -> bool {
     let routes = &northbound.routes;
     let router = routes.router(&router.name).into_iter();
-    let mut own = router.flat_map(|router| routes.routes_of(router));
-    own.any(|route| route.is_by_source && route.prefix.is_some_and(Prefix::is_host))
+    router
+        .flat_map(|router| routes.routes_of(router))
+        .any(|route| route.is_by_source && route.prefix.is_some_and(Prefix::is_host))
 }

@@ -26,9 +26,11 @@ impl Announcement {
     #[must_use]
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let received = Received::parse(frame)?;
+        // Skip the MACs, and an 802.1Q tag if there is one.
         let packet = match frame.get(12..)? {
             [0x81, 0, _, _, packet @ ..] | packet => packet,
         };
+        // The EtherType must be ARP or IPv6.
         let is_plain = match packet {
             [8, 6, ..] => true,
             [0x86, 0xdd, packet @ ..] => is_plain_ndp(packet),
@@ -112,6 +114,7 @@ fn is_plain_ndp(packet: &[u8]) -> bool {
         return false;
     };
     let message = message.get(..length.into()).unwrap_or_default();
+    // An NS (135) with a source MAC option (1), or an NA (136) with a target MAC option (2) or none.
     match message.split_at_checked(24) {
         Some(([135, 0, ..], [1, 1, mac @ ..]) | ([136, 0, ..], [2, 1, mac @ ..])) => {
             mac.len() == 6 && mac != [0; 6]

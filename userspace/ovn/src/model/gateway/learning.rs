@@ -77,12 +77,14 @@ impl Received {
         let body = frame.get(if is_tagged { 18 } else { 14 }..)?;
         let form = match recognised.kind() {
             Kind::ArpReply => Form::Reply,
+            // Byte 7 is the ARP opcode, and 2 means reply.
             Kind::ArpAnnouncement if body.get(7) == Some(&2) => Form::Reply,
             Kind::ArpAnnouncement => Form::GratuitousRequest,
             Kind::ArpRequest => Form::Request((*body.get(24..)?.first_chunk::<4>()?).into()),
             Kind::NeighborSolicitation => Form::Solicitation,
             Kind::NeighborAdvertisement => {
                 let address = |at: usize| Some(Ipv6Addr::from(*body.get(at..)?.first_chunk()?));
+                // The source and the destination in the IPv6 header.
                 if address(8)?.is_unicast_link_local() && address(24)?.is_multicast() {
                     Form::UnsolicitedAdvertisement
                 } else {

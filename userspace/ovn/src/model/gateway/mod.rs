@@ -135,10 +135,12 @@ impl Gateway {
     /// The next hops that the routers depend on. The made-up next hop of the masquerade subnet, other nodes, and next
     /// hops that BFD has replaced are left out.
     pub fn next_hops(&self) -> impl Iterator<Item = IpAddr> {
-        let hops = self.on_link.next_hops().chain(self.routes.addresses());
+        let hops: BTreeSet<_> = self
+            .on_link
+            .next_hops()
+            .chain(self.routes.addresses())
+            .collect();
         hops.into_iter()
-            .collect::<BTreeSet<_>>()
-            .into_iter()
             .filter(|hop| self.role(*hop) == Role::NextHop)
     }
 }

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::{
     Gateway, Node, ObjectError, Problem, UplinkState,
     json_fields::{
-        MAX_ENTRIES, address, entries, first_entries, json, mac, name, name_at, noted, prefix,
-        quoted, shorten, text, unreadable,
+        MAX_ENTRIES, address, entries, first_entries, json, mac, name, name_at, ok_or_report,
+        prefix, quoted, shorten, text, unreadable,
     },
 };
 use crate::model::prefix::Prefix;
@@ -39,14 +39,17 @@ impl Node {
         let next_hops = next_hops(config.as_ref().ok(), &mut problems);
         let gateway = config.and_then(|config| gateway(&config, &mut problems));
         let internal_ips = internal_ips(object, gateway.as_ref().ok(), &mut problems);
+
         let chassis = text(annotation(object, CHASSIS), CHASSIS);
         let chassis = chassis.and_then(|chassis| match chassis.filter(|text| !text.is_empty()) {
             // A node without a gateway needs no chassis ID.
             None if gateway.is_ok() => Err(Problem::Missing(CHASSIS)),
             chassis => Ok(chassis.map(Arc::from)),
         });
-        let chassis = noted(chassis, &mut problems).flatten();
-        let dpu_host = noted(dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
+        let chassis = ok_or_report(chassis, &mut problems).flatten();
+
+        let dpu_host =
+            ok_or_report(dpu_host(annotation(object, DPU_HOST)), &mut problems).flatten();
         let masquerade = masquerade(annotation(object, MASQUERADE), &mut problems);
         let node = Self {
             chassis,
@@ -118,21 +121,23 @@ fn internal_ips(
     let entries = entries(object.pointer("/status/addresses"), ADDRESSES, problems).iter();
     let entries =
         entries.filter(|entry| entry.get("type").and_then(Value::as_str) == Some("InternalIP"));
-    let mut bad = Vec::new();
+    let mut invalid = Vec::new();
     let listed =
         entries.map(|entry| address(entry.get("address").unwrap_or(&Value::Null), ADDRESSES));
     let listed: Vec<_> = listed
-        .filter_map(|parsed| noted(parsed, &mut bad))
+        .filter_map(|parsed| ok_or_report(parsed, &mut invalid))
         .collect();
-    if listed.is_empty() && bad.is_empty() {
+    if listed.is_empty() && invalid.is_empty() {
         problems.push(Problem::Missing("an InternalIP in status.addresses"));
     }
-    problems.extend(bad.into_iter().take(MAX_ENTRIES));
+    problems.extend(invalid.into_iter().take(MAX_ENTRIES));
+
     let Some(Gateway { networks, .. }) = gateway else {
         return listed.into_iter().take(MAX_ENTRIES).collect();
     };
-    let is_gateways = |ip: &IpAddr| networks.iter().any(|network| network.address == *ip);
-    let (known, others): (BTreeSet<_>, BTreeSet<_>) = listed.into_iter().partition(is_gateways);
+    let is_gateway_address = |ip: &IpAddr| networks.iter().any(|network| network.address == *ip);
+    let (known, others): (BTreeSet<_>, BTreeSet<_>) =
+        listed.into_iter().partition(is_gateway_address);
     let egress = egress_ips(object);
     let on_network = |ip: &&IpAddr| networks.iter().any(|network| network.contains(**ip));
     // The MAC of the other addresses is unknown. Report those on the gateway's network, unless they
@@ -177,10 +182,10 @@ fn dpu_host(annotation: Option<&Value>) -> Result<Option<Prefix>, Problem> {
 /// Parses the masquerade subnets, such as `{"ipv4":"169.254.0.0/17","ipv6":"fd69::/112"}`. A family
 /// may be missing.
 fn masquerade(annotation: Option<&Value>, problems: &mut Vec<Problem>) -> Vec<Prefix> {
-    let value = noted(json(annotation, MASQUERADE), problems).flatten();
+    let value = ok_or_report(json(annotation, MASQUERADE), problems).flatten();
     let subnets = ["ipv4", "ipv6"].map(|family| value.as_ref()?.get(family));
     let subnets = subnets.into_iter().flatten().filter(|subnet| *subnet != "");
-    let subnets = subnets.filter_map(|subnet| noted(prefix(subnet, MASQUERADE), problems));
+    let subnets = subnets.filter_map(|subnet| ok_or_report(prefix(subnet, MASQUERADE), problems));
     subnets.collect()
 }
 
@@ -223,13 +228,14 @@ fn gateway(config: &Value, problems: &mut Vec<Problem>) -> Result<Gateway, Probl
         config.get("mac-address"),
         "mac-address of k8s.ovn.org/l3-gateway-config",
     )?;
+
     let mut networks = first_entries(config.get("ip-addresses"), NETWORKS, problems, prefix);
     // ovnkube writes `ip-address` only if there is one address. Older versions write no list.
     let single = config.get("ip-address").filter(|entry| !entry.is_null());
     if networks.is_empty()
         && let Some(entry) = single
     {
-        networks.extend(noted(prefix(entry, NETWORKS), problems));
+        networks.extend(ok_or_report(prefix(entry, NETWORKS), problems));
     }
     networks.sort();
     networks.dedup();

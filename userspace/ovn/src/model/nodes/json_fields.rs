@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::Problem;
 use crate::{ids::Mac, model::prefix::Prefix};
 
-/// The most characters of an invalid value that a message quotes: an annotation may hold 256 KiB.
-const QUOTED: usize = 80;
+/// The maximum number of characters of an invalid value that a message quotes: an annotation may hold 256 KiB.
+const MAX_QUOTED_CHARS: usize = 80;
 
-/// The most addresses that are read from one list. OVN-Kubernetes writes one of each IP family.
+/// The maximum number of addresses that are read from one list. OVN-Kubernetes writes one of each IP family.
 pub(super) const MAX_ENTRIES: usize = 8;
 
 /// Why a whole Node or `UplinkState` object is ignored: a field that identifies it is missing.
@@ -39,7 +39,7 @@ pub(super) fn name_at(object: &Value, pointer: &str) -> Option<Arc<str>> {
     let name = object.pointer(pointer)?.as_str()?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let is_name = (1..=253).contains(&name.len()) && name.bytes().all(is_plain);
-    is_name.then(|| name.into())
+    if is_name { Some(name.into()) } else { None }
 }
 
 /// Reads a string field; `None` if the field is missing or null. `what` names the field in errors.
@@ -99,12 +99,19 @@ pub(super) fn first_entries<T>(
         .iter()
         .take(MAX_ENTRIES)
         .map(|entry| read(entry, what));
-    read.filter_map(|entry| noted(entry, problems)).collect()
+    read.filter_map(|entry| ok_or_report(entry, problems))
+        .collect()
 }
 
 /// Returns the value of `Ok`, or adds the error to `problems`.
-pub(super) fn noted<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
-    read.map_err(|problem| problems.push(problem)).ok()
+pub(super) fn ok_or_report<T>(read: Result<T, Problem>, problems: &mut Vec<Problem>) -> Option<T> {
+    match read {
+        Ok(value) => Some(value),
+        Err(problem) => {
+            problems.push(problem);
+            None
+        }
+    }
 }
 
 /// Parses a node's MAC, which must be unicast and not zero.
@@ -169,9 +176,9 @@ pub(super) fn quoted(value: &Value) -> String {
     }
 }
 
-/// Quotes a text for a message, and cuts it after [`QUOTED`] characters.
+/// Quotes a text for a message, and cuts it after [`MAX_QUOTED_CHARS`] characters.
 pub(super) fn shorten(text: &str) -> String {
-    match text.char_indices().nth(QUOTED) {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{:?}…", text.get(..end).unwrap_or_default()),
         None => format!("{text:?}"),
     }

@@ -69,13 +69,13 @@ impl Manifest {
         self.add_as(document, None);
     }
 
-    /// Adds an object or a list. `listed` is the kind of a typed list's items, which need not name
+    /// Adds an object or a list. `item_kind` is the kind of a typed list's items, which need not name
     /// it themselves.
-    fn add_as(&mut self, object: &Value, listed: Option<Kind>) {
+    fn add_as(&mut self, object: &Value, item_kind: Option<Kind>) {
         let field = |name| object.get(name).and_then(Value::as_str);
-        match (field("apiVersion"), field("kind"), listed) {
+        match (field("apiVersion"), field("kind"), item_kind) {
             _ if object.is_null() => {}
-            _ if object.is_array() => self.add_items(Some(object), listed),
+            _ if object.is_array() => self.add_items(Some(object), item_kind),
             (Some("v1"), Some("List"), _) => self.add_items(object.get("items"), None),
             (Some("v1"), Some("NodeList"), _) => {
                 self.add_items(object.get("items"), Some(Kind::Node))
@@ -105,11 +105,15 @@ impl Manifest {
         }
     }
 
-    fn add_items(&mut self, items: Option<&Value>, listed: Option<Kind>) {
+    fn add_items(&mut self, items: Option<&Value>, item_kind: Option<Kind>) {
         match items {
-            Some(Value::Array(items)) => items.iter().for_each(|item| self.add_as(item, listed)),
+            Some(Value::Array(items)) => {
+                for item in items {
+                    self.add_as(item, item_kind);
+                }
+            }
             // A single item, whose YAML dash is missing.
-            Some(item) => self.add_as(item, listed),
+            Some(item) => self.add_as(item, item_kind),
             None => {}
         }
     }

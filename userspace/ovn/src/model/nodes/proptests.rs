@@ -55,8 +55,8 @@ fn scalar() -> impl Strategy<Value = Value> {
     ]
 }
 
-/// JSON of any shape, with the keys that are looked at in any place.
-fn anything() -> impl Strategy<Value = Value> {
+/// Generates arbitrary JSON in which the keys that the parser reads can appear anywhere.
+fn any_json() -> impl Strategy<Value = Value> {
     scalar().prop_recursive(6, 60, 6, |inner| {
         let keys = prop::sample::select(KEYS.to_vec());
         let object = vec((keys, inner.clone()), 0..6).prop_map(|entries| {
@@ -73,7 +73,7 @@ fn anything() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn nothing_panics_on_any_object(value in anything()) {
+    fn nothing_panics_on_any_object(value in any_json()) {
         let _node = Node::read(&value);
         let _uplink = UplinkState::read(&value);
         Manifest::default().add(&value);
@@ -81,9 +81,9 @@ proptest! {
 
     #[test]
     fn a_node_that_has_a_name_counts_whatever_else_it_has(
-        annotations in anything(),
-        config in anything(),
-        status in anything(),
+        annotations in any_json(),
+        config in any_json(),
+        status in any_json(),
     ) {
         for annotations in [
             annotations,

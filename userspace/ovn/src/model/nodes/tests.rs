@@ -44,7 +44,7 @@ fn is_unreadable(problem: &Problem, word: &str) -> bool {
 }
 
 #[test]
-fn a_node_of_both_families_is_read_wholly() {
+fn a_dual_stack_node_is_fully_parsed() {
     let annotations = json!({
         "k8s.ovn.org/node-chassis-id": "1d5f5e3b-0b0c-4f8e-9d8a-6c8f3b6a2f11",
         "k8s.ovn.org/l3-gateway-config": json!({"default": {
@@ -61,13 +61,13 @@ fn a_node_of_both_families_is_read_wholly() {
         {"type": "ExternalIP", "address": "192.0.2.7"},
         {"type": "Hostname", "address": "worker"},
     ]);
-    let addressed = ["10.89.0.19", "fc00:f853:ccd:e793::13"];
+    let internal_ips = ["10.89.0.19", "fc00:f853:ccd:e793::13"];
     let networks = ["10.89.0.19/24", "fc00:f853:ccd:e793::13/64"];
     assert_eq!(
         node(annotations, addresses),
         Node {
             chassis: Some("1d5f5e3b-0b0c-4f8e-9d8a-6c8f3b6a2f11".into()),
-            internal_ips: addressed.map(|text| text.parse().unwrap()).into(),
+            internal_ips: internal_ips.map(|text| text.parse().unwrap()).into(),
             gateway: Ok(gateway(MAC, &networks)),
             next_hops: ips(&["10.89.0.1", "fc00:f853:ccd:e793::1"]),
             dpu_host: None,
@@ -83,10 +83,10 @@ fn the_address_of_a_dpus_host_is_ipv4_or_a_problem() {
         let annotations = json!({"k8s.ovn.org/primary-dpu-host-addr": text});
         let node = node(annotations, json!([]));
         let problems = node.problems.iter().map(ToString::to_string);
-        let about = problems.filter(|problem| problem.contains("primary-dpu-host-addr"));
+        let relevant = problems.filter(|problem| problem.contains("primary-dpu-host-addr"));
         (
             node.dpu_host.map(|host| host.to_string()),
-            about.collect::<Vec<_>>(),
+            relevant.collect::<Vec<_>>(),
         )
     };
     let good = read(json!("{\"ipv4\":\"10.1.1.10/24\"}"));
@@ -109,13 +109,13 @@ fn the_address_of_a_dpus_host_is_ipv4_or_a_problem() {
 }
 
 #[test]
-fn a_configuration_that_is_not_by_network_is_the_default_networks() {
+fn a_configuration_without_network_keys_belongs_to_the_default_network() {
     let read = with_config(&json!({
         "mode": "local", "interface-id": "INTERFACE-ID", "mac-address": "11:22:33:44:55:66",
         "ip-addresses": ["192.168.1.10/24", "fd01::1234/64"],
         "next-hops": ["192.168.1.1", "fd01::1"], "node-port-enable": "false", "vlan-id": "1024",
     }));
-    // The group bit is set in this one.
+    // This MAC has the multicast bit set.
     let mac = "11:22:33:44:55:66".parse().unwrap();
     assert_eq!(read.gateway, Err(Problem::UnusableMac(mac)));
     let read = with_config(&json!({
@@ -137,7 +137,7 @@ fn next_hops_of_every_network_are_read_whatever_else_is_wrong() {
     assert_eq!(flat.next_hops, ips(&["10.1.1.1"]));
 }
 
-/// As a node has its annotation that OVN-Kubernetes runs on, but for what is given.
+/// Builds a node with real OVN-Kubernetes annotations, and the given gateway and status addresses.
 fn with_addresses(networks: &[String], listed: &[String]) -> Node {
     let config = json!({"default": {
         "mode": "shared", "bridge-id": "br-ex", "interface-id": "br-ex_rk-node",
@@ -169,49 +169,62 @@ fn an_address_that_a_nodes_gateway_does_not_have_is_refused_and_named() {
         let read = read(good);
         assert_eq!((read.internal_ips, read.problems), (ips(&own), vec![]));
     }
-    let greedy = read(&["172.18.0.9", "172.18.0.1", "172.18.0.7"]);
-    assert_eq!(greedy.internal_ips, ips(&own));
-    let problems: Vec<String> = greedy.problems.iter().map(ToString::to_string).collect();
+    let with_excess = read(&["172.18.0.9", "172.18.0.1", "172.18.0.7"]);
+    assert_eq!(with_excess.internal_ips, ips(&own));
+    let problems: Vec<String> = with_excess
+        .problems
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(
         problems,
         [
-            "ip-addresses of k8s.ovn.org/l3-gateway-config lacks 172.18.0.1 and 2 more of status.addresses"
+            "ip-addresses of k8s.ovn.org/l3-gateway-config lacks 172.18.0.1 and 2 more of \
+             status.addresses"
         ]
     );
 }
 
 #[test]
-fn of_ten_thousand_addresses_of_a_node_a_handful_counts() {
+fn only_eight_of_ten_thousand_addresses_are_kept() {
     let many = |prefix: &str| -> Vec<String> {
         let all = (0..10_000)
             .map(|number| format!("172.18.{}.{}{prefix}", 1 + number / 250, 1 + number % 250));
         all.collect()
     };
-    let greedy = with_addresses(&many("/16"), &many(""));
-    assert_eq!(greedy.internal_ips.len(), 8);
-    let networks = greedy.gateway.as_ref().unwrap().networks.len();
-    assert_eq!((networks, greedy.problems.len()), (8, 2));
-    assert!(greedy.problems[0].to_string().contains("10000 entries"));
-    assert!(greedy.problems[1].to_string().contains("and 9991 more"));
-    // Nothing tells which of them are its own, and no row comes of them.
-    let unlogged = with_addresses(&[], &many(""));
-    assert_eq!(unlogged.internal_ips.len(), 8);
+    let with_excess = with_addresses(&many("/16"), &many(""));
+    assert_eq!(with_excess.internal_ips.len(), 8);
+    let networks = with_excess.gateway.as_ref().unwrap().networks.len();
+    assert_eq!((networks, with_excess.problems.len()), (8, 2));
+    assert!(
+        with_excess.problems[0]
+            .to_string()
+            .contains("10000 entries")
+    );
+    assert!(
+        with_excess.problems[1]
+            .to_string()
+            .contains("and 9991 more")
+    );
+    // Without gateway addresses, the node's own addresses are unknown, and none gets a row.
+    let without_gateway = with_addresses(&[], &many(""));
+    assert_eq!(without_gateway.internal_ips.len(), 8);
     let garbage = with_addresses(&[], &vec!["no address".to_owned(); 10_000]);
     assert_eq!(garbage.problems.len(), 8);
 }
 
 #[test]
-fn a_single_address_counts_where_there_is_no_list() {
+fn a_single_address_is_used_if_there_is_no_list() {
     let single =
         json!({"default": {"mode": "shared", "mac-address": MAC, "ip-address": "10.1.1.10/24"}});
     let wanted = gateway(MAC, &["10.1.1.10/24"]);
     assert_eq!(with_config(&single).gateway, Ok(wanted.clone()));
-    let beside = json!({"default": {
+    let with_list = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": ["10.1.1.10/24"],
         "ip-address": "10.9.9.9/24", "next-hop": "10.1.1.1",
         "exgw-ip-address": "10.2.2.2/24", "exgw-mac-address": "02:00:00:00:00:01",
     }});
-    assert_eq!(with_config(&beside).gateway, Ok(wanted.clone()));
+    assert_eq!(with_config(&with_list).gateway, Ok(wanted.clone()));
     let empty = json!({"default": {
         "mode": "shared", "mac-address": MAC, "ip-addresses": [], "ip-address": "10.1.1.10/24",
     }});
@@ -219,7 +232,7 @@ fn a_single_address_counts_where_there_is_no_list() {
 }
 
 #[test]
-fn an_empty_mode_says_that_there_is_no_gateway() {
+fn an_empty_mode_means_no_gateway() {
     for config in [json!({"default": {"mode": ""}}), json!({"default": {}})] {
         let read = with_config(&config);
         assert_eq!(read.gateway, Err(Problem::GatewayDisabled));
@@ -267,7 +280,7 @@ fn a_node_without_annotation_keeps_its_addresses() {
 }
 
 #[test]
-fn an_annotation_that_cannot_be_read_costs_the_gateway_only() {
+fn an_invalid_annotation_affects_only_the_gateway() {
     for (annotation, word) in [
         (json!("{\"default\":{\"mode\":\"shared\""), "not JSON"),
         (json!(""), "not JSON"),
@@ -296,7 +309,7 @@ fn an_annotation_that_cannot_be_read_costs_the_gateway_only() {
 }
 
 #[test]
-fn a_long_text_that_cannot_be_read_is_repeated_in_part() {
+fn a_long_invalid_annotation_is_truncated_in_the_error() {
     let annotation = "é".repeat(100_000);
     let read = node(
         json!({"k8s.ovn.org/l3-gateway-config": annotation}),
@@ -328,7 +341,7 @@ fn a_mac_that_no_node_can_have_is_named() {
 }
 
 #[test]
-fn a_bad_entry_costs_itself_only() {
+fn an_invalid_entry_does_not_affect_the_others() {
     let read = with_config(&json!({"default": {
         "mode": "shared", "mac-address": MAC,
         "ip-addresses": ["10.1.1.10/33", 7, "10.1.1.10", "fd00::1/64", "fd00::1/64", "0.0.0.0/0"],
@@ -358,7 +371,7 @@ fn a_bad_entry_costs_itself_only() {
 }
 
 #[test]
-fn what_a_node_does_not_have_is_named() {
+fn missing_fields_are_reported() {
     let read = Node::read(&json!({"metadata": {"name": "fresh"}}))
         .unwrap()
         .1;
@@ -370,7 +383,7 @@ fn what_a_node_does_not_have_is_named() {
             json!({"mode": "shared", "mac-address": MAC}).to_string()}),
         json!([{"type": "InternalIP", "address": "10.1.1.1"}]),
     );
-    // Nothing tells which addresses the MAC is of.
+    // The annotation lists no addresses for the MAC.
     let problem = read.gateway.unwrap_err().to_string();
     assert!(
         problem.ends_with("in ip-addresses of k8s.ovn.org/l3-gateway-config is missing"),
@@ -388,7 +401,7 @@ fn what_a_node_does_not_have_is_named() {
 }
 
 #[test]
-fn an_object_without_a_name_is_none() {
+fn an_object_without_a_name_is_rejected() {
     for object in [
         json!({}),
         json!(null),
@@ -410,7 +423,7 @@ fn uplink_state(status: Value) -> Value {
 }
 
 #[test]
-fn an_uplink_state_is_read_wholly() {
+fn an_uplink_state_is_fully_parsed() {
     let object = uplink_state(json!({
         "type": "OVSBridge", "hostInterfaceName": "eth1", "ovsBridge": {"name": "ovsbr1"},
         "macAddress": "00:11:22:33:44:56", "ipAddresses": ["10.3.0.2/24", "fd03::2/64"],
@@ -435,7 +448,7 @@ fn an_uplink_state_is_read_wholly() {
 }
 
 #[test]
-fn an_uplink_state_keeps_what_is_right_about_it() {
+fn an_uplink_state_keeps_its_valid_fields() {
     let (_, state) = UplinkState::read(&uplink_state(json!(null))).unwrap();
     assert_eq!(state.bridge, None);
     assert_eq!(state.mac, Err(Problem::Missing("status.macAddress")));
@@ -451,7 +464,7 @@ fn an_uplink_state_keeps_what_is_right_about_it() {
 }
 
 #[test]
-fn an_uplink_state_of_nobody_is_none() {
+fn an_uplink_state_without_a_node_name_is_rejected() {
     let object = json!({"metadata": {"name": "u"}, "spec": {"uplinkName": "blue"}});
     let error = UplinkState::read(&object).unwrap_err();
     assert_eq!(error.to_string(), "u has no spec.nodeName");
@@ -463,14 +476,14 @@ fn lists_of_every_form_are_read() {
     manifest.add(&json!(null));
     assert_eq!(manifest, Manifest::default());
     let named = |name: &str| json!({"metadata": {"name": name}});
-    let whole =
+    let typed_node =
         |name: &str| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
     let mut uplink = uplink_state(json!({}));
     uplink["apiVersion"] = json!("k8s.ovn.org/v1alpha1");
     uplink["kind"] = json!("UplinkState");
-    manifest.add(&whole("a"));
+    manifest.add(&typed_node("a"));
     manifest.add(&json!({"apiVersion": "v1", "kind": "List", "items": [
-        whole("b"), uplink, {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}},
+        typed_node("b"), uplink, {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}},
         {"apiVersion": "v1", "kind": "Node"},
     ]}));
     manifest.add(&json!({"apiVersion": "v1", "kind": "NodeList", "items": [named("c")]}));

@@ -137,12 +137,13 @@ impl Representors {
             let found = ports.iter().find(|port| **port == &**name);
             return found.copied().ok_or_else(|| {
                 format!(
-                    "the host's representor {name} (--host-representor) is not a port of this bridge, which has {}; \
-                     add {name} to the bridge, or name another one",
+                    "the host's representor {name} (--host-representor) is not a port of this \
+                     bridge, which has {}; add {name} to the bridge, or name another one",
                     list(ports.iter().copied().map(str::to_owned))
                 )
             });
         }
+
         let known = ports.iter().filter_map(|port| self.port(port));
         let uplinks = known.filter(|port| !port.name.is_representor());
         let uplinks: Vec<_> = uplinks.map(|port| &port.switch).collect();
@@ -162,14 +163,15 @@ impl Representors {
         candidates.sort_unstable();
         let Some((first, _, interface)) = candidates.first() else {
             return Err(format!(
-                "none of its ports leads to the host ({}): add the host's representor to the bridge, or \
-                 name its port by --host-representor",
-                list(ports.iter().map(|port| self.described(port)))
+                "none of its ports leads to the host ({}): add the host's representor to the \
+                 bridge, or name its port by --host-representor",
+                list(ports.iter().map(|port| self.describe(port)))
             ));
         };
-        let alike = candidates.iter().take_while(|(rank, ..)| rank == first);
-        if first.1 == Rank::Function && alike.clone().count() > 1 {
-            let names = list(alike.map(|(_, _, interface)| (*interface).to_owned()));
+
+        let tied = candidates.iter().take_while(|(rank, ..)| rank == first);
+        if first.1 == Rank::Function && tied.clone().count() > 1 {
+            let names = list(tied.map(|(_, _, interface)| (*interface).to_owned()));
             return Err(format!(
                 "the host may be behind any of {names}: name its port by --host-representor"
             ));
@@ -177,7 +179,7 @@ impl Representors {
         Ok(interface)
     }
 
-    fn described(&self, interface: &str) -> String {
+    fn describe(&self, interface: &str) -> String {
         match self.readings.get(interface) {
             Some(Ok(Some(port))) => format!("{interface}: {}", port.name),
             Some(Ok(None)) | None => format!("{interface}: no phys_switch_id"),

@@ -51,7 +51,10 @@ impl Configured {
     #[must_use]
     pub fn of(&self, bridge: &str, is_default: bool) -> Option<&Arc<str>> {
         let named = self.0.get(&Some(bridge.into()));
-        named.or_else(|| self.0.get(&None).filter(|_| is_default))
+        if named.is_none() && is_default {
+            return self.0.get(&None);
+        }
+        named
     }
 
     /// The bridges that the configuration names explicitly.

@@ -92,8 +92,10 @@ impl fmt::Display for PortName {
                 write!(f, "simulated function {index} of PF {pf}")?;
             }
         }
-        let mut controller = self.controller.into_iter();
-        controller.try_for_each(|number| write!(f, " of controller {number}"))
+        if let Some(number) = self.controller {
+            write!(f, " of controller {number}")?;
+        }
+        Ok(())
     }
 }
 

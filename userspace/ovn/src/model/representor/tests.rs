@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn a_named_interface_is_followed_to_its_next_name_and_back() {
     let mut representors = Representors::new(["rep0-0".parse().unwrap()].into_iter().collect());
-    let [old, new]: [Arc<str>; 2] = ["rep0-0".into(), "host0".into()];
+    let old: Arc<str> = "rep0-0".into();
+    let new: Arc<str> = "host0".into();
     representors.rename(&old, &new);
     assert_eq!(
         representors.host_of("br-ex", true, &["host0", "p0"]),

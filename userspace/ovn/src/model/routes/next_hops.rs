@@ -50,7 +50,7 @@ pub struct NextHops {
 }
 
 /// One ECMP group, which may have a single member: the next hops of a router's equal routes, or of one policy.
-struct Choice<'a> {
+struct EcmpGroup<'a> {
     rule: &'a dyn ToString,
     /// Whether a next hop that is a node may lead only to that node's pods. False for default routes and for routes by
     /// source address.
@@ -81,6 +81,7 @@ impl NextHops {
                 .clone()
                 .flat_map(|(router, _)| routes.hops_of_one_pod_subnet(router)),
         );
+
         let former = std::mem::take(self);
         for (router, port) in routers {
             if router.network.is_some()
@@ -89,8 +90,8 @@ impl NextHops {
             {
                 self.without_egress_ip.insert(Arc::clone(port));
             }
-            for choice in routes.choices(router) {
-                self.add(&choice, port, &nodes, now);
+            for ecmp in routes.ecmp_groups(router) {
+                self.add(&ecmp, port, &nodes, now);
             }
         }
         for (hops, outage) in &mut self.outages {
@@ -100,34 +101,39 @@ impl NextHops {
 
     fn add(
         &mut self,
-        choice: &Choice<'_>,
+        ecmp: &EcmpGroup<'_>,
         external: &Arc<str>,
         nodes: &BTreeSet<IpAddr>,
         now: Millis,
     ) {
-        let used = choice.exits.iter();
-        let used = used.filter_map(|(hop, exit)| matches!(exit, Exit::Used(_)).then_some(hop));
-        let used = used.into_iter().collect::<BTreeSet<_>>().len();
+        let used: BTreeSet<_> = ecmp
+            .exits
+            .iter()
+            .filter(|(_, exit)| matches!(exit, Exit::Used(_)))
+            .map(|(hop, _)| hop)
+            .collect();
+
         let mut lost = BTreeSet::new();
-        for &(hop, exit) in &choice.exits {
+        for &(hop, exit) in &ecmp.exits {
             let kind = match exit {
                 Exit::NoPort => continue,
                 Exit::Used(port) | Exit::BfdDown(port) if port.name != *external => continue,
-                _ if choice.may_be_for_pods && nodes.contains(&hop) => NextHop::Node,
-                Exit::BfdDown(_) if used > 0 => NextHop::Withdrawn,
+                _ if ecmp.may_be_for_pods && nodes.contains(&hop) => NextHop::Node,
+                Exit::BfdDown(_) if !used.is_empty() => NextHop::Withdrawn,
                 Exit::BfdDown(_) => {
                     lost.insert(hop);
                     NextHop::Lost
                 }
-                Exit::Used(_) if used > 1 => NextHop::Ecmp,
+                Exit::Used(_) if used.len() > 1 => NextHop::Ecmp,
                 Exit::Used(_) => NextHop::Gateway,
             };
             let known = self.hops.entry(hop).or_insert(kind);
             *known = kind.max(*known);
         }
+
         if !lost.is_empty() {
             let outage = self.outages.entry(lost).or_insert_with(|| Outage {
-                example: choice.rule.to_string(),
+                example: ecmp.rule.to_string(),
                 count: 0,
                 ports: BTreeSet::new(),
                 since: now,
@@ -151,21 +157,21 @@ impl NextHops {
 }
 
 impl Routes {
-    fn choices<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = Choice<'a>> {
-        let mut equal = BTreeMap::new();
+    fn ecmp_groups<'a>(&'a self, router: &'a Router) -> impl Iterator<Item = EcmpGroup<'a>> {
+        let mut by_prefix = BTreeMap::new();
         for route in self.routes_of(router) {
             let (Some(prefix), Some(hop)) = (route.prefix, route.next_hop) else {
                 continue;
             };
             let key = (&route.table, route.is_by_source, prefix.network());
-            let choice = equal.entry(key).or_insert_with(|| Choice {
+            let ecmp = by_prefix.entry(key).or_insert_with(|| EcmpGroup {
                 rule: route,
                 may_be_for_pods: !route.is_by_source && prefix.length > 0,
                 exits: Vec::new(),
             });
-            choice.exits.push((hop, self.exit_of_route(router, route)));
+            ecmp.exits.push((hop, self.exit_of_route(router, route)));
         }
-        let policies = self.policies_of(router).map(move |policy| Choice {
+        let policies = self.policies_of(router).map(move |policy| EcmpGroup {
             rule: policy,
             may_be_for_pods: true,
             exits: policy
@@ -174,7 +180,7 @@ impl Routes {
                 .map(|hop| (*hop, self.exit_of_policy(router, policy, *hop)))
                 .collect(),
         });
-        equal.into_values().chain(policies)
+        by_prefix.into_values().chain(policies)
     }
 
     /// The next hops that look like nodes: each has exactly one route, for a part of the pod network that the router
@@ -193,7 +199,10 @@ impl Routes {
             }
         }
         let hops = by_hop.into_iter().filter(move |(_, routes)| {
-            matches!(routes.as_slice(), [only] if !only.is_by_source && only.prefix.is_some_and(is_pod_subnet))
+            let [only] = routes.as_slice() else {
+                return false;
+            };
+            !only.is_by_source && only.prefix.is_some_and(is_pod_subnet)
         });
         hops.map(|((hop, _), _)| hop)
     }

@@ -45,7 +45,7 @@ impl Routing {
     /// Extends a northbound monitor request by the tables and columns that [`Routing`] needs.
     #[must_use]
     pub fn monitored(mut request: MonitorRequest) -> MonitorRequest {
-        let with = |table, columns: &str| {
+        let with_optional = |table, columns: &str| {
             columns
                 .split_whitespace()
                 .fold(table, TableRequest::optional_column)
@@ -56,10 +56,11 @@ impl Routing {
                 ROUTE => "route_table bfd",
                 _ => continue,
             };
-            *table = with(table.clone(), columns);
+            *table = with_optional(table.clone(), columns);
         }
+
         let policies = TableRequest::new(POLICY, ["priority", "action", "match", "nexthop"]);
-        let policies = with(policies, "nexthops output_port bfd_sessions");
+        let policies = with_optional(policies, "nexthops output_port bfd_sessions");
         let snat = TableRequest::new(NAT, ["type", "logical_ip", "external_ip"]);
         let nodes = TableRequest::new(ADDRESS_SET, ["addresses", "external_ids"]);
         let node_sets = NODE_SETS.map(|ids| {
@@ -110,7 +111,9 @@ impl Routing {
         if !mem::take(&mut self.has_changed) {
             return Vec::new();
         }
-        (self.next_hops, self.untraceable) = Default::default();
+
+        self.next_hops.clear();
+        self.untraceable.clear();
         for route in self.routes.routes.values().filter(|route| !route.discards) {
             match route.next_hop {
                 Some(next_hop) => self.next_hops.insert((next_hop, route.is_ipv4)),
@@ -128,8 +131,9 @@ impl Routing {
             for (hop, is_ipv4) in hops.filter(|(_, is_ipv4)| policy.may_match(*is_ipv4)) {
                 self.next_hops.insert((hop, is_ipv4));
                 // With a port, the next hop may be any address, and the mirror does not have its rows.
-                self.untraceable
-                    .extend(policy.output_port.map(|_| (is_ipv4, None)));
+                if policy.output_port.is_some() {
+                    self.untraceable.insert((is_ipv4, None));
+                }
             }
         }
 
@@ -140,13 +144,17 @@ impl Routing {
             .flat_map(|router| &router.policies);
         let wanted = [
             (ROUTE, self.route_clauses()),
-            (POLICY, policies.map(is_row).collect()),
+            (POLICY, policies.map(uuid_clause).collect()),
         ];
-        let wanted = wanted.map(|(table, clauses)| (table, MonitorCondition::AnyOf(clauses)));
-        let is_new = |(table, condition): &(&'static str, MonitorCondition)| {
-            self.conditions.insert(table, condition.clone()).as_ref() != Some(condition)
-        };
-        wanted.into_iter().filter(is_new).collect()
+        let mut changed = Vec::new();
+        for (table, clauses) in wanted {
+            let condition = MonitorCondition::AnyOf(clauses);
+            let previous = self.conditions.insert(table, condition.clone());
+            if previous.as_ref() != Some(&condition) {
+                changed.push((table, condition));
+            }
+        }
+        changed
     }
 
     /// The monitor clauses that select the gateway routers' routes, by port or by UUID. Other routers have routes for
@@ -167,7 +175,7 @@ impl Routing {
         };
         let routes = routers.flat_map(|router| &router.routes);
         let by_port = ports.iter().map(|port| Clause::equal("output_port", *port));
-        let by_row = routes.filter(|uuid| !is_covered(uuid)).map(is_row);
+        let by_row = routes.filter(|uuid| !is_covered(uuid)).map(uuid_clause);
         by_port.chain(by_row).collect()
     }
 
@@ -223,6 +231,6 @@ impl Routing {
     }
 }
 
-fn is_row(uuid: &Uuid) -> Clause {
+fn uuid_clause(uuid: &Uuid) -> Clause {
     Clause::equal("_uuid", *uuid)
 }

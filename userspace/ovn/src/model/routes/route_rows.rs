@@ -103,8 +103,11 @@ impl Route {
 impl Policy {
     pub(super) fn read(row: &Row) -> Self {
         let action = text(row, "action");
-        let mut next_hops = [parsed(row, "nexthops"), parsed(row, "nexthop")].concat();
-        next_hops.retain(|_| &*action == "reroute");
+        let next_hops = if &*action == "reroute" {
+            [parsed(row, "nexthops"), parsed(row, "nexthop")].concat()
+        } else {
+            Vec::new()
+        };
         Self {
             priority: row.integer("priority").unwrap_or_default(),
             matches: text(row, "match"),
@@ -130,16 +133,14 @@ impl Policy {
 
 impl Snat {
     pub(super) fn read(row: &Row) -> Option<Self> {
-        let rule = Self {
+        if &*text(row, "type") == "dnat" {
+            return None;
+        }
+        Some(Self {
             inside: parsed(row, "logical_ip").pop()?,
             outside: parsed(row, "external_ip").pop()?,
             has_match: !text(row, "match").is_empty(),
-        };
-        if &*text(row, "type") != "dnat" {
-            Some(rule)
-        } else {
-            None
-        }
+        })
     }
 }
 
@@ -157,8 +158,11 @@ impl Session {
 pub(super) fn node_set(row: &Row) -> Option<Vec<IpAddr>> {
     let ids = row.string_map("external_ids").ok()?;
     let has = |(key, value): &(&str, &str)| ids.get(*key).is_some_and(|found| **found == **value);
-    let is_of_nodes = NODE_SETS.iter().any(|wanted| wanted.iter().all(has));
-    is_of_nodes.then(|| parsed(row, "addresses"))
+    let is_node_set = NODE_SETS.iter().any(|wanted| wanted.iter().all(has));
+    if !is_node_set {
+        return None;
+    }
+    Some(parsed(row, "addresses"))
 }
 
 pub(super) fn tunnel_endpoint(row: &Row) -> Option<Vec<IpAddr>> {

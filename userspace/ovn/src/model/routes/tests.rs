@@ -104,7 +104,7 @@ impl Zone {
         )
     }
 
-    /// A route as one that BGP has brought.
+    /// Adds a route like those imported from BGP.
     pub(crate) fn route(&mut self, prefix: &str, hop: &str) {
         let port = ("output_port", text(EXTERNAL_PORT));
         let columns = [("ip_prefix", text(prefix)), ("nexthop", text(hop)), port];
@@ -116,7 +116,7 @@ impl Zone {
         self.add_to_router("static_routes", ROUTE, &columns);
     }
 
-    /// The pod gets both next hops as external gateways, with BFD in these states unless they are empty.
+    /// Builds a zone whose pod has both next hops as external gateways, with BFD in these states unless they are empty.
     pub(crate) fn with_external_gateways(family: Family, states: [&str; 2]) -> Self {
         let mut zone = Self::new();
         for (hop, status) in family.hops.into_iter().zip(states) {
@@ -133,7 +133,7 @@ impl Zone {
         zone
     }
 
-    /// A policy that reroutes all packets to these next hops, with BFD in these states.
+    /// Adds a policy that reroutes all packets to these next hops, with BFD in these states.
     pub(crate) fn reroute(&mut self, hops: &[&str], states: &[&str]) {
         let sessions = hops
             .iter()

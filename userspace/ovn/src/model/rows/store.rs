@@ -14,7 +14,7 @@ use crate::{
 /// The effect of [`Rows::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Applied {
-    /// A row has come or gone, or a value that the agent reads has changed.
+    /// A row was added or removed, or a value that the agent reads has changed.
     Changed,
     /// No value that the agent reads has changed.
     Unchanged,

@@ -32,7 +32,7 @@ fn a_bad_row_is_left_out_with_its_reason_and_the_others_stay() {
 }
 
 #[test]
-fn a_row_that_turns_bad_takes_its_former_self_with_it() {
+fn an_invalid_update_removes_the_previous_row() {
     let mut rows = Rows::default();
     let good = row(Table::Port, &[("name", text("eth0"))]);
     rows.apply(Table::Port, uuid(1), Some(&good));

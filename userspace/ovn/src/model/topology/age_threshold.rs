@@ -20,10 +20,14 @@ impl AgeThreshold {
     /// Parses the option's value. `text` is `None` if the router lacks the option.
     #[must_use]
     pub fn from_option(text: Option<&Arc<str>>) -> Self {
-        let entries = text.into_iter().flat_map(|text| text.split(';'));
-        let entries = entries.map(str::trim).filter(|entry| !entry.is_empty());
-        let entries: Option<Vec<_>> = entries.map(read_entry).collect();
-        let mut entries = entries.unwrap_or_default();
+        let parsed: Option<Vec<_>> = text
+            .into_iter()
+            .flat_map(|text| text.split(';'))
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+            .map(read_entry)
+            .collect();
+        let mut entries = parsed.unwrap_or_default();
         entries.sort_by_key(|(prefix, _)| Reverse(prefix.map(|prefix| prefix.length)));
         let text = text.cloned();
         Self { text, entries }
@@ -38,7 +42,10 @@ impl AgeThreshold {
         let covering = self.entries.iter().find(|(prefix, _)| covers(prefix));
         let default = || self.entries.last().filter(|(prefix, _)| prefix.is_none());
         let (_, seconds) = covering.or_else(default)?;
-        (*seconds != 0).then(|| Duration::from_secs((*seconds).into()))
+        if *seconds == 0 {
+            return None;
+        }
+        Some(Duration::from_secs((*seconds).into()))
     }
 }
 

@@ -14,8 +14,8 @@ use crate::{
     },
 };
 
-/// The most ports that [`BridgeView::other_ports`] returns.
-const MAX_OTHERS: usize = 16;
+/// The maximum number of ports that [`BridgeView::other_ports`] returns.
+const MAX_OTHER_PORTS: usize = 16;
 
 /// A bridge with the interfaces of its ports, in order of the ports' names.
 pub(super) struct BridgeView<'a> {
@@ -32,9 +32,11 @@ impl<'a> BridgeView<'a> {
         let mut port_rows = BTreeMap::new();
         let mut by_localnet: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for port in bridge.ports.iter().filter_map(|uuid| rows.ports.get(uuid)) {
-            let interfaces = port.interfaces.iter();
-            let interfaces = interfaces.filter_map(|uuid| rows.interfaces.get(uuid));
-            let mut interfaces: Vec<_> = interfaces.collect();
+            let mut interfaces: Vec<_> = port
+                .interfaces
+                .iter()
+                .filter_map(|uuid| rows.interfaces.get(uuid))
+                .collect();
             interfaces.sort_by_key(|interface| &interface.name);
             ports.insert(&*port.name, interfaces);
             port_rows.insert(&*port.name, port);
@@ -73,15 +75,17 @@ impl<'a> BridgeView<'a> {
     /// it is of type system. This is for a bridge behind an uplink that is a patch port.
     pub(super) fn physical_port(&self) -> Option<(&'a Port, &[&'a Interface])> {
         let only_bond = || {
-            let mut bonds = self
+            let bonds = self
                 .ports
                 .iter()
                 .filter(|(_, interfaces)| interfaces.len() > 1);
-            let first = bonds.next().filter(|_| bonds.next().is_none());
-            first.map(|(name, _)| *name)
+            exactly_one(bonds).map(|(name, _)| *name)
         };
         let name = self.uplink(|_| false).ok().or_else(only_bond)?;
-        self.port(name).filter(|_| self.is_system(name))
+        if !self.is_system(name) {
+            return None;
+        }
+        self.port(name)
     }
 
     /// The name and OpenFlow number of a port's only interface. A bond is an error.
@@ -133,7 +137,7 @@ impl<'a> BridgeView<'a> {
                 && is_single(name)
                 && self.rows.get(name).is_some_and(|port| !port.is_tagged)
         });
-        others.take(MAX_OTHERS).map(Arc::from).collect()
+        others.take(MAX_OTHER_PORTS).map(Arc::from).collect()
     }
 
     /// The uplink's name: the port that `external_ids:bridge-uplink` names, else the only port of type
@@ -150,7 +154,8 @@ impl<'a> BridgeView<'a> {
                         || port.external_ids.contains_key(LOCALNET_PORT_KEY) =>
                 {
                     return no_uplink(format!(
-                        "{key} a patch port of OVN or the bridge's own port: it leads to no network outside"
+                        "{key} a patch port of OVN or the bridge's own port: it leads to no \
+                         network outside"
                     ));
                 }
                 Some(_) => &**named,
@@ -165,15 +170,15 @@ impl<'a> BridgeView<'a> {
                 _ if self.ports.contains_key(named_after) => named_after,
                 [] if let Some(name) = self.dpdk_uplink(&host) => name,
                 [] if host.is_empty() => {
-                    let reason = "it has no uplink: name one in external_ids:bridge-uplink, or add one \
-                                  port of type system";
+                    let reason = "it has no uplink: name one in \
+                        external_ids:bridge-uplink, or add one port of type system";
                     return no_uplink(reason.to_owned());
                 }
                 [] => {
                     let host = host.join(", ");
                     return no_uplink(format!(
-                        "it has no uplink beside {host}, which lead to the host: name the uplink in \
-                         external_ids:bridge-uplink, and look at --host-representor and at \
+                        "it has no uplink beside {host}, which lead to the host: name the uplink \
+                         in external_ids:bridge-uplink, and look at --host-representor and at \
                          phys_port_name"
                     ));
                 }
@@ -193,8 +198,8 @@ impl<'a> BridgeView<'a> {
     fn dpdk_uplink(&self, host: &[&str]) -> Option<&'a str> {
         self.dpdk_ports().next()?;
         let dpdk = self.dpdk_ports().filter(|name| !host.contains(name));
-        let mut ports = dpdk.chain(self.foreign_patches().map(|(name, _)| name));
-        ports.next().filter(|_| ports.next().is_none())
+        let patches = self.foreign_patches().map(|(name, _)| name);
+        exactly_one(dpdk.chain(patches))
     }
 
     /// The ports that have an interface of type `dpdk`.
@@ -209,15 +214,15 @@ impl<'a> BridgeView<'a> {
     pub(super) fn foreign_patches(&self) -> impl Iterator<Item = (&'a str, &'a Interface)> {
         self.ports.iter().filter_map(|(name, interfaces)| {
             let patch = interfaces.first().filter(|first| &*first.kind == "patch")?;
-            let is_ovns = self
+            let is_localnet = self
                 .rows
                 .get(name)?
                 .external_ids
                 .contains_key(LOCALNET_PORT_KEY);
-            if !is_ovns {
-                Some((*name, *patch))
-            } else {
+            if is_localnet {
                 None
+            } else {
+                Some((*name, *patch))
             }
         })
     }
@@ -233,4 +238,13 @@ impl<'a> BridgeView<'a> {
         let is_system = |interface: &&Interface| matches!(&*interface.kind, "" | "system");
         !interfaces.is_empty() && interfaces.iter().all(is_system)
     }
+}
+
+/// Returns the only item; `None` if there are none or several.
+fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    let first = items.next()?;
+    if items.next().is_some() {
+        return None;
+    }
+    Some(first)
 }

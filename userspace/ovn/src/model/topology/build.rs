@@ -120,12 +120,17 @@ impl<'a> Builder<'a> {
             let ports = switch.ports.iter();
             for port in ports.filter_map(|uuid| rows.switch_ports.get(uuid)) {
                 match (&*port.kind, port.options.get("router-port")) {
-                    ("router", Some(peer)) => drop(switches.insert(&**peer, switch)),
-                    ("localnet", _) if is_secondary => drop(secondary.insert(&*port.name)),
+                    ("router", Some(peer)) => {
+                        switches.insert(&**peer, switch);
+                    }
+                    ("localnet", _) if is_secondary => {
+                        secondary.insert(&*port.name);
+                    }
                     _ => {}
                 }
             }
         }
+
         let datapaths = rows.port_bindings.values().map(|binding| {
             let row = rows.datapath_bindings.get(&binding.datapath);
             let router = row.and_then(|row| row.router);
@@ -227,9 +232,10 @@ impl<'a> Builder<'a> {
                 }
             }
         }
-        let first_bridges: BTreeSet<_> = members.keys().cloned().collect();
+
+        let main_bridges: BTreeSet<_> = members.keys().cloned().collect();
         for (bridge, member) in egress_gateway {
-            if first_bridges.contains(&bridge) {
+            if main_bridges.contains(&bridge) {
                 let reason =
                     format!("its egress-gateway bridge {bridge} is also a router's main bridge");
                 self.skip(member.name(), SkipReason::Other(reason));
@@ -247,10 +253,17 @@ impl<'a> Builder<'a> {
         row: Uuid,
         router: &'a LogicalRouter,
     ) -> Option<(Arc<str>, Member)> {
-        let port = self.prefixed_port(router, EGRESS_GATEWAY_PREFIX).ok();
-        let (_, port) = port.filter(|_| self.dpu.is_none())?;
-        let member = self.member(row, router, EGRESS_GATEWAY_PREFIX);
-        member.map_err(|reason| self.skip(&port.name, reason)).ok()
+        if self.dpu.is_some() {
+            return None;
+        }
+        let (_, port) = self.prefixed_port(router, EGRESS_GATEWAY_PREFIX).ok()?;
+        match self.member(row, router, EGRESS_GATEWAY_PREFIX) {
+            Ok(member) => Some(member),
+            Err(reason) => {
+                self.skip(&port.name, reason);
+                None
+            }
+        }
     }
 
     /// Follows the port `<prefix>rtoe-<router>` to its bridge. Returns the bridge's name and the
@@ -261,9 +274,11 @@ impl<'a> Builder<'a> {
         router: &'a LogicalRouter,
         prefix: &str,
     ) -> Result<(Arc<str>, Member), SkipReason> {
-        let other = |reason| Err(SkipReason::Other(reason));
+        let skip_because = |reason| Err(SkipReason::Other(reason));
         if !router.name.starts_with(GATEWAY_ROUTER_PREFIX) {
-            return other("it is on this chassis and its name does not begin with GR_".to_owned());
+            return skip_because(
+                "it is on this chassis and its name does not begin with GR_".to_owned(),
+            );
         }
         let network = router.external_ids.get(NETWORK_KEY);
         let role = router.external_ids.get("k8s.ovn.org/role");
@@ -273,25 +288,27 @@ impl<'a> Builder<'a> {
                 "its network has the role {role:?}: only primary networks have gateway routers"
             )));
         }
+
         let (_, external) = self.prefixed_port(router, prefix)?;
         let localnet = self.localnet_port(&external.name)?;
         let Some(physical) = localnet.options.get("network_name") else {
             let localnet = &localnet.name;
-            return other(format!(
+            return skip_because(format!(
                 "its localnet port {localnet} has no options:network_name"
             ));
         };
         self.claimed.insert(&localnet.name);
         let Some(bridge) = self.mappings.get(&**physical) else {
-            return other(format!(
+            return skip_because(format!(
                 "ovn-bridge-mappings has no bridge for the physical network {physical}"
             ));
         };
         let Some(view) = self.bridges.get(&**bridge) else {
-            return other(format!(
+            return skip_because(format!(
                 "the bridge {bridge} of ovn-bridge-mappings does not exist"
             ));
         };
+
         let patch = view.patch_port(&localnet.name)?;
         let bridge = Arc::clone(bridge);
         let member = Member {
@@ -319,7 +336,7 @@ impl<'a> Builder<'a> {
     /// a former router of the same name, which northd has not yet removed.
     pub(super) fn datapath(&self, router: Uuid, port: &str) -> Result<Option<Uuid>, ()> {
         match self.datapaths.get(port) {
-            Some((_, Some(of))) if *of != router => Err(()),
+            Some((_, Some(owner))) if *owner != router => Err(()),
             known => Ok(known.map(|(datapath, _)| *datapath)),
         }
     }

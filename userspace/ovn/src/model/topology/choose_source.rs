@@ -23,16 +23,22 @@ impl Builder<'_> {
         incumbents: &Incumbents,
     ) -> Vec<BridgeGroup> {
         let mut groups = Vec::new();
-        let mut has_default = BTreeSet::new();
+        let mut default_bridges = BTreeSet::new();
         for (bridge, members) in members {
             let mut members = self.without_shared_ports(members);
             let is_default = members.first().is_some_and(Member::is_default);
             let incumbent = |member: &Member| incumbents.get(&bridge) == Some(&member.router.name);
             let incumbent = members.iter().position(incumbent);
-            let source = members.remove(incumbent.filter(|_| !is_default).unwrap_or(0));
+            let source_index = if is_default {
+                0
+            } else {
+                incumbent.unwrap_or(0)
+            };
+            let source = members.remove(source_index);
+
             if source.is_egress_gateway && !is_default {
-                let reason = "the default network's gateway router has no usable port on this egress-gateway \
-                              bridge: without it nothing is steered";
+                let reason = "the default network's gateway router has no usable port \
+                    on this egress-gateway bridge: without it nothing is steered";
                 self.skip(&bridge, SkipReason::Other(reason.to_owned()));
                 continue;
             }
@@ -42,21 +48,21 @@ impl Builder<'_> {
             {
                 // Steered to another router, replies would never reach the default one.
                 let reason = format!(
-                    "{default}, the default network's gateway router, is left out: without it nothing is \
-                     steered"
+                    "{default}, the default network's gateway router, is left out: without it \
+                     nothing is steered"
                 );
                 self.skip(&bridge, SkipReason::Other(reason));
                 continue;
             }
             if is_default {
-                has_default.insert(Arc::clone(&bridge));
+                default_bridges.insert(Arc::clone(&bridge));
             }
             match self.group(&bridge, source, members) {
                 Ok(group) => groups.push(group),
                 Err(reason) => self.skip(&bridge, reason),
             }
         }
-        self.note_other_patch_ports(&has_default);
+        self.note_other_patch_ports(&default_bridges);
         uplink::assign_interfaces(&mut groups);
         groups
     }
@@ -90,21 +96,23 @@ impl Builder<'_> {
             .get(&**bridge)
             .ok_or_else(|| SkipReason::Other(format!("the bridge {bridge} does not exist")))?;
         let is_default = source.is_default();
+
         // The address that counts is the gateway routers'. They keep it when the bridge gets another one,
         // and on a DPU it is the host's, which the bridge's own port does not have.
-        let is_hosts = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
+        let is_valid_mac = |mac: &Mac| !mac.is_zero() && !mac.is_multicast();
         let no_mac = || SkipReason::Other("its Ethernet address is not known (yet)".to_owned());
-        let mac = source.router.external_mac.filter(is_hosts);
+        let mac = source.router.external_mac.filter(is_valid_mac);
         let (host, uplink, own_mac) = if let Some(dpu) = self.dpu {
             let (host, uplink) = dpu.ports(view, is_default)?;
             (host, uplink, None)
         } else {
-            let own = view.mac().filter(is_hosts).ok_or_else(no_mac)?;
+            let own = view.mac().filter(is_valid_mac).ok_or_else(no_mac)?;
             (HostEndpoint::Local, view.uplink(|_| false)?, Some(own))
         };
         let (uplink, uplink_path) = uplink::of_port(self.rows, view, uplink)?;
         let bridge_mac = mac.or(own_mac).ok_or_else(no_mac)?;
         let datapath_type = Arc::clone(&view.bridge.datapath_type);
+
         let mut secondary = Vec::new();
         for (localnet, names) in &view.by_localnet {
             if is_default && self.secondary.contains(localnet) {
@@ -122,6 +130,7 @@ impl Builder<'_> {
             Some(_) => Vec::new(),
             None => view.other_ports(&uplink.name),
         };
+
         let mut followers = Vec::with_capacity(others.len());
         for other in others {
             let reason = if other.is_default() {
@@ -142,13 +151,15 @@ impl Builder<'_> {
             };
             self.skip(other.name(), reason);
         }
+
         let mut node_addresses = node_addresses(&source);
         if let Some(dpu) = self.dpu {
             node_addresses.retain(IpAddr::is_ipv4);
-            if let Some(address) = dpu.address.filter(|_| is_default) {
+            if is_default && let Some(address) = dpu.address {
                 node_addresses = vec![address.into()];
             }
         }
+
         let routers = std::iter::once(&source.router).chain(&followers);
         let ports = routers.map(|router| &*router.external_port).collect();
         let on_link = OnLink::of_routes(source.networks.iter().copied(), self.routes(&ports));
@@ -184,21 +195,21 @@ impl Builder<'_> {
     }
 
     /// Adds to `skipped` the patch ports of mapped bridges that belong to no gateway router. Those of secondary
-    /// localnet networks are added only if their bridge is not in `has_default`.
-    fn note_other_patch_ports(&mut self, has_default: &BTreeSet<Arc<str>>) {
+    /// localnet networks are added only if their bridge is not in `default_bridges`.
+    fn note_other_patch_ports(&mut self, default_bridges: &BTreeSet<Arc<str>>) {
         for (bridge, view) in &self.bridges {
             for (localnet, names) in &view.by_localnet {
                 let reason = if self.claimed.contains(localnet) {
                     continue;
                 } else if !self.secondary.contains(localnet) {
                     format!(
-                        "it is the patch port of {localnet}, which belongs to no gateway router and no \
-                         secondary localnet network"
+                        "it is the patch port of {localnet}, which belongs to no gateway router \
+                         and no secondary localnet network"
                     )
-                } else if !has_default.contains(*bridge) {
+                } else if !default_bridges.contains(*bridge) {
                     format!(
-                        "it is of a secondary localnet network, and bridge {bridge} is not the default \
-                         network's"
+                        "it is of a secondary localnet network, and bridge {bridge} is not the \
+                         default network's"
                     )
                 } else {
                     continue;
@@ -232,9 +243,9 @@ impl Member {
 /// node itself has a single address, as in some clouds.
 fn node_addresses(source: &Member) -> Vec<IpAddr> {
     let networks = &source.networks;
-    let has_network = |of: &Prefix| {
+    let has_network = |prefix: &Prefix| {
         let mut others = networks.iter().filter(|other| !other.is_host());
-        others.any(|other| other.address.is_ipv4() == of.address.is_ipv4())
+        others.any(|other| other.address.is_ipv4() == prefix.address.is_ipv4())
     };
     let is_link_local = |ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local());
     let is_masquerade = |network: &Prefix| {

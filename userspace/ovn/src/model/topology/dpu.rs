@@ -32,8 +32,9 @@ impl Dpu {
         let uplink = view.uplink(|name| self.representors.faces_host(name))?;
         if *uplink == *name {
             return Err(SkipReason::NoUplink(format!(
-                "{name} is its uplink (by external_ids:bridge-uplink, or by the bridge's name) and the \
-                 host's representor (by --host-representor): they must be different ports"
+                "{name} is its uplink (by external_ids:bridge-uplink, or by the bridge's name) \
+                 and the host's representor (by --host-representor): they must be different \
+                 ports"
             )));
         }
         Ok((HostEndpoint::Representor { name, ofport }, uplink))

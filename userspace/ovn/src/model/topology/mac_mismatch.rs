@@ -9,12 +9,13 @@ impl BridgeGroup {
         let other = self.other_mac?;
         let routers = self.bridge_mac;
         let found = format!(
-            "its own port has the MAC {other}, its gateway routers still have {routers}: hosts outside learn \
-             both for the node's address, but {other} reaches only the host, and {routers} only the pods"
+            "its own port has the MAC {other}, its gateway routers still have {routers}: hosts \
+             outside learn both for the node's address, but {other} reaches only the host, and \
+             {routers} only the pods"
         );
         let advice = format!(
-            "restart ovnkube-node, which gives the routers the bridge's address, or give the bridge \
-             {routers} back by other_config:hwaddr"
+            "restart ovnkube-node, which gives the routers the bridge's address, or give the \
+             bridge {routers} back by other_config:hwaddr"
         );
         Some((found, advice))
     }

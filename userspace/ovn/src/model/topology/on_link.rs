@@ -38,7 +38,8 @@ impl OnLink {
         networks: impl IntoIterator<Item = Prefix>,
         routes: impl Iterator<Item = Route>,
     ) -> Self {
-        routes.fold(Self::new(networks, []), |mut on_link, route| {
+        let mut on_link = Self::new(networks, []);
+        for route in routes {
             on_link.next_hops.extend(route.next_hop);
             // A route through a real neighbour can look like the masquerade route: 10.0.0.0/8 via 10.0.0.4. On a node
             // without an uplink, the masquerade subnet itself is a network of the port.
@@ -48,8 +49,9 @@ impl OnLink {
                         && route.next_hop.is_some_and(|hop| network.contains(hop))
                 })
             });
-            on_link.with_masquerade(subnet)
-        })
+            on_link = on_link.with_masquerade(subnet);
+        }
+        on_link
     }
 
     /// Adds the masquerade subnets that the routers have routes for.
@@ -110,7 +112,7 @@ mod tests {
     use super::*;
     use crate::model::rows::StaticRoute;
 
-    /// As OVN-Kubernetes sets up the router of a user-defined network.
+    /// Builds an `OnLink` from addresses in text form.
     fn on_link(networks: &[&str], next_hops: &[&str]) -> OnLink {
         OnLink::new(
             networks.iter().map(|text| text.parse().unwrap()),
@@ -168,7 +170,7 @@ mod tests {
         }
     }
 
-    /// As on clouds that give a node a single address and a next hop outside of it.
+    /// Some clouds give a node a single address and a next hop outside of it.
     #[test]
     fn a_port_with_a_single_address_has_its_next_hop_for_a_neighbour() {
         let on_link = on_link(&["10.0.0.5/32"], &["10.0.0.1"]);

@@ -30,9 +30,9 @@ pub(super) fn of_port(
     name: &str,
 ) -> Result<Uplink, SkipReason> {
     let (uplink, mut path) = match view.port(name) {
-        Some((port, members @ [_, _, ..])) => of_bond(port, members)?,
+        Some((port, members @ [_, _, ..])) => bond_uplink(port, members)?,
         Some((_, [patch])) if &*patch.kind == "patch" => {
-            let path = behind_patch(rows, view, patch)?;
+            let path = path_behind_patch(rows, view, patch)?;
             (view.numbered(name)?, Some(path))
         }
         _ => (view.numbered(name)?, None),
@@ -49,7 +49,7 @@ pub(super) fn of_port(
 
 /// Describes a bond as an uplink. Each member has an OpenFlow number of its own. The active member
 /// stands for the bond, because `NORMAL` accepts broadcast frames only from it.
-fn of_bond(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
+fn bond_uplink(port: &Port, members: &[&Interface]) -> Result<Uplink, SkipReason> {
     let mut numbered: Vec<_> = members.iter().take(MAX_MEMBERS).collect();
     numbered.sort_by_key(|member| (member.is_link_down, member.mac_in_use != port.active_member));
     let mut ports = numbered.into_iter().filter_map(|member| {
@@ -96,8 +96,8 @@ fn peer_of<'a>(
 /// Whether `first` or a bridge behind its patch ports has a DPDK port. The search does not return to `own`.
 fn leads_to_dpdk<'a>(rows: &'a Rows, own: &'a Bridge, first: &'a Bridge) -> bool {
     let mut seen = BTreeSet::from([&own.name, &first.name]);
-    let mut waiting = vec![first];
-    while let Some(bridge) = waiting.pop() {
+    let mut pending = vec![first];
+    while let Some(bridge) = pending.pop() {
         let view = BridgeView::new(rows, bridge);
         if view.dpdk_ports().next().is_some() {
             return true;
@@ -105,16 +105,16 @@ fn leads_to_dpdk<'a>(rows: &'a Rows, own: &'a Bridge, first: &'a Bridge) -> bool
         let peers = view
             .foreign_patches()
             .filter_map(|(_, patch)| peer_of(rows, &view, patch));
-        waiting.extend(
-            peers
-                .map(|(bridge, _)| bridge)
-                .filter(|&bridge| seen.insert(&bridge.name)),
-        );
+        for (bridge, _) in peers {
+            if seen.insert(&bridge.name) {
+                pending.push(bridge);
+            }
+        }
     }
     false
 }
 
-fn behind_patch(
+fn path_behind_patch(
     rows: &Rows,
     view: &BridgeView<'_>,
     patch: &Interface,
@@ -125,6 +125,7 @@ fn behind_patch(
             "its uplink {name} is a patch port whose options:peer is on no other bridge"
         )));
     };
+
     let own = view.bridge;
     let view = BridgeView::new(rows, bridge);
     let name = &bridge.name;
@@ -164,6 +165,7 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
             !group.is_default_bridge(),
         )
     });
+
     let mut owners = BTreeMap::<Arc<str>, Arc<str>>::new();
     for group in groups {
         let taken = group
@@ -178,7 +180,8 @@ pub(super) fn assign_interfaces(groups: &mut [BridgeGroup]) {
             } else if let (None, Some(bridge)) = (path.wire_tag(vlan.unwrap_or(0)), &path.bridge) {
                 let frames = vlan.map_or("untagged frames".into(), |id| format!("VLAN {id}"));
                 path.not_counted = Some(format!(
-                    "a port of bridge {bridge} has vlan_mode dot1q-tunnel, or does not carry {frames}"
+                    "a port of bridge {bridge} has vlan_mode dot1q-tunnel, or does not carry \
+                     {frames}"
                 ));
             }
         }
@@ -208,12 +211,15 @@ impl BridgeGroup {
     /// The uplink itself or, for a bond or a patch port, the network interfaces behind it. Missing devices are left
     /// out; those without a carrier are not.
     pub fn uplink_interfaces(&self) -> impl Iterator<Item = &Arc<str>> {
-        let itself = self.uplink_path.is_none().then_some(&self.uplink.name);
+        let plain_uplink = match self.uplink_path {
+            None => Some(&self.uplink.name),
+            Some(_) => None,
+        };
         let behind = self.uplink_path.iter().flat_map(|path| &path.interfaces);
         let behind = behind
             .filter(|interface| interface.exists)
             .map(|interface| &interface.name);
-        itself.into_iter().chain(behind)
+        plain_uplink.into_iter().chain(behind)
     }
 
     /// The uplink's interfaces whose eBPF programs count this group's frames: all or none.
@@ -222,7 +228,12 @@ impl BridgeGroup {
             .uplink_path
             .as_ref()
             .is_none_or(|path| path.not_counted.is_none());
-        self.uplink_interfaces().filter(move |_| is_counted)
+        let interfaces = if is_counted {
+            Some(self.uplink_interfaces())
+        } else {
+            None
+        };
+        interfaces.into_iter().flatten()
     }
 
     /// Whether the uplink is a DPDK port, or leads to one.
@@ -236,7 +247,10 @@ impl BridgeGroup {
     #[doc(hidden)]
     #[must_use]
     pub fn counted_representor(&self) -> Option<&Arc<str>> {
-        self.host.representor().filter(|_| !self.is_dpdk())
+        if self.is_dpdk() {
+            return None;
+        }
+        self.host.representor()
     }
 
     /// Whether the bridge uses the kernel's datapath.
@@ -293,6 +307,7 @@ impl BridgeGroup {
                 interface.name.to_string()
             }
         }));
+
         let Some(bridge) = &path.bridge else {
             return match path.bond {
                 Some(_) => format!("bond {name} of {interfaces}"),

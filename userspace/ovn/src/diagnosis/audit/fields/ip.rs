@@ -5,12 +5,16 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use super::Fields;
 use crate::ids::Mac;
 
+const HOP_BY_HOP: u8 = 0;
 const ICMP: u8 = 1;
 const IGMP: u8 = 2;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
+const ROUTING: u8 = 43;
 const FRAGMENT: u8 = 44;
+const AUTHENTICATION: u8 = 51;
 const ICMPV6: u8 = 58;
+const DESTINATION_OPTIONS: u8 = 60;
 const SCTP: u8 = 132;
 
 const NEIGHBOR_SOLICITATION: u8 = 135;
@@ -22,15 +26,21 @@ const FIRST: &str = "first";
 const LATER: &str = "later";
 
 /// Skips IPv6 extension headers, and returns the protocol, `nw_frag` and the payload; `None` if a header is truncated.
-fn carried(mut protocol: u8, mut payload: &[u8]) -> Option<(u8, &'static str, &[u8])> {
+fn skip_extension_headers(
+    mut protocol: u8,
+    mut payload: &[u8],
+) -> Option<(u8, &'static str, &[u8])> {
     let mut fragment = WHOLE;
-    while matches!(protocol, 0 | 43 | FRAGMENT | 51 | 60) {
+    while matches!(
+        protocol,
+        HOP_BY_HOP | ROUTING | FRAGMENT | AUTHENTICATION | DESTINATION_OPTIONS
+    ) {
         let [next, length, high, low, ..] = *payload.first_chunk::<8>()?;
         let length = usize::from(length);
         let length = match protocol {
             FRAGMENT => 8,
-            // The authentication header counts otherwise.
-            51 => (length + 2) * 4,
+            // This header's length is in units of 4 bytes, not 8.
+            AUTHENTICATION => (length + 2) * 4,
             _ => (length + 1) * 8,
         };
         payload = payload.get(length..)?;
@@ -50,59 +60,64 @@ impl Fields {
         let (header, addresses) = packet.split_first_chunk::<12>()?;
         let (from, rest) = addresses.split_first_chunk::<4>()?;
         let to = rest.first_chunk::<4>()?;
-        let [version, class, l0, l1, _, _, f0, f1, hops, protocol, ..] = *header;
-        let start = usize::from(version & 0x0f) * 4;
+        let [version, class, l0, l1, _, _, f0, f1, ttl, protocol, ..] = *header;
+        let header_len = usize::from(version & 0x0f) * 4;
         let length = usize::from(u16::from_be_bytes([l0, l1]));
-        let payload = packet.get(start..length).filter(|_| start >= 20)?;
+        if header_len < 20 {
+            return None;
+        }
+        let payload = packet.get(header_len..length)?;
+
         self.add("nw_src", Ipv4Addr::from(*from));
         self.add("nw_dst", Ipv4Addr::from(*to));
+        // The 13-bit fragment offset, and the More Fragments flag.
         let fragment = match (f0 & 0x1f, f1, f0 & 0x20) {
             (0, 0, 0) => WHOLE,
             (0, 0, _) => FIRST,
             _ => LATER,
         };
-        if start > 20 {
-            self.leave("IPv4 options");
+        if header_len > 20 {
+            self.note_unparsed("IPv4 options");
         }
-        self.header(protocol, class, hops, fragment);
-        let unsaid = match (fragment, protocol) {
+        self.header(protocol, class, ttl, fragment);
+        let unparsed = match (fragment, protocol) {
             (LATER, _) => None,
             (_, ICMP) => self.icmp(payload),
             _ => self.transport(protocol, payload),
         };
-        Some(unsaid.unwrap_or(payload.len()) + packet.len() - length)
+        Some(unparsed.unwrap_or(payload.len()) + packet.len() - length)
     }
 
     pub(super) fn ipv6(&mut self, packet: &[u8]) -> Option<usize> {
-        let (header, behind) = packet.split_first_chunk::<8>()?;
-        let (from, behind) = behind.split_first_chunk::<16>()?;
-        let (to, behind) = behind.split_first_chunk::<16>()?;
-        let [v0, v1, v2, v3, l0, l1, next, hops] = *header;
+        let (header, body) = packet.split_first_chunk::<8>()?;
+        let (from, body) = body.split_first_chunk::<16>()?;
+        let (to, body) = body.split_first_chunk::<16>()?;
+        let [v0, v1, v2, v3, l0, l1, next, ttl] = *header;
         let length = usize::from(u16::from_be_bytes([l0, l1]));
-        let payload = behind.get(..length)?;
+        let payload = body.get(..length)?;
         self.add("ipv6_src", Ipv6Addr::from(*from));
         self.add("ipv6_dst", Ipv6Addr::from(*to));
-        let (protocol, fragment, carried) = carried(next, payload)?;
-        if carried.len() < payload.len() {
-            self.leave("IPv6 extension headers");
+        let (protocol, fragment, upper_layer) = skip_extension_headers(next, payload)?;
+        if upper_layer.len() < payload.len() {
+            self.note_unparsed("IPv6 extension headers");
         }
         let word = u32::from_be_bytes([v0, v1, v2, v3]);
         self.add("ipv6_label", word & 0x000f_ffff);
         let [class, ..] = (word << 4).to_be_bytes();
-        self.header(protocol, class, hops, fragment);
-        let unsaid = match (fragment, protocol) {
+        self.header(protocol, class, ttl, fragment);
+        let unparsed = match (fragment, protocol) {
             (LATER, _) => None,
-            (_, ICMPV6) => self.icmpv6(carried),
-            _ => self.transport(protocol, carried),
+            (_, ICMPV6) => self.icmpv6(upper_layer),
+            _ => self.transport(protocol, upper_layer),
         };
-        Some(unsaid.unwrap_or(carried.len()) + behind.len() - length)
+        Some(unparsed.unwrap_or(upper_layer.len()) + body.len() - length)
     }
 
-    fn header(&mut self, protocol: u8, class: u8, hops: u8, fragment: &str) {
+    fn header(&mut self, protocol: u8, class: u8, ttl: u8, fragment: &str) {
         self.add("nw_proto", protocol);
         self.add("nw_tos", class & 0xfc);
         self.add("nw_ecn", class & 0x03);
-        self.add("nw_ttl", hops);
+        self.add("nw_ttl", ttl);
         self.add("nw_frag", fragment);
     }
 
@@ -110,12 +125,15 @@ impl Fields {
         let (name, length) = match protocol {
             TCP => {
                 let length = usize::from(payload.get(12)? >> 4) * 4;
-                ("tcp", Some(length).filter(|length| *length >= 20)?)
+                if length < 20 {
+                    return None;
+                }
+                ("tcp", length)
             }
             UDP => ("udp", 8),
             SCTP => ("sctp", 12),
             IGMP => {
-                self.leave("the IGMP message, which multicast snooping reads");
+                self.note_unparsed("the IGMP message, which multicast snooping reads");
                 return Some(0);
             }
             _ => return None,
@@ -144,12 +162,12 @@ impl Fields {
         let ([kind, code, ..], rest) = message.split_first_chunk::<8>()?;
         self.add("icmpv6_type", kind);
         self.add("icmpv6_code", code);
-        let unsaid = match (*kind, *code) {
+        let unparsed = match (*kind, *code) {
             (NEIGHBOR_SOLICITATION, 0) => self.neighbour(rest, 1, "nd_sll"),
             (NEIGHBOR_ADVERTISEMENT, 0) => self.neighbour(rest, 2, "nd_tll"),
             _ => None,
         };
-        Some(unsaid.unwrap_or(rest.len()))
+        Some(unparsed.unwrap_or(rest.len()))
     }
 
     /// Adds the target of an NS or NA, and as field `name` the MAC in the option of type `kind`, up to a broken option.
@@ -158,18 +176,23 @@ impl Fields {
     fn neighbour(&mut self, body: &[u8], kind: u8, name: &str) -> Option<usize> {
         let (target, mut options) = body.split_first_chunk::<16>()?;
         let mut address = None;
-        let mut unsaid = 0;
-        while let Some(([found, eights, mac @ ..], _)) = options.split_first_chunk::<8>() {
-            let length = usize::from(*eights) * 8;
-            let Some(rest) = options.get(length..).filter(|_| length > 0) else {
+        let mut unparsed = 0;
+        while let Some(([option_type, length_units, mac @ ..], _)) =
+            options.split_first_chunk::<8>()
+        {
+            let length = usize::from(*length_units) * 8;
+            if length == 0 {
+                break;
+            }
+            let Some(rest) = options.get(length..) else {
                 break;
             };
-            if *found == kind && length == 8 {
+            if *option_type == kind && length == 8 {
                 if address.replace(Mac(*mac)).is_some() {
                     return None;
                 }
             } else {
-                unsaid += length;
+                unparsed += length;
             }
             options = rest;
         }
@@ -177,6 +200,6 @@ impl Fields {
         if let Some(address) = address {
             self.add(name, address);
         }
-        Some(unsaid + options.len())
+        Some(unparsed + options.len())
     }
 }

@@ -15,7 +15,7 @@ const FIRST_TYPE: u16 = 0x0600;
 /// The `dl_type` that flows see for a frame without an EtherType.
 const NO_TYPE: u16 = 0x05ff;
 /// How many VLAN tags Open vSwitch reads on a node with OVN (`other_config:vlan-limit=0`).
-const TAGS: usize = 2;
+const MAX_TAGS: usize = 2;
 /// The bit in `vlan_tci` that marks a frame as tagged.
 const TAGGED: u16 = 0x1000;
 
@@ -29,15 +29,15 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// Reads a frame as ovs-vswitchd does, odd ones too. One without an Ethernet header has no fields.
+    /// Reads a frame as ovs-vswitchd does, even if it is malformed. A frame without an Ethernet header has no fields.
     #[must_use]
     pub fn of(frame: &[u8]) -> Self {
         let mut fields = Self::default();
-        let unsaid = fields.ethernet(frame).unwrap_or(frame.len());
-        match unsaid {
+        let unparsed = fields.ethernet(frame).unwrap_or(frame.len());
+        match unparsed {
             0 => {}
-            1 => fields.leave("1 byte behind the headers"),
-            _ => fields.leave(&format!("{unsaid} bytes behind the headers")),
+            1 => fields.note_unparsed("1 byte behind the headers"),
+            _ => fields.note_unparsed(&format!("{unparsed} bytes behind the headers")),
         }
         fields
     }
@@ -47,7 +47,7 @@ impl Fields {
         let _ = write!(self.text, ",{name}={value}");
     }
 
-    fn leave(&mut self, part: &str) {
+    fn note_unparsed(&mut self, part: &str) {
         self.unsaid.push(part.to_owned());
     }
 
@@ -56,43 +56,49 @@ impl Fields {
     fn ethernet(&mut self, frame: &[u8]) -> Option<usize> {
         let (destination, rest) = frame.split_first_chunk()?;
         let (source, rest) = rest.split_first_chunk()?;
-        let (kind, mut body) = rest.split_first_chunk()?;
-        let mut kind = u16::from_be_bytes(*kind);
+        let (ether_type, mut body) = rest.split_first_chunk()?;
+        let mut ether_type = u16::from_be_bytes(*ether_type);
         self.add("dl_dst", Mac(*destination));
         self.add("dl_src", Mac(*source));
-        for tag in 0..TAGS {
-            let (0x8100 | 0x88a8, Some(([a, b, c, d], rest))) = (kind, body.split_first_chunk())
-            else {
+
+        for tag in 0..MAX_TAGS {
+            // 802.1Q or 802.1ad.
+            if !matches!(ether_type, 0x8100 | 0x88a8) {
+                break;
+            }
+            let Some(([a, b, c, d], rest)) = body.split_first_chunk() else {
                 break;
             };
             if tag == 0 {
                 let tci = u16::from_be_bytes([*a, *b]) | TAGGED;
                 self.add("vlan_tci", format_args!("{tci:#06x}"));
             } else {
-                self.leave("the inner VLAN tag, which flows see once the outer one is off");
+                self.note_unparsed("the inner VLAN tag, which flows see once the outer one is off");
             }
-            (kind, body) = (u16::from_be_bytes([*c, *d]), rest);
+            ether_type = u16::from_be_bytes([*c, *d]);
+            body = rest;
         }
-        if kind < FIRST_TYPE {
-            kind = NO_TYPE;
+        if ether_type < FIRST_TYPE {
+            ether_type = NO_TYPE;
             // LLC and SNAP (RFC 1042).
             if let Some(([0xaa, 0xaa, 3, 0, 0, 0, a, b], rest)) = body.split_first_chunk() {
                 body = rest;
-                kind = u16::from_be_bytes([*a, *b]);
-                if kind < FIRST_TYPE {
-                    kind = NO_TYPE;
+                ether_type = u16::from_be_bytes([*a, *b]);
+                if ether_type < FIRST_TYPE {
+                    ether_type = NO_TYPE;
                 }
             }
         }
-        self.add("dl_type", format_args!("{kind:#06x}"));
-        let unsaid = match kind {
+
+        self.add("dl_type", format_args!("{ether_type:#06x}"));
+        let unparsed = match ether_type {
             0x0806 | 0x8035 => self.arp(body),
             0x0800 => self.ipv4(body),
             0x86dd => self.ipv6(body),
             0x8847 | 0x8848 => self.mpls(body),
             _ => None,
         };
-        Some(unsaid.unwrap_or(body.len()))
+        Some(unparsed.unwrap_or(body.len()))
     }
 
     fn arp(&mut self, body: &[u8]) -> Option<usize> {

@@ -1,4 +1,4 @@
-//! Frames as fields. Whether Open vSwitch reads the same in them, it is asked itself (`lab_openflow`).
+//! Parsing frames into OpenFlow fields. `lab_openflow` compares the results with Open vSwitch's.
 
 use crate::diagnosis::audit::Fields;
 
@@ -11,7 +11,7 @@ fn fields(hex: &str) -> Fields {
     Fields::of(&frame)
 }
 
-fn unsaid(hex: &str) -> Vec<String> {
+fn unparsed(hex: &str) -> Vec<String> {
     fields(hex).unsaid
 }
 
@@ -19,7 +19,7 @@ const ETHERNET: &str = "0242ac120003 0242ac120001";
 const ARP: &str = "0806 0001 0800 06 04 0002 0242ac120001 ac120001 0242ac120003 ac120003";
 
 #[test]
-fn an_arp_reply_is_said_wholly() {
+fn fields_cover_a_whole_arp_reply() {
     let reply = fields(&format!("{ETHERNET} {ARP}"));
     assert_eq!(
         reply.text,
@@ -30,22 +30,25 @@ fn an_arp_reply_is_said_wholly() {
 }
 
 #[test]
-fn what_no_field_says_is_named() {
+fn parts_that_no_field_covers_are_listed() {
     let padded = format!("{ETHERNET} {ARP} 000000");
-    assert_eq!(unsaid(&padded), ["3 bytes behind the headers"]);
+    assert_eq!(unparsed(&padded), ["3 bytes behind the headers"]);
+
     let two_tags = format!("{ETHERNET} 8100 0005 8100 0007 {ARP}");
     let inner = "the inner VLAN tag, which flows see once the outer one is off";
-    assert_eq!(unsaid(&two_tags), [inner]);
+    assert_eq!(unparsed(&two_tags), [inner]);
+
     let join = "01005e010203 0242ac120001 0800 46000020 00000000 01020000 0a000001 ef010203 \
                 94040000 1600f8fa ef010203";
     let igmp = "the IGMP message, which multicast snooping reads";
-    assert_eq!(unsaid(join), ["IPv4 options", igmp]);
+    assert_eq!(unparsed(join), ["IPv4 options", igmp]);
+
     let echo = format!(
         "{ETHERNET} 86dd 60000000 0012 00ff {} {} 3a00010400000000 8000 0000 0001 0001 abcd",
         "00".repeat(16),
         "00".repeat(16)
     );
     let expected = ["IPv6 extension headers", "2 bytes behind the headers"];
-    assert_eq!(unsaid(&echo), expected);
-    assert_eq!(unsaid("0242ac120003"), ["6 bytes behind the headers"]);
+    assert_eq!(unparsed(&echo), expected);
+    assert_eq!(unparsed("0242ac120003"), ["6 bytes behind the headers"]);
 }

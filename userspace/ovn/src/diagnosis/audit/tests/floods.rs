@@ -10,7 +10,7 @@ use crate::diagnosis::audit::{
 const V1_1: &str = "in_port=1";
 const V1_3: &str = "dl_dst=02:42:ac:12:00:03";
 
-fn released(tracked: &str, no_flood: bool) -> Bridge {
+fn bridge_of_release(conntrack_match: &str, no_flood: bool) -> Bridge {
     let mut bridge = Bridge::steered();
     bridge.observed.flows.clear();
     for port in &mut bridge.observed.ports {
@@ -20,7 +20,7 @@ fn released(tracked: &str, no_flood: bool) -> Bridge {
         "priority=200, udp, in_port=1, tp_dst=6081, actions=NORMAL
          priority=110, arp, in_port=1, arp_op=1, arp_tpa=5.5.5.5, actions=output:3,output:4,LOCAL
          priority=102, ipv6, in_port=LOCAL, ipv6_dst=fd00::/64, actions=NORMAL
-         priority=50, ipv6, {tracked}, actions=ct(table=1,zone=64000,nat)
+         priority=50, ipv6, {conntrack_match}, actions=ct(table=1,zone=64000,nat)
          priority=10, dl_dst={BRIDGE_MAC}, actions=output:2,output:3,output:4,NORMAL
          priority=0, actions=NORMAL
          table=1, priority=100, ipv6, ct_state=+est+trk, ct_mark=3, actions=output:3
@@ -46,7 +46,7 @@ fn missed(bridge: &Bridge) -> Option<(Vec<OfPort>, Vec<TrafficKind>)> {
 fn a_flood_of_arp_or_ndp_is_a_fan_out_and_no_flag_is_expected() {
     let all = [(0, 110), (0, 10), (0, 0), (1, 14), (1, 0)];
     for (release, expected) in [(V1_1, &all[..]), (V1_3, &all[..4])] {
-        let bridge = released(release, false);
+        let bridge = bridge_of_release(release, false);
         assert_eq!(bridge.fan_outs(), expected);
         let texts = bridge.texts();
         assert_eq!(texts.len(), 1 + expected.len(), "{texts:#?}");
@@ -61,7 +61,7 @@ fn a_flood_of_arp_or_ndp_is_a_fan_out_and_no_flag_is_expected() {
 #[test]
 fn no_flood_is_a_finding_until_flows_deliver_each_kind_of_frame_to_each_flagged_port() {
     for release in [V1_1, V1_3] {
-        let mut bridge = released(release, true);
+        let mut bridge = bridge_of_release(release, true);
         let all = vec![UnicastNa, BroadcastArp, MulticastNa];
         assert_eq!(missed(&bridge), Some((vec![ofport(3), ofport(4)], all)));
         bridge.install("table=1, priority=15, icmp6, icmpv6_type=136, actions=ALL");
@@ -77,7 +77,7 @@ fn no_flood_is_a_finding_until_flows_deliver_each_kind_of_frame_to_each_flagged_
 fn no_flood_is_not_blamed_on_a_steered_bridge_or_for_a_drop_or_an_unknown_action() {
     assert_eq!(missed(&Bridge::steered()), None);
     for actions in ["drop", "FLOOD,group:1", "resubmit(,0)"] {
-        let mut bridge = released(V1_3, true);
+        let mut bridge = bridge_of_release(V1_3, true);
         bridge.install(&format!("priority=300, actions={actions}"));
         assert_eq!(missed(&bridge), None, "{actions}");
     }

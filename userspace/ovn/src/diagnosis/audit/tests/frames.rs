@@ -28,7 +28,7 @@ fn verdict(frame: &[u8], vlan: Option<u16>) -> (Kind, Decision, bool) {
 }
 
 #[test]
-fn the_classifier_takes_each_message_for_what_it_is_and_finds_nothing_odd() {
+fn the_classifier_recognises_each_message_as_well_formed() {
     use Message::*;
     let v4 = "172.18.0.1";
     let v6 = "fd00::1";
@@ -86,19 +86,19 @@ fn the_classifier_takes_each_message_for_what_it_is_and_finds_nothing_odd() {
 fn an_address_of_the_other_family_is_refused() {
     let v4 = "172.18.0.1";
     let v6 = "fd00::1";
-    let of = |text: &str| text.parse::<IpAddr>().unwrap();
+    let address = |text: &str| text.parse::<IpAddr>().unwrap();
     let frame = |message, ip, to| neighbour(message, ip, to, None).to_frame();
     assert_eq!(
         frame(Message::ArpReply, v6, v4),
-        Err(FrameError::NotIpv4(of(v6)))
+        Err(FrameError::NotIpv4(address(v6)))
     );
     assert_eq!(
         frame(Message::ArpReply, v4, v6),
-        Err(FrameError::NotIpv4(of(v6)))
+        Err(FrameError::NotIpv4(address(v6)))
     );
     assert_eq!(
         frame(Message::NeighborSolicitation, v4, v6),
-        Err(FrameError::NotIpv6(of(v4)))
+        Err(FrameError::NotIpv6(address(v4)))
     );
 }
 
@@ -112,6 +112,7 @@ fn the_checksum_is_that_of_icmpv6() {
             .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
         words.sum()
     };
+    // The ICMPv6 message starts at byte 54, and the pseudo-header's addresses at byte 22.
     let length = u32::try_from(frame.len() - 54).unwrap();
     let mut sum = words(&frame[22..]) + length + 58;
     while sum > 0xffff {
@@ -121,7 +122,7 @@ fn the_checksum_is_that_of_icmpv6() {
 }
 
 #[test]
-fn a_known_neighbours_answer_is_steered_as_its_own_is() {
+fn a_generated_reply_is_steered_like_a_real_one() {
     let bridge = Bridge::steered();
     for (ip, kind, decision) in [
         ("172.18.0.9", Kind::ArpReply, Decision::SteerArp),

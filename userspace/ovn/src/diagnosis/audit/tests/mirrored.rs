@@ -13,8 +13,8 @@ const WALL: i64 = 1_700_000_000_000;
 const RIGHT: &str = "02:42:ac:12:00:01";
 const OTHER: &str = "02:42:ac:12:00:99";
 
-/// A row that a router has had for so many ms.
-fn row(router: &GatewayRouter, ip: &str, mac: &str, age: i64) -> BindingRow {
+/// Builds a router's `MAC_Binding` row with the given age.
+fn row(router: &GatewayRouter, ip: &str, mac: &str, age_ms: i64) -> BindingRow {
     BindingRow {
         uuid: uuid(1),
         port: Arc::clone(&router.external_port),
@@ -22,11 +22,11 @@ fn row(router: &GatewayRouter, ip: &str, mac: &str, age: i64) -> BindingRow {
         ip: ip.parse().unwrap(),
         ip_text: ip.into(),
         mac: mac.parse().ok(),
-        timestamp: WALL - age,
+        timestamp: WALL - age_ms,
     }
 }
 
-fn node(router: &GatewayRouter, ip: &str, mac: &str) -> StaticRow {
+fn static_row(router: &GatewayRouter, ip: &str, mac: &str) -> StaticRow {
     StaticRow {
         uuid: uuid(2),
         port: Arc::clone(&router.external_port),
@@ -37,7 +37,7 @@ fn node(router: &GatewayRouter, ip: &str, mac: &str) -> StaticRow {
     }
 }
 
-fn found(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Vec<RouterRows> {
+fn audit_rows(bridge: &Bridge, rows: &[BindingRow], statics: &[StaticRow]) -> Vec<RouterRows> {
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let now = Now {
         at: Millis(0),
@@ -70,7 +70,8 @@ fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
         row(green, "172.18.0.13", OTHER, 2_000),
         row(green, "172.18.0.14", RIGHT, 280_000),
     ]);
-    let found = found(&bridge, &rows, &[]);
+
+    let found = audit_rows(&bridge, &rows, &[]);
     let ip = |text: &str| [text.parse::<IpAddr>().unwrap()].into();
     let wanted = RouterRows {
         router: Arc::clone(&green.name),
@@ -84,7 +85,7 @@ fn rows_of_another_mirror_are_held_against_the_sources_router_by_router() {
 }
 
 #[test]
-fn what_one_follower_knows_of_a_node_all_must_know() {
+fn a_nodes_static_binding_is_required_on_all_followers_if_one_has_it() {
     let bridge = Bridge::steered();
     let source = &bridge.group.source;
     let [blue, green] = bridge.group.followers.as_slice() else {
@@ -93,28 +94,35 @@ fn what_one_follower_knows_of_a_node_all_must_know() {
     let learnt = [row(source, "172.18.0.4", RIGHT, 20_000)];
     let gateway = "169.254.0.4";
     let complete = [
-        node(blue, "172.18.0.4", RIGHT),
-        node(green, "172.18.0.4", RIGHT),
-        node(blue, gateway, OTHER),
+        static_row(blue, "172.18.0.4", RIGHT),
+        static_row(green, "172.18.0.4", RIGHT),
+        static_row(blue, gateway, OTHER),
     ];
-    assert_eq!(found(&bridge, &learnt, &complete), []);
-    let mut former = complete.clone();
-    former[0].mac = OTHER.parse().ok();
-    let [of_blue] = &found(&bridge, &learnt, &former)[..] else {
+    assert_eq!(audit_rows(&bridge, &learnt, &complete), []);
+
+    let mut outdated = complete.clone();
+    outdated[0].mac = OTHER.parse().ok();
+    let [blue_finding] = &audit_rows(&bridge, &learnt, &outdated)[..] else {
         panic!("one finding");
     };
-    assert_eq!((&of_blue.router, of_blue.wrong.len()), (&blue.name, 1));
-    let [of_green] = &found(&bridge, &learnt, &complete[..1])[..] else {
+    assert_eq!(
+        (&blue_finding.router, blue_finding.wrong.len()),
+        (&blue.name, 1)
+    );
+    let [green_finding] = &audit_rows(&bridge, &learnt, &complete[..1])[..] else {
         panic!("one finding");
     };
-    assert_eq!((&of_green.router, of_green.missing.len()), (&green.name, 1));
+    assert_eq!(
+        (&green_finding.router, green_finding.missing.len()),
+        (&green.name, 1)
+    );
 }
 
 #[test]
-fn a_static_row_in_a_custom_masquerade_subnet_is_no_nodes() {
+fn a_static_row_in_a_custom_masquerade_subnet_is_ignored() {
     let mut bridge = Bridge::steered();
     let on_link = Arc::unwrap_or_clone(bridge.group.on_link);
     bridge.group.on_link = on_link.with_masquerade("100.254.0.0/17".parse()).into();
-    let statics = [node(&bridge.group.followers[0], "100.254.0.4", OTHER)];
-    assert_eq!(found(&bridge, &[], &statics), []);
+    let statics = [static_row(&bridge.group.followers[0], "100.254.0.4", OTHER)];
+    assert_eq!(audit_rows(&bridge, &[], &statics), []);
 }

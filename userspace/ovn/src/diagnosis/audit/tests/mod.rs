@@ -16,8 +16,8 @@ use crate::{
     steering::plan::{BridgePlan, Gates, Install, plan},
 };
 
-/// A bridge with the uplink 1, the default network's router at 2, followers at 3 and 4, and what the
-/// design wants of it.
+/// A bridge with the uplink 1, the default network's router at 2, followers at 3 and 4, and its
+/// steering plan.
 pub(super) struct Bridge {
     pub(super) group: BridgeGroup,
     pub(super) plan: BridgePlan,
@@ -40,6 +40,7 @@ impl Bridge {
         let rows = node.rows();
         let group = node.topology().group("breth0").unwrap().clone();
         let plan = plan(&group, Gates::new(true, true).unwrap(), Install::Complete);
+
         let mut observed = Observed {
             names: PortNames::of(&rows, "breth0"),
             ..Observed::default()
@@ -58,6 +59,7 @@ impl Bridge {
             mac: BRIDGE_MAC.parse().unwrap(),
             is_static: true,
         }];
+
         let mut bridge = Self {
             group,
             plan,
@@ -75,7 +77,7 @@ impl Bridge {
         overlay.flows.iter().map(ToString::to_string).collect()
     }
 
-    /// Leaves the steering flows alone.
+    /// Removes all flows except the steering flows.
     pub(super) fn keep_steering(&mut self) {
         let flows = &mut self.observed.flows;
         flows.retain(|installed| crate::steering::plan::is_steering(&installed.flow));
@@ -94,12 +96,12 @@ impl Bridge {
         self.audit().findings
     }
 
-    /// The findings as people read them.
+    /// Returns the findings as text.
     pub(super) fn texts(&self) -> Vec<String> {
         self.findings().iter().map(ToString::to_string).collect()
     }
 
-    /// Priority and table of each flow that still fans out.
+    /// Returns the table and priority of each flow that still fans out.
     pub(super) fn fan_outs(&self) -> Vec<(u8, u16)> {
         let findings = self.findings();
         let fan_outs = findings.iter().filter_map(|finding| match finding {

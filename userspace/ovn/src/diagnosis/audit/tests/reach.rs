@@ -1,8 +1,8 @@
 use super::*;
 use crate::diagnosis::audit::{FanOut, TrafficKind};
 
-/// Today's flows, as far as ARP and NDP get to them, in either order of outputs.
-fn legacy(vlan: &str, newer: bool) -> String {
+/// Returns ovnkube-node's flows that ARP and NDP can reach. `newer` selects the order of outputs.
+fn ovnkube_flows(vlan: &str, newer: bool) -> String {
     let mac = BRIDGE_MAC;
     let (broadcast, flood) = if newer {
         ("NORMAL,output:3,output:4", "FLOOD,output:3,output:4")
@@ -14,9 +14,14 @@ fn legacy(vlan: &str, newer: bool) -> String {
     };
     let mut flows = vec![
         format!("priority=12, {vlan}arp, arp_op=1, arp_tpa=172.18.0.3, actions=output:2,NORMAL"),
-        format!("priority=12, {vlan}icmp6, icmpv6_type=135, nd_target=fd00::3, actions=output:2,NORMAL"),
+        format!(
+            "priority=12, {vlan}icmp6, icmpv6_type=135, nd_target=fd00::3, actions=output:2,NORMAL"
+        ),
         format!("priority=11, in_port=1, {vlan}dl_dst=ff:ff:ff:ff:ff:ff, arp, actions={broadcast}"),
-        format!("priority=11, in_port=1, {vlan}dl_dst=33:33:00:00:00:01, icmp6, icmpv6_type=136, actions={broadcast}"),
+        format!(
+            "priority=11, in_port=1, {vlan}dl_dst=33:33:00:00:00:01, icmp6, icmpv6_type=136, \
+             actions={broadcast}"
+        ),
         format!("priority=10, {vlan}dl_dst={mac}, actions=output:2,output:3,output:4,NORMAL"),
         format!("table=1, priority=14, icmp6, icmpv6_type=134, actions={flood}"),
         format!("table=1, priority=14, icmp6, icmpv6_type=136, actions={flood}"),
@@ -24,8 +29,11 @@ fn legacy(vlan: &str, newer: bool) -> String {
         format!("priority=50, ipv6, dl_dst={mac}, actions=ct(table=1,zone=64000,nat)"),
         "priority=100, in_port=LOCAL, ipv6, actions=ct(commit,zone=64000),output:1".to_owned(),
         "priority=700, in_port=2, icmp, actions=drop".to_owned(),
-        "priority=500, in_port=2, ip, nw_src=172.18.0.3, nw_dst=169.254.0.2, actions=ct(commit,table=4,zone=64001,nat(dst=172.18.0.3))".to_owned(),
-        "priority=205, in_port=1, udp, dl_dst=02:42:ac:12:00:03, tp_dst=6081, actions=LOCAL".to_owned(),
+        "priority=500, in_port=2, ip, nw_src=172.18.0.3, nw_dst=169.254.0.2, \
+         actions=ct(commit,table=4,zone=64001,nat(dst=172.18.0.3))"
+            .to_owned(),
+        "priority=205, in_port=1, udp, dl_dst=02:42:ac:12:00:03, tp_dst=6081, actions=LOCAL"
+            .to_owned(),
         "table=1, priority=13, in_port=1, udp, tp_dst=3784, actions=output:2,LOCAL".to_owned(),
         format!("table=1, priority=10, {vlan}dl_dst={mac}, actions=LOCAL"),
         "table=1, priority=0, actions=NORMAL".to_owned(),
@@ -45,8 +53,8 @@ fn legacy(vlan: &str, newer: bool) -> String {
     flows.join("\n")
 }
 
-/// Today's flows and the catch-all, with what the agent adds to them.
-fn beside_a_manager(
+/// Builds a bridge with ovnkube-node's flows, the catch-all and the agent's overlay.
+fn with_overlay(
     change: impl Fn(&mut Network),
     secondary: &[u16],
     vlan: &str,
@@ -55,12 +63,9 @@ fn beside_a_manager(
     let mut bridge = Bridge::with(change, secondary);
     let overlay = bridge.overlay();
     bridge.observed.flows.clear();
-    bridge.install(&legacy(vlan, newer));
+    bridge.install(&ovnkube_flows(vlan, newer));
     bridge.install("priority=0, actions=NORMAL");
-    bridge.install(&overlay.join(
-        "
-",
-    ));
+    bridge.install(&overlay.join("\n"));
     bridge
 }
 
@@ -95,10 +100,10 @@ fn fan_out(bridge: &Bridge, table: u8, priority: u16) -> FanOut {
 }
 
 #[test]
-fn todays_flows_are_one_finding_not_steered_and_their_fan_out() {
+fn ovnkubes_flows_alone_are_reported_as_not_steered_with_their_fan_outs() {
     for newer in [true, false] {
         let mut bridge = unsteered();
-        bridge.install(&legacy("", newer));
+        bridge.install(&ovnkube_flows("", newer));
         let findings = bridge.findings();
         assert_eq!(findings.first(), Some(&Finding::NotSteered));
         assert_eq!(findings.len(), 6, "{:#?}", bridge.texts());
@@ -122,7 +127,7 @@ fn todays_flows_are_one_finding_not_steered_and_their_fan_out() {
 fn steering_flows_alone_leave_the_fan_out_of_broadcast_and_multicast_and_of_arp_from_inside() {
     let mut bridge = Bridge::steered();
     bridge.keep_steering();
-    bridge.install(&legacy("", true));
+    bridge.install(&ovnkube_flows("", true));
     bridge.install("priority=0, actions=NORMAL");
     assert_eq!(
         bridge.fan_outs(),
@@ -149,28 +154,28 @@ fn steering_flows_alone_leave_the_fan_out_of_broadcast_and_multicast_and_of_arp_
 }
 
 #[test]
-fn the_overlay_shadows_all_of_todays_fan_out() {
+fn the_overlay_shadows_all_of_ovnkubes_fan_outs() {
     for newer in [true, false] {
-        assert_eq!(beside_a_manager(|_| {}, &[], "", newer).texts(), [""; 0]);
-        let tagged = beside_a_manager(|network| network.vlan = 5, &[7], "dl_vlan=5, ", newer);
+        assert_eq!(with_overlay(|_| {}, &[], "", newer).texts(), [""; 0]);
+        let tagged = with_overlay(|network| network.vlan = 5, &[7], "dl_vlan=5, ", newer);
         assert_eq!(tagged.texts(), [""; 0]);
     }
 }
 
 #[test]
 fn flows_for_another_vlan_do_not_shadow() {
-    let mut bridge = beside_a_manager(|network| network.vlan = 5, &[], "dl_vlan=5, ", true);
+    let mut bridge = with_overlay(|network| network.vlan = 5, &[], "dl_vlan=5, ", true);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(6));
     assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
     // Without a gateway VLAN a tagged frame is steered like any other: one VLAN is not enough.
-    let mut bridge = beside_a_manager(|_| {}, &[], "", true);
+    let mut bridge = with_overlay(|_| {}, &[], "", true);
     change_matches(&mut bridge, |matches| matches.dl_vlan = Some(5));
     assert_eq!(bridge.fan_outs(), [(0, 11), (0, 11), (0, 10)]);
 }
 
 #[test]
 fn a_second_ingress_port_needs_flows_of_its_own() {
-    let mut bridge = beside_a_manager(|_| {}, &[7], "", true);
+    let mut bridge = with_overlay(|_| {}, &[7], "", true);
     assert_eq!(bridge.texts(), [""; 0]);
     let secondary = Some(ofport(7).into());
     bridge
@@ -189,7 +194,7 @@ fn a_second_ingress_port_needs_flows_of_its_own() {
 #[test]
 fn a_steering_flow_below_conntrack_does_not_shadow_what_is_behind_it() {
     let mut bridge = unsteered();
-    bridge.install(&legacy("", true));
+    bridge.install(&ovnkube_flows("", true));
     let steering = bridge.plan.flows.iter();
     let steering = steering.filter(|flow| crate::steering::plan::is_steering(flow));
     let low = steering.map(|flow| {
@@ -211,10 +216,12 @@ fn a_steering_flow_below_conntrack_does_not_shadow_what_is_behind_it() {
 fn the_bypass_for_a_service_address_is_above_steering_and_counts_every_port() {
     let mut bridge = Bridge::steered();
     bridge.install(
-        "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5, actions=LOCAL,output:2,output:3,output:4",
+        "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5, \
+         actions=LOCAL,output:2,output:3,output:4",
     );
     bridge.install(
-        "cookie=0xabc, priority=110, in_port=1, icmp6, icmp_type=135, icmp_code=0, nd_target=fd05::5, actions=LOCAL,output:3,output:4",
+        "cookie=0xabc, priority=110, in_port=1, icmp6, icmp_type=135, icmp_code=0, \
+         nd_target=fd05::5, actions=LOCAL,output:3,output:4",
     );
     assert_eq!(bridge.fan_outs(), [(0, 110), (0, 110)]);
     let [arp, ns] = bridge.findings().try_into().unwrap();
@@ -266,7 +273,8 @@ fn flows_that_neighbour_and_multicast_traffic_cannot_take_are_no_fan_out() {
     for flow in [
         "priority=60, in_port=1, tcp, tp_dst=80, actions=output:3,output:4",
         "priority=60, in_port=1, ip, dl_dst=02:42:ac:12:00:03, actions=output:3,output:4",
-        "priority=60, in_port=1, dl_type=0x88cc, dl_dst=02:42:ac:12:00:03, actions=output:3,output:4",
+        "priority=60, in_port=1, dl_type=0x88cc, dl_dst=02:42:ac:12:00:03, \
+         actions=output:3,output:4",
         "priority=60, dl_dst=02:42:ac:12:00:99, actions=output:3,output:4",
         "table=9, priority=60, actions=output:3,output:4",
         "priority=60, in_port=1, arp, actions=output:2,LOCAL",
@@ -288,7 +296,7 @@ fn conntrack(table: u8) -> String {
 
 #[test]
 fn frames_are_followed_into_further_tables() {
-    let leads = |actions: &str| {
+    let reaches_table_9 = |actions: &str| {
         let mut bridge = Bridge::steered();
         bridge.install("table=9, priority=60, arp, actions=output:3,output:4");
         bridge.install(&format!("priority=60, in_port=1, arp, actions={actions}"));
@@ -301,12 +309,12 @@ fn frames_are_followed_into_further_tables() {
         "goto_table:9",
         "action(65535,0x2320000efff809000000)",
         &conntrack(9),
-        // Not understood: so anywhere.
+        // An unknown action may lead to any table.
         "frobnicate(9)",
         "action(65535,0x2320007f0000)",
         "action(65535,0x1)",
     ] {
-        assert!(leads(actions), "{actions}");
+        assert!(reaches_table_9(actions), "{actions}");
     }
     for actions in [
         "ct(commit,zone=1,exec(load:1->NXM_NX_CT_MARK[])),NORMAL",
@@ -318,24 +326,24 @@ fn frames_are_followed_into_further_tables() {
         &conntrack(0xff),
         "drop",
     ] {
-        assert!(!leads(actions), "{actions}");
+        assert!(!reaches_table_9(actions), "{actions}");
     }
 }
 
 #[test]
-fn flooded_frames_of_a_router_count_where_a_flow_names_its_port() {
+fn flooded_frames_of_a_router_count_if_a_flow_names_its_port() {
     let mut bridge = Bridge::steered();
     bridge.install(
         "priority=60, in_port=4, arp, dl_dst=ff:ff:ff:ff:ff:ff, actions=output:3,NORMAL,output:4",
     );
     let found = fan_out(&bridge, 0, 60);
-    // The source by the flood, one follower by number, the sender not at all.
+    // The flood reaches the source, and `output:3` one follower. The sender does not count.
     assert_eq!((found.outputs, found.routers), (2, 2));
     assert_eq!(found.traffic, [TrafficKind::BroadcastArp].into());
 }
 
 #[test]
-fn a_flow_that_outputs_to_all_ports_fans_out_whatever_the_flags_say() {
+fn a_flow_that_outputs_to_all_ports_fans_out_despite_no_flood() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, arp, actions=ALL");
     let found = fan_out(&bridge, 0, 200);
@@ -346,14 +354,17 @@ fn a_flow_that_outputs_to_all_ports_fans_out_whatever_the_flags_say() {
 fn arp_to_the_shared_mac_is_followed_from_the_host_the_routers_and_any_other_port() {
     for port in ["LOCAL", "2", "4", "9"] {
         let mut bridge = Bridge::steered();
-        bridge.install(&format!("priority=60, in_port={port}, dl_dst={BRIDGE_MAC}, arp, actions=output:2,output:3,output:4"));
+        bridge.install(&format!(
+            "priority=60, in_port={port}, dl_dst={BRIDGE_MAC}, arp, \
+             actions=output:2,output:3,output:4"
+        ));
         assert_eq!(bridge.fan_outs(), [(0, 60)], "{port}");
     }
 }
 
 #[test]
 fn ndp_of_a_host_on_another_port_is_followed_through_conntrack() {
-    let mut bridge = beside_a_manager(|_| {}, &[], "", true);
+    let mut bridge = with_overlay(|_| {}, &[], "", true);
     // The uplink's port stands in for that of a virtual machine.
     bridge.group.other_ports = vec!["eth0".into()];
     bridge.group.uplink.ofport = ofport(9);

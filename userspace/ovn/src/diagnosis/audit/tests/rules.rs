@@ -30,18 +30,18 @@ fn a_manager_that_ships_the_design_itself_is_no_finding() {
 #[test]
 fn a_flow_of_the_resolver_that_is_missing_changed_or_left_over_is_a_finding() {
     let flows = Bridge::steered().observed.flows;
-    for (at, _) in flows
+    for (index, _) in flows
         .iter()
         .enumerate()
         .filter(|(_, installed)| is_for_resolver(&installed.flow))
     {
         let mut bridge = Bridge::steered();
-        bridge.observed.flows[at].flow.actions.remove(0);
+        bridge.observed.flows[index].flow.actions.remove(0);
         assert!(matches!(
             bridge.findings()[..],
             [Finding::OtherActions { .. }]
         ));
-        bridge.observed.flows.remove(at);
+        bridge.observed.flows.remove(index);
         assert!(matches!(
             bridge.findings()[..],
             [Finding::MissingFlow { .. }]
@@ -125,7 +125,7 @@ fn a_steering_flow_that_lost_its_normal_is_found() {
 }
 
 #[test]
-fn a_steering_flow_of_a_port_that_has_gone_is_stray_where_it_is_ours() {
+fn a_steering_flow_of_a_removed_port_is_stray_if_it_is_ours() {
     let gone = "priority=52, table=0, in_port=9, arp, actions=output:2,NORMAL";
     let mut bridge = Bridge::steered();
     bridge.install(&format!("cookie=0x1, {gone}"));
@@ -244,7 +244,7 @@ fn measured(frame: TrafficKind, routers: usize, source: bool) -> Lookups {
 }
 
 #[test]
-fn a_measured_frame_that_does_not_reach_the_source_alone_is_a_finding_whatever_the_flows_say() {
+fn a_traced_frame_with_wrong_receivers_is_a_finding_even_if_the_flows_are_correct() {
     let bridge = Bridge::steered();
     let lookups = vec![
         measured(TrafficKind::UnicastArp, 0, false),
@@ -269,7 +269,7 @@ fn a_measured_frame_that_does_not_reach_the_source_alone_is_a_finding_whatever_t
 }
 
 #[test]
-fn a_measured_frame_is_no_finding_of_its_own_where_another_one_says_why() {
+fn a_traced_frame_is_not_reported_if_another_finding_explains_it() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, arp, actions=output:3,output:4");
     let lookups = vec![measured(TrafficKind::UnicastArp, 2, false)];
@@ -289,7 +289,7 @@ fn a_measured_frame_is_no_finding_of_its_own_where_another_one_says_why() {
 fn a_steering_flow_under_one_that_takes_all_of_its_frames_is_a_finding() {
     let mut bridge = Bridge::steered();
     bridge.install("priority=200, icmp6, icmp_type=135, actions=drop");
-    // Some of the frames only: what is left is steered.
+    // These flows match only some of the frames, so the rest are still steered.
     bridge.install("priority=110, arp, arp_tpa=10.0.0.1, arp_op=1, actions=drop");
     bridge.install("priority=110, icmp6, icmp_type=134, dl_vlan=9, actions=drop");
     let findings = bridge.findings();
@@ -300,7 +300,7 @@ fn a_steering_flow_under_one_that_takes_all_of_its_frames_is_a_finding() {
 }
 
 #[test]
-fn a_bridge_that_was_left_out_is_a_finding_and_not_silence() {
+fn a_bridge_that_was_left_out_is_a_finding() {
     let mut node = Node::new(&[Network::default_network()]);
     node.map("net-br-up", "br-up");
     node.bridge("br-up", "eth1", &[("bridge-uplink", "gone")]);
@@ -314,9 +314,9 @@ fn a_bridge_that_was_left_out_is_a_finding_and_not_silence() {
         audit.findings[0].to_string(),
         "left out: external_ids:bridge-uplink names gone, which is not a port of this bridge"
     );
-    let whole = Node::new(&[Network::default_network()]);
+    let healthy = Node::new(&[Network::default_network()]);
     assert_eq!(
-        crate::diagnosis::audit::left_out(&whole.topology(), &whole.rows()),
+        crate::diagnosis::audit::left_out(&healthy.topology(), &healthy.rows()),
         []
     );
 }

@@ -35,6 +35,7 @@ fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
             ("br-int", 1, Some("patch-br-int-to-breth0_blue_node-1"), 3),
         ]
     );
+
     let first = &translation.visits[0].steps[0];
     assert_eq!(
         (first.table, first.priority, first.cookie),
@@ -49,7 +50,7 @@ fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
         ]
     );
     assert_eq!(translation.visits[1].to_controller, 1);
-    // The action behind a resubmission is the flow's that resubmitted.
+    // An action after a resubmit belongs to the flow that resubmitted.
     assert_eq!(
         translation.visits[1].steps[1].actions,
         ["set_field:0x1->reg1", "resubmit(,73)", "resubmit(,36)"]
@@ -61,10 +62,11 @@ fn lookups_actions_and_ports_are_read_bridge_by_bridge() {
 fn routers_are_identified_by_the_patch_ports_that_frames_come_in_by() {
     let bridge = Bridge::steered();
     let translation = Translation::parse(TWO_ROUTERS);
-    // The lab's rows have no integration bridge: every port is shown as it is.
+    // The fixture has no integration bridge, so the ports keep their names from the trace.
     let seen = deliveries(&bridge.group, &bridge.observed.names, &translation);
     assert_eq!(seen.len(), 2);
     assert_eq!(*seen[0].port, *"patch-br-int-to-breth0_node-1 of br-int");
+
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("blue", 3)]);
     node.bridge("br-int", "none", &[]);
     for localnet in ["breth0_node-1", "breth0_blue_node-1"] {
@@ -148,7 +150,7 @@ netdev@ovs-netdev: hit:15 missed:12
 }
 
 #[test]
-fn the_limit_is_seen_and_where_it_hit() {
+fn the_resubmit_limit_is_detected_in_the_bridge_that_hits_it() {
     let text = TWO_ROUTERS.replace(
         "            23. reg14",
         "            >>>> over 4096 resubmit actions <<<<\n            23. reg14",
@@ -161,6 +163,7 @@ fn the_limit_is_seen_and_where_it_hit() {
         .map(|visit| visit.cut_off)
         .collect();
     assert_eq!(cut_off, [false, false, true]);
+
     let failed =
         Translation::parse("Translation failed (Too many resubmits), packet is dropped.\n");
     assert!(failed.over_limit);
@@ -200,17 +203,21 @@ fn frame<'a>(bridge: &'a Bridge, decision: Decision, in_port: u16) -> TracedFram
 }
 
 #[test]
-fn decision_and_flows_agree_or_it_is_said_where_not() {
+fn differences_between_the_classifier_and_the_flows_are_reported() {
     let bridge = Bridge::steered();
     let names = &bridge.observed.names;
     let mut translation = Translation::parse(TWO_ROUTERS);
-    let none = deliveries(&bridge.group, names, &Translation::default());
-    let ask = |decision, in_port, translation: &Translation| {
-        disagreements(frame(&bridge, decision, in_port), translation, &none)
+    let no_deliveries = deliveries(&bridge.group, names, &Translation::default());
+    let compare = |decision, in_port, translation: &Translation| {
+        disagreements(
+            frame(&bridge, decision, in_port),
+            translation,
+            &no_deliveries,
+        )
     };
-    assert_eq!(ask(Decision::Normal, 1, &translation), []);
+    assert_eq!(compare(Decision::Normal, 1, &translation), []);
     assert!(matches!(
-        ask(Decision::SteerArp, 1, &translation)[..],
+        compare(Decision::SteerArp, 1, &translation)[..],
         [
             Disagreement::NotSteered {
                 priority: Some(10),
@@ -219,29 +226,29 @@ fn decision_and_flows_agree_or_it_is_said_where_not() {
             Disagreement::NotSeenBySource
         ]
     ));
-    // The design says nothing of frames that come in by a router's own port.
-    assert_eq!(ask(Decision::SteerArp, 3, &translation), []);
+    // The design does not cover frames that come in by a router's own port.
+    assert_eq!(compare(Decision::SteerArp, 3, &translation), []);
     translation.visits[0].steps[0].priority = Some(52);
     assert!(matches!(
-        ask(Decision::Flood, 1, &translation)[..],
+        compare(Decision::Flood, 1, &translation)[..],
         [Disagreement::Steered { decision: "flood" }]
     ));
 }
 
 #[test]
-fn a_steered_frame_of_a_vlan_that_is_no_gateways_need_not_reach_the_source() {
+fn without_a_gateway_vlan_a_tagged_frame_need_not_reach_the_source() {
     let mut bridge = Bridge::steered();
     let mut translation = Translation::parse(TWO_ROUTERS);
     translation.visits[0].steps[0].priority = Some(52);
-    let ask = |bridge: &Bridge, is_tagged| {
+    let compare = |bridge: &Bridge, is_tagged| {
         let frame = TracedFrame {
             is_tagged,
             ..frame(bridge, Decision::SteerArp, 1)
         };
         disagreements(frame, &translation, &[])
     };
-    assert_eq!(ask(&bridge, false), [Disagreement::NotSeenBySource]);
-    assert_eq!(ask(&bridge, true), []);
+    assert_eq!(compare(&bridge, false), [Disagreement::NotSeenBySource]);
+    assert_eq!(compare(&bridge, true), []);
     bridge.group.gateway_vlan = Some(7);
-    assert_eq!(ask(&bridge, true), [Disagreement::NotSeenBySource]);
+    assert_eq!(compare(&bridge, true), [Disagreement::NotSeenBySource]);
 }

@@ -13,29 +13,33 @@ proptest! {
         flows in vec((0..=254_u8, any::<u16>(), any::<u64>(), 0..3), 1..30),
     ) {
         let mut text = "Flow: arp,in_port=1\n".to_owned();
-        let (mut open, mut expected) = (Vec::new(), Vec::new());
-        for (table, priority, cookie, way) in &flows {
-            if *way == 0 || open.is_empty() {
+        let mut open = Vec::new();
+        let mut expected = Vec::new();
+        for (table, priority, cookie, transition) in &flows {
+            // 0 enters a new bridge, 1 returns to the outer one, and 2 stays.
+            if *transition == 0 || open.is_empty() {
                 let indent = " ".repeat((8 * open.len()).saturating_sub(4));
                 text += &format!("\n{indent}bridge(\"b{}\")\n{indent}------------\n", expected.len());
                 open.push(expected.len());
                 expected.push((open.len() - 1, Vec::new()));
-            } else if *way == 1 && open.len() > 1 {
+            } else if *transition == 1 && open.len() > 1 {
                 open.pop();
             }
             let indent = " ".repeat(8 * (open.len() - 1));
-            text += &format!("{indent}{table:>2}. arp, priority {priority}, cookie {cookie:#x}\n{indent}    output:{table}\n");
+            text += &format!("{indent}{table:>2}. arp, priority {priority}, cookie \
+                {cookie:#x}\n{indent}    output:{table}\n");
             let actions = vec![format!("output:{table}")];
             expected[*open.last().unwrap()].1.push((*table, Some(*priority), Cookie(*cookie), actions));
         }
         text += "\nFinal flow: unchanged\nDatapath actions: 2\n";
+
         let translation = Translation::parse(&text);
         prop_assert_eq!(translation.lookups, flows.len());
         let visits = translation.visits.into_iter().map(|visit| {
             let steps = visit.steps.into_iter().map(|step| (step.table, step.priority, step.cookie, step.actions));
-            (visit.depth, steps.into_iter().collect::<Vec<_>>())
+            (visit.depth, steps.collect::<Vec<_>>())
         });
-        prop_assert_eq!(visits.into_iter().collect::<Vec<_>>(), expected, "{}", text);
+        prop_assert_eq!(visits.collect::<Vec<_>>(), expected, "{}", text);
     }
 
     #[test]

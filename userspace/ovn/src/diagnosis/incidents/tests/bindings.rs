@@ -60,7 +60,7 @@ fn a_mirror_and_a_table_show_each_routers_newest_row_and_none_of_a_former_router
 }
 
 #[test]
-fn a_table_forgets_the_ports_whose_rows_have_gone() {
+fn a_table_drops_the_ports_without_rows() {
     let segment = Segment::new();
     let mut table = BindingTable::default();
     for number in 0..1_000 {
@@ -91,11 +91,11 @@ fn stale_rows_are_no_incident_while_a_redirect_covers_all_packets_that_use_them(
             to: B,
             routed: routed.iter().copied().collect(),
         });
-        let during = segment.pass(5).len();
+        let during_redirect = segment.advance(5).len();
         segment.redirects.clear();
-        segment.pass(1);
+        segment.advance(1);
         assert_eq!(segment.open()[0].0, Cause::OldMac);
-        during
+        during_redirect
     };
     assert_eq!(incidents("172.18.0.9", A, &[]), 0);
     assert_eq!(
@@ -115,7 +115,7 @@ fn stale_rows_lead_to_steering_only_if_the_routers_can_exceed_the_meter() {
         segment.mode = AgentMode::Observing;
         segment.learn("172.18.0.9", A, 2);
         segment.answer("172.18.0.9", B, 1);
-        let [incident] = segment.pass(5).try_into().unwrap();
+        let [incident] = segment.advance(5).try_into().unwrap();
         let advice = incident.issue.advice;
         assert_eq!(advice.contains("--steer"), is_advised, "{advice}");
     }
@@ -123,16 +123,16 @@ fn stale_rows_lead_to_steering_only_if_the_routers_can_exceed_the_meter() {
 
 #[test]
 fn a_later_row_of_the_source_ends_old_mac_only_if_its_mac_is_from_an_uncounted_port() {
-    for (of_source, open) in [(A, 1), (B, 1), (Mac([0x52, 0, 0, 0, 0, 0xc]), 0)] {
+    for (source_mac, open) in [(A, 1), (B, 1), (Mac([0x52, 0, 0, 0, 0, 0xc]), 0)] {
         let mut segment = Segment::new();
         segment.learn("172.18.0.9", A, 3);
         segment.answer("172.18.0.9", A, 1);
-        segment.pass(4);
+        segment.advance(4);
         segment.answer("172.18.0.9", B, 1);
-        segment.pass(5);
+        segment.advance(5);
         assert_eq!(segment.open()[0].0, Cause::OldMac);
-        segment.learn("172.18.0.9", of_source, 1);
-        segment.pass(10);
-        assert_eq!(segment.open().len(), open, "{of_source}");
+        segment.learn("172.18.0.9", source_mac, 1);
+        segment.advance(10);
+        assert_eq!(segment.open().len(), open, "{source_mac}");
     }
 }

@@ -48,8 +48,9 @@ impl Uplink {
             .cloned()
             .zip(states)
             .collect();
-        self.carrier
-            .read(links, self.receives.then_some(self.now), self.now);
+        let last_frame = if self.receives { Some(self.now) } else { None };
+        self.carrier.read(links, last_frame, self.now);
+
         let effects = [
             (Cause::NoAnswer, "172.18.0.9"),
             (Cause::SilentHost, "fd00:18::1"),
@@ -60,8 +61,10 @@ impl Uplink {
             subject: subject.into(),
             ..Diagnosis::default()
         });
-        let effects = effects.into_iter().filter(|_| self.has_effects);
-        let mut findings = effects.map(Finding::from).collect();
+        let mut findings = Vec::new();
+        if self.has_effects {
+            findings.extend(effects.map(Finding::from));
+        }
         self.carrier
             .explain(&self.group, &mut findings, self.sees_requests, self.now);
         let line = |finding: &Finding| format!("{}: {}", finding.cause(), finding.diagnosis.what);
@@ -88,7 +91,8 @@ fn no_carrier_is_one_incident_and_neighbours_count_again_once_frames_come_in() {
 fn buffered_packets_are_no_evidence_until_ovn_has_dropped_them() {
     let mut uplink = Uplink::new(&["eth0"]);
     uplink.read(&[(DOWN, 8)]);
-    (uplink.receives, uplink.sees_requests) = (true, false);
+    uplink.receives = true;
+    uplink.sees_requests = false;
     for _ in 0..6 {
         assert_eq!(uplink.read(&[(UP, 8)]), NONE);
     }
@@ -111,7 +115,8 @@ fn a_bond_has_a_carrier_while_one_member_does_however_the_other_flaps() {
 #[test]
 fn a_link_that_flaps_between_the_readings_is_found_and_a_single_loss_is_not() {
     let mut uplink = Uplink::new(&["eth0"]);
-    (uplink.receives, uplink.has_effects) = (true, false);
+    uplink.receives = true;
+    uplink.has_effects = false;
     assert_eq!(uplink.read(&[(UP, 8)]), NONE);
     uplink.has_effects = true;
     assert_eq!(

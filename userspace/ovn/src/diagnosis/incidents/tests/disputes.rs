@@ -9,7 +9,7 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
     for _ in 0..3 {
         segment.answer("172.18.0.9", A, 1);
         segment.answer("172.18.0.9", B, 1);
-        segment.pass(1);
+        segment.advance(1);
     }
     let [(Cause::AddressDisputed, "172.18.0.9", what)] = *segment.open() else {
         panic!("{:?}", segment.open());
@@ -19,7 +19,7 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
         "{what}"
     );
     segment.resolve("172.18.0.9", &[B]);
-    let changes = segment.pass(13);
+    let changes = segment.advance(13);
     assert!(
         matches!(&*changes, [incident] if incident.is_over),
         "{changes:?}"
@@ -32,13 +32,13 @@ fn hosts_that_answer_in_turn_for_one_address_are_found_within_ten_seconds_and_cl
 fn an_address_that_moves_to_another_host_and_back_is_no_dispute() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 5);
-    segment.pass(2);
-    // As keepalived does: the other node takes over at once, and gives the address back.
+    segment.advance(2);
+    // With keepalived, the other node takes over at once, and gives the address back.
     segment.answer("172.18.0.9", A, 1);
     segment.answer("172.18.0.9", B, 3);
-    segment.pass(4);
+    segment.advance(4);
     segment.answer("172.18.0.9", A, 3);
-    assert_eq!(segment.pass(4), []);
+    assert_eq!(segment.advance(4), []);
 }
 
 #[test]
@@ -50,21 +50,21 @@ fn two_failovers_within_seconds_are_no_dispute() {
             segment.send(ip("172.18.0.9"), mac, Some("eth1"), [0, 1, 1]);
             segment.now.at = segment.now.at.after(500);
         }
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
 #[test]
 fn an_address_that_was_on_many_hosts_is_no_dispute_while_one_has_it() {
     let mut segment = Segment::new();
-    // As the address of a load balancer does while its nodes restart, one after the other.
+    // A load balancer's address moves like this while its nodes restart, one after the other.
     for host in 0..7 {
         segment.answer("172.18.0.9", Mac([0x52, 0, 0, 0, 5, host]), 3);
-        segment.pass(40);
+        segment.advance(40);
     }
     for _ in 0..10 {
         segment.answer("172.18.0.9", Mac([0x52, 0, 0, 0, 5, 6]), 1);
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
@@ -80,7 +80,7 @@ fn a_next_hop_is_named_however_many_other_addresses_are_in_dispute() {
         }
         segment.answer(&hop, A, 1);
         segment.answer(&hop, B, 1);
-        segment.pass(1);
+        segment.advance(1);
     }
     let subjects: Vec<_> = segment
         .open()
@@ -98,7 +98,7 @@ fn many_addresses_in_dispute_are_one_incident() {
             segment.answer(&format!("172.18.0.{host}"), A, 1);
             segment.answer(&format!("172.18.0.{host}"), B, 1);
         }
-        segment.pass(1);
+        segment.advance(1);
     }
     let [(Cause::AddressDisputed, "many", what)] = *segment.open() else {
         panic!("{:?}", segment.open());
@@ -121,16 +121,16 @@ fn two_hosts_that_answer_one_request_after_another_have_one_address() {
     answer(B, 1);
     answer(A, 20);
     answer(B, 1);
-    segment.pass(1);
+    segment.advance(1);
     assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
 
-    // An address that goes from one host to the other is at one of them at a time.
+    // An address that moves between hosts is on only one of them at a time.
     let mut segment = Segment::new();
     for mac in [A, A, B, B] {
         segment.now.at = segment.now.at.after(10);
         segment.answer("172.18.0.9", mac, 1);
     }
-    assert_eq!(segment.pass(1), []);
+    assert_eq!(segment.advance(1), []);
 }
 
 #[test]
@@ -142,9 +142,9 @@ fn two_hosts_with_one_address_are_found_if_a_reading_falls_between_their_answers
             segment.answer("172.18.0.9", mac, 1);
         }
         let sent = segment.sent.iter().cloned();
-        segment.book.read(sent, 2, segment.now.at.after(1));
+        segment.neighbors.read(sent, 2, segment.now.at.after(1));
     }
-    segment.pass(1);
+    segment.advance(1);
     assert_eq!(segment.open()[0].0, Cause::AddressDisputed);
 }
 
@@ -157,7 +157,7 @@ fn a_host_that_sends_requests_on_one_port_and_replies_on_another_is_one_host() {
         segment.sent[1].frames[0] += 1;
         segment.answer("172.18.0.9", A, 1);
         segment.sent[1].last = segment.now.at;
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
@@ -166,14 +166,14 @@ fn a_host_that_sends_requests_and_one_that_announces_for_three_seconds_are_in_di
     let mut segment = Segment::new();
     let address = ip("172.18.0.9");
     segment.send(address, A, Some("eth1"), [1, 0, 0]);
-    segment.pass(1);
+    segment.advance(1);
     for _ in 0..3 {
         for (mac, frames) in [(A, [1, 0, 0]), (B, [0, 0, 1])] {
             segment.now.at = segment.now.at.after(500);
             segment.send(address, mac, Some("eth1"), frames);
         }
     }
-    let changes = segment.pass(1);
+    let changes = segment.advance(1);
     assert_eq!(changes[0].issue.cause, Cause::AddressDisputed);
     let figures = changes[0].figures.as_ref().unwrap();
     assert_eq!((figures.count, &figures.macs), (3, &vec![A, B]));
@@ -187,9 +187,9 @@ fn a_vip_of_this_node_is_taken_only_if_the_other_host_outlasts_a_failover() {
         let mut changes = Vec::new();
         for _ in 0..claims {
             segment.answer("172.18.0.60", B, 1);
-            changes.extend(segment.pass(1));
+            changes.extend(segment.advance(1));
         }
-        changes.extend(segment.pass(10));
+        changes.extend(segment.advance(10));
         assert_eq!(changes.first().map(|change| change.issue.cause), expected);
     }
 }

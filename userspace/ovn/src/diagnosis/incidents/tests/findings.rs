@@ -8,7 +8,7 @@ fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
     let vrrp = Mac([0, 0, 0x5e, 0, 1, 7]);
     let mut frames = 0;
     for period in 0..120_u8 {
-        // Eighty hosts that answer, and one that asks before it has an address, as DHCP clients do.
+        // Eighty hosts that answer, and one that sends requests before it has an address, as DHCP clients do.
         for host in 20..100 {
             segment.answer(
                 &format!("172.18.0.{host}"),
@@ -31,7 +31,7 @@ fn ten_thousand_ordinary_frames_of_a_busy_segment_cause_no_incident() {
             1,
         );
         frames += 89;
-        assert_eq!(segment.pass(1), [], "{period}");
+        assert_eq!(segment.advance(1), [], "{period}");
     }
     assert!(frames > 10_000);
 }
@@ -42,9 +42,9 @@ fn a_host_that_claims_the_nodes_own_address_is_named_at_once() {
     let own = segment.group.node_addresses[0].to_string();
     let bridge_mac = segment.group.bridge_mac;
     segment.answer(&own, bridge_mac, 9);
-    assert_eq!(segment.pass(1), []);
+    assert_eq!(segment.advance(1), []);
     segment.answer(&own, B, 1);
-    segment.pass(1);
+    segment.advance(1);
     let [(Cause::NodeAddressTaken, _, what)] = *segment.open() else {
         panic!("{:?}", segment.open());
     };
@@ -56,20 +56,23 @@ fn routers_that_keep_the_old_mac_of_a_neighbour_are_named_by_their_networks() {
     let mut segment = Segment::new();
     segment.learn("172.18.0.9", A, 2);
     segment.answer("172.18.0.9", A, 1);
-    assert_eq!(segment.pass(4), []);
+    assert_eq!(segment.advance(4), []);
     segment.answer("172.18.0.9", B, 1);
-    segment.pass(4);
+    segment.advance(4);
     let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open() else {
         panic!("{:?}", segment.open());
     };
     assert!(
-        what.ends_with("is at 52:00:00:00:00:0b. Still with 52:00:00:00:00:0a: the default network, network blue"),
+        what.ends_with(
+            "is at 52:00:00:00:00:0b. Still with 52:00:00:00:00:0a: the default network, network \
+             blue"
+        ),
         "{what}"
     );
 }
 
 #[test]
-fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
+fn a_neighbour_that_does_not_answer_is_one_incident_for_all_routers() {
     let mut segment = Segment::new();
     let ports: Vec<_> = segment
         .group
@@ -77,7 +80,7 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
         .iter()
         .map(|follower| Arc::clone(&follower.external_port))
         .collect();
-    let ask = |segment: &mut Segment, address| {
+    let request_from_all = |segment: &mut Segment, address| {
         for port in &ports {
             segment
                 .mirror
@@ -86,8 +89,8 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
         }
     };
     for _ in 0..3 {
-        ask(&mut segment, "172.18.0.9");
-        segment.pass(1);
+        request_from_all(&mut segment, "172.18.0.9");
+        segment.advance(1);
     }
     let [(Cause::NoAnswer, "172.18.0.9", what)] = *segment.open() else {
         panic!("{:?}", segment.open());
@@ -96,11 +99,11 @@ fn a_neighbour_that_does_not_answer_is_one_incident_however_many_routers_ask() {
         what.contains("no host answers") && what.contains("network blue, network green"),
         "{what}"
     );
-    // It answers now, and still no router has a row.
+    // The neighbour replies now, and still no router has a row.
     for _ in 0..6 {
-        ask(&mut segment, "172.18.0.9");
+        request_from_all(&mut segment, "172.18.0.9");
         segment.answer("172.18.0.9", A, 1);
-        segment.pass(1);
+        segment.advance(1);
     }
     assert_eq!(
         segment.open()[0].0,
@@ -120,7 +123,7 @@ fn a_network_that_scans_is_one_incident() {
             .request(&port, [172, 18, 0, host].into(), false, segment.now);
         segment.request([172, 18, 0, host].into(), 1);
     }
-    segment.pass(2);
+    segment.advance(2);
     let [(Cause::Scan, _, what)] = *segment.open() else {
         panic!("{:?}", segment.open());
     };
@@ -137,7 +140,7 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
     for host in 1..=200_u8 {
         segment.answer(&format!("172.18.0.{host}"), A, 1);
     }
-    segment.pass(1);
+    segment.advance(1);
     segment.now.at = segment.now.at.after(60_000);
     for host in 1..=200_u8 {
         segment.answer(&format!("172.18.0.{host}"), A, 1);
@@ -164,20 +167,20 @@ fn a_flood_of_forged_neighbours_forgets_none_that_was_there_before() {
         last_answer: None,
     });
     let sent = segment.sent.iter().cloned().chain(forged);
-    segment.book.read(sent, 50_200, now.after(PERIOD));
-    assert!(segment.book.neighbours().count() <= 10_000);
+    segment.neighbors.read(sent, 50_200, now.after(PERIOD));
+    assert!(segment.neighbors.neighbours().count() <= 10_000);
     for host in 1..=200_u8 {
         let place = VlanAddress {
             vlan: 0,
             address: [172, 18, 0, host].into(),
         };
-        assert!(segment.book.get(place).is_some(), "{host}");
+        assert!(segment.neighbors.get(place).is_some(), "{host}");
     }
 }
 
 #[test]
 fn a_program_that_counts_from_zero_again_loses_no_frame_of_the_table() {
-    let mut book = NeighborTable::default();
+    let mut table = NeighborTable::default();
     let mut claimed = SenderCounts {
         place: VlanAddress {
             vlan: 5,
@@ -191,32 +194,32 @@ fn a_program_that_counts_from_zero_again_loses_no_frame_of_the_table() {
         last: Millis(2),
         last_answer: Some(Millis(2)),
     };
-    book.read([claimed.clone()], 13, Millis(10));
+    table.read([claimed.clone()], 13, Millis(10));
     claimed.frames = [0, 3, 0];
     claimed.last = Millis(1_000);
-    book.read([claimed.clone()], 3, Millis(1_010));
+    table.read([claimed.clone()], 3, Millis(1_010));
     let place = claimed.place;
-    let claim = |book: &NeighborTable| {
-        let claim = &book.get(place).unwrap().claims[0];
+    let claim = |table: &NeighborTable| {
+        let claim = &table.get(place).unwrap().claims[0];
         <(u64, u64, u64)>::from(claim.frames)
     };
-    assert_eq!(claim(&book), (1, 13, 2));
-    assert_eq!(book.rate().frames, 3);
-    assert_eq!(book.rate().most, Some((A, 3)));
+    assert_eq!(claim(&table), (1, 13, 2));
+    assert_eq!(table.rate().frames, 3);
+    assert_eq!(table.rate().most, Some((A, 3)));
     let later = SenderCounts {
         frames: [0, 4, 0],
         last: Millis(2_000),
         ..claimed
     };
-    book.read([later], 1, Millis(2_010));
-    assert_eq!(claim(&book), (1, 14, 2));
+    table.read([later], 1, Millis(2_010));
+    assert_eq!(claim(&table), (1, 14, 2));
 }
 
 #[test]
-fn an_incident_that_changes_says_when_and_is_not_logged_again() {
+fn a_changed_incident_records_the_time_and_is_not_logged_again() {
     let mut incidents = Incidents::default();
-    let looks = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
-    let seen = looks.map(|(wall_ms, what)| {
+    let updates = [(1, "blue"), (2, "blue"), (3, "red"), (4, "red")];
+    let seen = updates.map(|(wall_ms, what)| {
         let issue = Diagnosis {
             cause: Cause::NoAnswer,
             bridge: None,
@@ -262,7 +265,7 @@ fn incidents_are_bounded() {
 
 #[test]
 fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
-    let mut book = NeighborTable::default();
+    let mut table = NeighborTable::default();
     let place = VlanAddress {
         vlan: 0,
         address: ip("172.18.0.9"),
@@ -278,8 +281,8 @@ fn a_frame_that_comes_in_by_one_port_and_leaves_by_another_counts_once() {
         last_answer: None,
     };
     let mut read = |claimed: Vec<SenderCounts>, at| {
-        book.read(claimed, 0, Millis(at));
-        let claim = &book.get(place).unwrap().claims[0];
+        table.read(claimed, 0, Millis(at));
+        let claim = &table.get(place).unwrap().claims[0];
         (
             claim.port.as_deref().map(ToOwned::to_owned),
             claim.frames[1],
@@ -297,7 +300,7 @@ fn the_hosts_kernel_is_named_if_it_keeps_an_old_mac() {
     let mut segment = Segment::new();
     segment.answer("172.18.0.9", A, 1);
     segment.host.insert(ip("172.18.0.9"), B);
-    segment.pass(4);
+    segment.advance(4);
     let [(Cause::OldMac, "172.18.0.9", what)] = *segment.open() else {
         panic!("{:?}", segment.open());
     };
@@ -312,9 +315,9 @@ fn frames_from_a_multicast_mac_move_no_neighbour() {
     let mut segment = Segment::new();
     segment.host.insert(ip("172.18.0.9"), A);
     segment.answer("172.18.0.9", A, 1);
-    segment.pass(4);
+    segment.advance(4);
     segment.answer("172.18.0.9", Mac([0x53, 0, 0, 0, 0, 0xa]), 1);
-    assert_eq!(segment.pass(4), []);
+    assert_eq!(segment.advance(4), []);
 }
 
 #[test]
@@ -355,7 +358,8 @@ fn drops_of_the_meters_for_arp_and_ndp_are_summed_up_and_reported_once() {
             .map(|finding| finding.diagnosis.what)
             .collect::<Vec<_>>(),
         [
-            "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 200 packets in 4 s",
+            "OVN's meter arp-rate-limiter, which allows 25 packets a second, dropped 200 packets \
+             in 4 s",
             "OVN's meter nd-ns dropped 100 packets in 2 s"
         ]
     );
@@ -370,12 +374,14 @@ fn a_few_drops_are_an_incident_only_if_they_last_cut_new_neighbours_or_lose_requ
         let meter = meter.to_owned();
         let drops = [MeterDrops { meter, packets }];
         history.read(&[], &BTreeMap::new(), segment.now.at);
-        (0..new_neighbours).for_each(|host| segment.answer(&format!("172.18.3.{host}"), A, 1));
+        for host in 0..new_neighbours {
+            segment.answer(&format!("172.18.3.{host}"), A, 1);
+        }
         for _ in 0..reads {
-            segment.pass(1);
+            segment.advance(1);
             history.read(&drops, &BTreeMap::new(), segment.now.at);
         }
-        let findings = history.take_findings(AgentMode::Observing, Some(&segment.book));
+        let findings = history.take_findings(AgentMode::Observing, Some(&segment.neighbors));
         !findings.is_empty()
     };
     assert!(!is_found("arp-rate-limiter", 30, 2, 3));
@@ -392,9 +398,9 @@ fn rows_that_stay_old_during_a_stall_are_no_incident() {
     segment.answer("172.18.0.9", B, 1);
     for _ in 0..10 {
         segment.stalled = segment.now.at;
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
-    assert_eq!(segment.pass(3)[0].issue.cause, Cause::OldMac);
+    assert_eq!(segment.advance(3)[0].issue.cause, Cause::OldMac);
 }
 
 #[test]
@@ -414,7 +420,7 @@ fn the_advice_for_a_flood_fits_one_sender_and_many() {
             let mac = Mac([0x52, 0, 0, 0, 1, host]);
             segment.answer(&format!("172.18.0.{}", 100 + host), mac, 5_000);
         }
-        segment.pass(1);
+        segment.advance(1);
         let mut open = segment.incidents.open().map(|incident| &incident.issue);
         let flood = open.find(|issue| issue.cause == Cause::Flood).unwrap();
         assert!(flood.what.starts_with(named), "{}", flood.what);

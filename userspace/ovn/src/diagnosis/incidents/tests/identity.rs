@@ -25,8 +25,11 @@ impl Segment {
 
     fn assert_only(&self, cause: Cause, subject: &str, words: &str) {
         let open = self.open();
-        let is_it = matches!(*open, [(found, about, what)] if (found, about) == (cause, subject) && what.contains(words));
-        assert!(is_it, "{open:?}");
+        let [(found_cause, found_subject, what)] = *open else {
+            panic!("expected one incident: {open:?}");
+        };
+        assert_eq!((found_cause, found_subject), (cause, subject), "{what}");
+        assert!(what.contains(words), "{what}");
     }
 }
 
@@ -39,11 +42,11 @@ fn a_node_with_this_nodes_mac_is_named_and_hides_that_it_does_not_answer() {
     // Neither this machine under a former name, nor a node of another network is a clone.
     segment.add_node("zz-former", mac, own);
     segment.add_node("far", mac, ip("192.0.2.7"));
-    assert_eq!(segment.pass(8), []);
+    assert_eq!(segment.advance(8), []);
     segment.add_node("clone", mac, ip("172.18.0.4"));
     for _ in 0..5 {
         segment.request(ip("172.18.0.4"), 2);
-        segment.pass(1);
+        segment.advance(1);
         let words = "the node clone, at 172.18.0.4";
         segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), words);
     }
@@ -63,9 +66,9 @@ fn frames_with_this_nodes_mac_show_another_host_unless_they_have_left_this_node(
             ..segment.sent[1].clone()
         };
         segment.sent.push(leaving);
-        assert_eq!(segment.pass(2), []);
+        assert_eq!(segment.advance(2), []);
         segment.send(ip(address), mac, Some("eth1"), [1, 0, 0]);
-        segment.pass(1);
+        segment.advance(1);
         let words = format!("it sends ARP or NDP as {address}");
         segment.assert_only(Cause::NodeAddressTaken, &mac.to_string(), &words);
     }
@@ -76,19 +79,20 @@ fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
     let mut segment = Segment::new();
     let former = segment.group.bridge_mac;
     let own = segment.group.node_addresses[0];
-    // One is made of the MAC, and one by a secret (RFC 7217).
+    // One link-local address is derived from the MAC, the other from a secret (RFC 7217).
     segment.host_addresses = vec![own, ip("fe80::5000:ff:fe00:a"), ip("fe80::1234")];
     segment.group.other_mac = Some(A);
     for _ in 0..8 {
         for address in segment.host_addresses.clone() {
             segment.send(address, A, None, [1, 0, 0]);
         }
-        segment.pass(1);
+        segment.advance(1);
         segment.assert_only(Cause::OldMac, "this node", &format!("the host has {A}"));
     }
     // ovnkube-node restarts.
     segment.send(own, former, None, [1, 0, 0]);
-    (segment.group.bridge_mac, segment.group.other_mac) = (A, None);
+    segment.group.bridge_mac = A;
+    segment.group.other_mac = None;
     for router in segment
         .group
         .followers
@@ -97,7 +101,7 @@ fn a_new_mac_of_the_bridge_is_one_incident_and_its_addresses_are_this_nodes() {
     {
         router.external_mac = Some(A);
     }
-    let changes = segment.pass(15);
+    let changes = segment.advance(15);
     assert!(matches!(&*changes, [only] if only.is_over), "{changes:?}");
 }
 
@@ -125,8 +129,8 @@ fn a_router_a_host_or_a_node_object_that_differs_is_named_once_it_lasts() {
     for (fault, words) in faults {
         let mut segment = Segment::new();
         fault(&mut segment);
-        assert_eq!(segment.pass(4), []);
-        segment.pass(2);
+        assert_eq!(segment.advance(4), []);
+        segment.advance(2);
         segment.assert_only(Cause::OldMac, "this node", words);
     }
 }
@@ -138,7 +142,7 @@ fn a_node_that_keeps_replying_for_an_egress_ip_of_this_one_is_named() {
     segment.add_node("worker-3", B, ip("172.18.0.4"));
     for _ in 0..6 {
         segment.answer("172.18.0.60", B, 1);
-        segment.pass(1);
+        segment.advance(1);
     }
     segment.assert_only(Cause::NodeAddressTaken, "172.18.0.60", "(node worker-3)");
 }

@@ -9,10 +9,10 @@ fn a_masquerade_address_is_listed_as_this_nodes() {
     for address in addresses {
         segment.send(address, segment.group.bridge_mac, None, [1, 0, 0]);
     }
-    segment.pass(1);
+    segment.advance(1);
     let evidence = Evidence {
         group: &segment.group,
-        book: &segment.book,
+        book: &segment.neighbors,
         mirror: None,
         missed: &[],
         forwarding: &segment.forwarding,
@@ -35,7 +35,7 @@ fn duplicate_address_detection_adds_no_neighbour() {
     for address in ["::", "0.0.0.0", "172.18.0.9"] {
         segment.send(ip(address), A, Some("eth1"), [1, 0, 0]);
     }
-    segment.pass(1);
+    segment.advance(1);
     let listed = segment.records.iter().map(|(listed, _)| listed.address);
-    assert_eq!(listed.into_iter().collect::<Vec<_>>(), [ip("172.18.0.9")]);
+    assert_eq!(listed.collect::<Vec<_>>(), [ip("172.18.0.9")]);
 }

@@ -36,12 +36,12 @@ const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 /// How often the program's counters are read, ms.
 const PERIOD: u64 = 2_000;
 
-/// A node with two user-defined networks, and the hosts beside it.
+/// A node with two user-defined networks, and the hosts on its external network.
 struct Segment {
     group: BridgeGroup,
     next_hops: NextHops,
     mirror: Mirror,
-    book: NeighborTable,
+    neighbors: NeighborTable,
     incidents: Incidents,
     forwarding: Forwarding,
     host: BTreeMap<IpAddr, Mac>,
@@ -90,11 +90,12 @@ impl Segment {
         };
         mirror.set_group(members, now);
         mirror.synced(now);
+
         let mut segment = Self {
             group,
             next_hops: NextHops::default(),
             mirror,
-            book: NeighborTable::default(),
+            neighbors: NeighborTable::default(),
             incidents: Incidents::default(),
             forwarding: Forwarding::default(),
             host: BTreeMap::new(),
@@ -118,16 +119,16 @@ impl Segment {
             now,
         };
         // The agent's first read of counters that may be old.
-        segment.pass(1);
+        segment.advance(1);
         segment
     }
 
-    /// A host answers so many times for an address.
+    /// Simulates `times` replies from a host for an address.
     fn answer(&mut self, address: &str, mac: Mac, times: u64) {
         self.send(ip(address), mac, Some("eth1"), [0, times, 0]);
     }
 
-    /// So many requests, replies and announcements come in by a port, or leave.
+    /// Counts `[requests, replies, announcements]` as received on `port`, or as sent if it is `None`.
     fn send(&mut self, address: IpAddr, mac: Mac, port: Option<&str>, frames: [u64; 3]) {
         let vlan = self.group.gateway_vlan.unwrap_or_default();
         let place = VlanAddress { vlan, address };
@@ -149,13 +150,18 @@ impl Segment {
             });
             self.sent.len() - 1
         });
+
         let counts = &mut self.sent[index];
-        counts.frames = [0, 1, 2].map(|kind| counts.frames[kind] + frames[kind]);
+        for (total, new) in counts.frames.iter_mut().zip(frames) {
+            *total += new;
+        }
         counts.last = now;
-        counts.last_answer = (frames[1] > 0).then_some(now).or(counts.last_answer);
+        if frames[1] > 0 {
+            counts.last_answer = Some(now);
+        }
     }
 
-    /// So many requests for an address leave by the uplink.
+    /// Simulates `times` outgoing requests for an address.
     fn request(&mut self, address: IpAddr, times: u64) {
         let before = self
             .requested
@@ -172,20 +178,16 @@ impl Segment {
         self.requested.insert(address, counts);
     }
 
-    /// The first so many routers get a row. Returns the rows' UUIDs.
+    /// Adds a MAC binding to the first `routers` routers. Returns the rows' UUIDs.
     fn learn(&mut self, address: &str, mac: Mac, routers: usize) -> Vec<crate::ovsdb::Uuid> {
+        // Derive the UUIDs from the address, so that a later call replaces the same rows.
+        let hash = address.bytes().fold(900, |sum: u128, byte| {
+            sum.wrapping_mul(31) + u128::from(byte)
+        });
         let mut rows = Vec::new();
         for (number, router) in self.group.routers().take(routers).enumerate() {
             let row = BindingRow {
-                uuid: crate::fixtures::uuid(
-                    address
-                        .bytes()
-                        .fold(900, |sum: u128, byte| {
-                            sum.wrapping_mul(31) + u128::from(byte)
-                        })
-                        .wrapping_mul(1_000)
-                        + number as u128,
-                ),
+                uuid: crate::fixtures::uuid(hash.wrapping_mul(1_000) + number as u128),
                 port: Arc::clone(&router.external_port),
                 datapath: router.datapath.unwrap(),
                 ip: ip(address),
@@ -199,12 +201,13 @@ impl Segment {
         rows
     }
 
-    /// So many periods pass. Returns what was said in the log.
-    fn pass(&mut self, periods: u64) -> Vec<Incident> {
+    /// Advances time, with one reading per period. Returns the incidents that began or ended.
+    fn advance(&mut self, periods: u64) -> Vec<Incident> {
         let mut changes = Vec::new();
         for _ in 0..periods {
             self.now.at = self.now.at.after(PERIOD);
             self.now.wall_ms += i64::try_from(PERIOD).unwrap();
+
             let total = self
                 .sent
                 .iter()
@@ -212,13 +215,18 @@ impl Segment {
                 .sum::<u64>();
             let new = total - std::mem::replace(&mut self.counted, total);
             let requested: Vec<_> = self.requested.values().copied().collect();
-            self.book.read_requests(Some(&requested));
-            self.book.read(self.sent.iter().cloned(), new, self.now.at);
-            self.book
-                .follow_repairs(Some(Bindings::from(&self.mirror)), &self.host, self.now.at);
+            self.neighbors.read_requests(Some(&requested));
+            self.neighbors
+                .read(self.sent.iter().cloned(), new, self.now.at);
+            self.neighbors.follow_repairs(
+                Some(Bindings::from(&self.mirror)),
+                &self.host,
+                self.now.at,
+            );
+
             let evidence = Evidence {
                 group: &self.group,
-                book: &self.book,
+                book: &self.neighbors,
                 mirror: Some(&self.mirror),
                 missed: &[],
                 forwarding: &self.forwarding,
@@ -233,13 +241,14 @@ impl Segment {
             let bindings = Some(bindings);
             let now = self.now;
             self.requests
-                .read(requested, &self.book, &gateway, bindings, now.at);
+                .read(requested, &self.neighbors, &gateway, bindings, now.at);
             let name = Arc::from("this");
             let nodes = self.inventory.as_ref().map(|all| (all, Some(&name)));
             self.own
                 .read_identity((&self.group, &gateway), nodes, now.at);
             self.own
-                .read(&self.book, &gateway, self.group.bridge_mac, now.at);
+                .read(&self.neighbors, &gateway, self.group.bridge_mac, now.at);
+
             let inspection = Inspection {
                 evidence,
                 gateway: &gateway,

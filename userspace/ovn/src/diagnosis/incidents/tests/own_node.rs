@@ -5,7 +5,7 @@ use super::*;
 const GATEWAY: &str = "172.18.0.1";
 
 impl Segment {
-    /// Pings that a host has answered before get no answer. Returns the open incidents, each as one line.
+    /// Simulates lost pings to a host that has answered before. Returns the open incidents, each as one line.
     fn lose_pings(&mut self, address: &str) -> Vec<String> {
         self.attempts = vec![Attempts {
             address: ip(address),
@@ -16,7 +16,7 @@ impl Segment {
             has_answered: true,
             silent_since: Some(self.now.at),
         }];
-        self.pass(2);
+        self.advance(2);
         let issues = self.incidents.open().map(|incident| &incident.issue);
         issues
             .map(|issue| format!("{}: {}; {}", issue.cause, issue.what, issue.advice))
@@ -65,10 +65,10 @@ fn a_second_card_may_share_its_own_address_with_the_bridge_but_not_that_of_the_n
     for _ in 0..8 {
         segment.send(ip("172.18.0.4"), mac, None, [0, 1, 0]);
         segment.answer("172.18.0.4", B, 1);
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
     segment.send(own, B, Some("eth1"), [1, 0, 0]);
-    let issue = segment.pass(1).remove(0).issue;
+    let issue = segment.advance(1).remove(0).issue;
     assert!(
         issue.what.starts_with("this node's interface eth2")
             && issue.advice.contains("arp_announce"),
@@ -91,8 +91,8 @@ fn a_host_is_not_learnt_only_on_a_vlan_that_the_bridge_switches() {
             };
             segment
                 .forwarding
-                .take(snapshot, &segment.book, Millis(segment.now.at.0 - 1));
-            segment.pass(1);
+                .take(snapshot, &segment.neighbors, Millis(segment.now.at.0 - 1));
+            segment.advance(1);
         }
         assert_eq!(segment.open().len(), incidents, "{learnt_vlan}");
     }
@@ -109,7 +109,7 @@ fn packets_that_leave_by_the_uplink_for_a_localnet_pod_of_this_node_do_not_show_
     };
     segment
         .forwarding
-        .take(snapshot, &segment.book, segment.now.at);
+        .take(snapshot, &segment.neighbors, segment.now.at);
     let [text] = segment.lose_pings("172.18.0.9").try_into().unwrap();
     assert!(
         text.contains(&format!("is behind {port}")) && text.ends_with("to another node"),
@@ -127,13 +127,13 @@ fn incidents_without_answers(meanwhile: impl Fn(&mut Segment)) -> Vec<Incident> 
     for host in 10..13 {
         segment.answer(&format!("172.18.0.{host}"), A, 1);
     }
-    let mut changes = segment.pass(1);
+    let mut changes = segment.advance(1);
     for _ in 0..8 {
         for host in (10..25).chain([1]) {
             segment.request([172, 18, 0, host].into(), 2);
         }
         meanwhile(&mut segment);
-        changes.extend(segment.pass(1));
+        changes.extend(segment.advance(1));
     }
     changes
 }

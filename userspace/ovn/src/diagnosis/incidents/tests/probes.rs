@@ -1,4 +1,4 @@
-//! What OVN's own probes put on the wire is no incident.
+//! OVN's own probes must not cause an incident.
 
 use super::*;
 use crate::fixtures::Recorded;
@@ -7,7 +7,7 @@ use crate::fixtures::Recorded;
 const MASQUERADE: &str = "169.254.0.11";
 
 impl Segment {
-    /// With the routes of a real node, and the host's permanent entry.
+    /// Builds a segment with the routes of a real node, and the host's permanent entry.
     fn with_masquerade() -> Self {
         let mut segment = Self::new();
         let recorded = Recorded::WITHOUT_AGENT.topology();
@@ -17,7 +17,7 @@ impl Segment {
         segment
     }
 
-    /// So many requests leave by the uplink.
+    /// Simulates `times` outgoing requests from the address `sender`.
     fn probe(&mut self, sender: &str, times: u64) {
         let mac = self.group.bridge_mac;
         let now = self.now.at;
@@ -52,7 +52,7 @@ fn a_probe_from_a_masquerade_address_does_not_make_the_hosts_entry_old() {
     let mut segment = Segment::with_masquerade();
     for _ in 0..10 {
         segment.probe(MASQUERADE, 1);
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
@@ -61,7 +61,7 @@ fn other_nodes_with_the_same_masquerade_address_are_in_no_dispute() {
     let mut segment = Segment::with_masquerade();
     for mac in [A, B].repeat(5) {
         segment.answer(MASQUERADE, mac, 1);
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
@@ -76,7 +76,7 @@ fn a_flood_of_replies_to_the_nodes_own_requests_names_the_node_and_one_round_is_
         for _ in 0..rounds {
             segment.probe(MASQUERADE, requests);
             segment.answer("172.18.0.9", A, 5_000);
-            segment.pass(1);
+            segment.advance(1);
         }
         let found = segment
             .open()

@@ -1,4 +1,4 @@
-//! What was recorded on healthy nodes of OVN-Kubernetes is no incident.
+//! Traffic recorded on healthy OVN-Kubernetes nodes must not cause an incident.
 
 use neighsteer_common::{Act, Bytes, Recognised};
 
@@ -7,6 +7,7 @@ use crate::fixtures::Recorded;
 
 /// The frames of a little-endian pcap file, each with its time in ms.
 fn frames(capture: &[u8]) -> Vec<(u64, &[u8])> {
+    // The file header has 24 bytes, and each record's header 16.
     let mut rest = &capture[24..];
     let mut frames = Vec::new();
     while let Some((header, body)) = rest.split_at_checked(16) {
@@ -38,9 +39,10 @@ fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
         let mut requests = 0;
         for (at, frame) in &frames {
             while *at >= read_at + PERIOD {
-                assert_eq!(segment.pass(1), []);
+                assert_eq!(segment.advance(1), []);
                 read_at += PERIOD;
             }
+
             let bytes = Bytes::from(*frame);
             let recognised = Recognised::in_frame(&bytes);
             let Some(sender) = recognised.sender(&bytes) else {
@@ -50,25 +52,22 @@ fn the_recorded_probes_of_unused_rows_are_no_incident_on_any_recorded_node() {
             let counts =
                 [Act::Asks, Act::Answers, Act::Announces].map(|act| u64::from(act == sender.act));
             let is_leaving = Mac(sender.mac) == own;
-            segment.send(
-                address,
-                Mac(sender.mac),
-                (!is_leaving).then_some("eth1"),
-                counts,
-            );
-            if let Some(target) = recognised.target(&bytes).filter(|_| is_leaving) {
+            let port = if is_leaving { None } else { Some("eth1") };
+            segment.send(address, Mac(sender.mac), port, counts);
+            if is_leaving && let Some(target) = recognised.target(&bytes) {
                 segment.request(target, 1);
                 requests += 1;
             }
-            // As ovnkube's permanent entries are.
-            if let (true, IpAddr::V4(masquerade)) =
-                (segment.group.on_link.is_masquerade(address), address)
+
+            // Add the permanent neighbour entry that ovnkube creates for a masquerade address.
+            if let IpAddr::V4(masquerade) = address
+                && segment.group.on_link.is_masquerade(address)
             {
                 let [a, b, c, d] = masquerade.octets();
                 segment.host.insert(address, Mac([0x0a, 0x58, a, b, c, d]));
             }
         }
-        assert_eq!(segment.pass(10), []);
+        assert_eq!(segment.advance(10), []);
         assert!(requests > 10 && !segment.host.is_empty(), "{requests}");
     }
 }

@@ -23,7 +23,7 @@ impl Segment {
         self.now.wall_ms += i64::try_from(ms).unwrap();
     }
 
-    /// One request leaves, and each of these MACs replies to it.
+    /// Simulates one outgoing request, and a reply from each of `macs`.
     pub(super) fn resolve(&mut self, address: &str, macs: &[Mac]) {
         self.wait(10);
         self.request(ip(address), 1);
@@ -56,10 +56,10 @@ fn a_move_counts_once_although_announcements_and_replies_both_show_it() {
         // The replies are to requests that no program has seen, as with XDP.
         for (moves, mac) in [A, B, A, B, A].into_iter().enumerate() {
             segment.host_sends(address, mac, ANNOUNCEMENT);
-            assert_eq!(segment.pass(1), []);
+            assert_eq!(segment.advance(1), []);
             segment.host_sends(address, mac, [0, 1, 0]);
-            assert_eq!(segment.pass(1), []);
-            let (_, neighbour) = segment.book.neighbours().next().unwrap();
+            assert_eq!(segment.advance(1), []);
+            let (_, neighbour) = segment.neighbors.neighbours().next().unwrap();
             assert_eq!(neighbour.changes(segment.now.at).0, moves);
         }
     });
@@ -69,13 +69,13 @@ fn a_move_counts_once_although_announcements_and_replies_both_show_it() {
 fn a_move_within_one_tick_of_the_clock_counts_once() {
     in_each_case(|mut segment, address| {
         segment.host_sends(address, A, ANNOUNCEMENT);
-        segment.pass(1);
+        segment.advance(1);
         segment.host_sends(address, A, REQUEST);
         segment.send(ip(address), B, Some("eth1"), ANNOUNCEMENT);
-        segment.pass(1);
+        segment.advance(1);
         segment.host_sends(address, B, ANNOUNCEMENT);
-        assert_eq!(segment.pass(1), []);
-        let (_, neighbour) = segment.book.neighbours().next().unwrap();
+        assert_eq!(segment.advance(1), []);
+        let (_, neighbour) = segment.neighbors.neighbours().next().unwrap();
         assert_eq!(neighbour.changes(segment.now.at).0, 1);
     });
 }
@@ -94,9 +94,9 @@ fn routers_that_reply_in_turn_are_no_incident_whichever_of_them_a_row_has() {
                 for mac in turns.by_ref().take(burst) {
                     segment.resolve(address, &[*mac]);
                 }
-                assert_eq!(segment.pass(1), []);
+                assert_eq!(segment.advance(1), []);
             }
-            assert_eq!(segment.pass(10), []);
+            assert_eq!(segment.advance(10), []);
             let record = segment.record(address);
             assert_eq!(record.shared_by.iter().copied().collect::<Vec<_>>(), macs);
             assert_eq!(record.sent_to, [macs[0]].into());
@@ -109,9 +109,9 @@ fn routers_that_reply_in_turn_are_no_incident_whichever_of_them_a_row_has() {
 fn a_reading_between_a_request_and_its_reply_makes_no_duplicate() {
     in_each_case(|mut segment, address| {
         let read = |segment: &mut Segment, requested: Vec<RequestCounts>| {
-            segment.book.read_requests(Some(&requested));
+            segment.neighbors.read_requests(Some(&requested));
             segment
-                .book
+                .neighbors
                 .read(segment.sent.iter().cloned(), 0, segment.now.at);
             segment.wait(1);
         };
@@ -124,14 +124,14 @@ fn a_reading_between_a_request_and_its_reply_makes_no_duplicate() {
             read(&mut segment, counted);
             segment.answer(address, A, 5);
             segment.answer(address, B, 5);
-            assert_eq!(segment.pass(1), []);
+            assert_eq!(segment.advance(1), []);
             // The replies are read, and their requests are not.
             let counted = requested(&segment);
             segment.request(ip(address), 10);
             segment.answer(address, A, 5);
             segment.answer(address, B, 5);
             read(&mut segment, counted);
-            assert_eq!(segment.pass(1), []);
+            assert_eq!(segment.advance(1), []);
         }
     });
 }
@@ -145,12 +145,12 @@ fn without_the_requests_load_sharing_is_known_by_its_virtual_macs() {
         for mac in macs.into_iter().cycle().take(8) {
             segment.host_sends(ADDRESSES[0], mac, [0, 1, 0]);
             segment.wait(PERIOD);
-            segment.book.read_requests(None);
+            segment.neighbors.read_requests(None);
             segment
-                .book
+                .neighbors
                 .read(segment.sent.iter().cloned(), 1, segment.now.at);
         }
-        let (_, neighbour) = segment.book.neighbours().next().unwrap();
+        let (_, neighbour) = segment.neighbors.neighbours().next().unwrap();
         assert_eq!(neighbour.is_disputed(segment.now.at), is_disputed);
     }
 }
@@ -164,9 +164,9 @@ fn a_pair_of_switches_that_send_requests_from_their_own_macs_is_no_incident() {
         segment.resolve(address, &[anycast, anycast]);
         for mac in [A, B].into_iter().cycle().take(12) {
             segment.host_sends(address, mac, REQUEST);
-            assert_eq!(segment.pass(1), []);
+            assert_eq!(segment.advance(1), []);
         }
-        assert_eq!(segment.pass(5), []);
+        assert_eq!(segment.advance(5), []);
         assert_eq!(segment.record(address).shared_by, [anycast, A, B].into());
     });
 }
@@ -177,9 +177,9 @@ fn the_mac_that_an_alb_bond_replies_with_is_not_old_after_a_request_from_its_oth
         segment.host_sends(address, A, REQUEST);
         segment.resolve(address, &[B]);
         segment.learn(address, B, 3);
-        segment.pass(1);
+        segment.advance(1);
         segment.host_sends(address, A, REQUEST);
-        assert_eq!(segment.pass(5), []);
+        assert_eq!(segment.advance(5), []);
     });
 }
 
@@ -188,9 +188,9 @@ fn a_mac_that_only_sent_a_request_before_another_one_replied_is_old() {
     in_each_case(|mut segment, address| {
         segment.learn(address, A, 3);
         segment.host_sends(address, A, REQUEST);
-        segment.pass(2);
+        segment.advance(2);
         segment.resolve(address, &[B]);
-        segment.pass(5);
+        segment.advance(5);
         assert_eq!(segment.only_incident().cause, Cause::OldMac);
     });
 }
@@ -201,10 +201,10 @@ fn a_mac_that_a_host_has_left_is_old_and_the_advice_fits_the_family() {
         in_each_case(|mut segment, address| {
             segment.learn(address, A, 3);
             segment.resolve(address, &[A]);
-            segment.pass(1);
+            segment.advance(1);
             segment.request(ip(address), frames[1]);
             segment.host_sends(address, B, frames);
-            segment.pass(4);
+            segment.advance(4);
             let incident = segment.only_incident();
             assert_eq!(incident.cause, Cause::OldMac);
             let commands = ["arping", "ndptool"].map(|name| incident.advice.contains(name));
@@ -219,10 +219,10 @@ fn an_announcement_ends_load_sharing() {
         segment.learn(address, A, 3);
         for mac in [A, B, A, B, A] {
             segment.resolve(address, &[mac]);
-            segment.pass(1);
+            segment.advance(1);
         }
         segment.host_sends(address, B, ANNOUNCEMENT);
-        segment.pass(4);
+        segment.advance(4);
         assert_eq!(segment.only_incident().cause, Cause::OldMac);
     });
 }
@@ -233,7 +233,7 @@ fn two_replies_to_one_request_are_a_duplicate_at_the_next_reading() {
         // Both are long known, and requests are too seldom for a count of changes.
         for _ in 0..2 {
             segment.resolve(address, &[A, B]);
-            segment.pass(1);
+            segment.advance(1);
             let incident = segment.only_incident();
             assert_eq!(incident.cause, Cause::AddressDisputed);
             let both = format!("{A}, {B}: each replies to the same request");
@@ -241,7 +241,7 @@ fn two_replies_to_one_request_are_a_duplicate_at_the_next_reading() {
             let has_sysctl = incident.advice.contains("arp_ignore");
             assert_eq!(has_sysctl, ip(address).is_ipv4());
             assert_eq!(segment.record(address).duplicates, [A, B].into());
-            segment.pass(160);
+            segment.advance(160);
             assert_eq!(segment.open(), []);
         }
     });
@@ -255,8 +255,8 @@ fn a_late_second_reply_may_be_a_failover_once() {
             segment.resolve(address, &[A]);
             segment.wait(600);
             segment.answer(address, B, 1);
-            assert_eq!(segment.pass(1).len(), expected);
-            segment.pass(60);
+            assert_eq!(segment.advance(1).len(), expected);
+            segment.advance(60);
         }
     });
 }
@@ -271,7 +271,7 @@ fn a_second_reply_from_a_vrrp_mac_or_from_the_same_card_gets_its_own_advice() {
     for (macs, advice) in [(vrrp, "VRRP router 19"), (card, "one network card")] {
         in_each_case(|mut segment, address| {
             segment.resolve(address, &macs.map(Mac));
-            segment.pass(1);
+            segment.advance(1);
             let incident = segment.only_incident();
             assert!(incident.advice.contains(advice), "{incident:?}");
         });

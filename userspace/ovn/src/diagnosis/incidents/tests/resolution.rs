@@ -5,8 +5,8 @@ use crate::model::topology::AgeThreshold;
 
 const HOST: &str = "172.18.0.9";
 
-/// With an age threshold of 16 s, so that OVN probes every 3 s.
-fn aging() -> Segment {
+/// Builds a segment with an age threshold of 16 s, so that OVN probes every 3 s.
+fn fast_aging_segment() -> Segment {
     let mut segment = Segment::new();
     segment.group.source.mac_binding_age_threshold = AgeThreshold::from_option(Some(&"16".into()));
     segment
@@ -19,7 +19,7 @@ fn a_dead_next_hop_is_named_as_such_within_six_seconds_without_a_packet_in() {
     let mut changes = Vec::new();
     for _ in 0..3 {
         segment.request(ip(HOST), 2);
-        changes.extend(segment.pass(1));
+        changes.extend(segment.advance(1));
     }
     let Incident { issue, figures, .. } = &changes[0];
     assert_eq!(
@@ -38,10 +38,10 @@ fn the_advice_for_a_next_hop_that_may_have_a_new_mac_fits_its_address_family() {
             Arc::new(OnLink::new(["172.18.0.3/16".parse().unwrap()], [ip(hop)]));
         segment.answer(hop, A, 1);
         segment.learn(hop, A, 2);
-        let mut changes = segment.pass(1);
+        let mut changes = segment.advance(1);
         for _ in 0..4 {
             segment.request(ip(hop), 2);
-            changes.extend(segment.pass(1));
+            changes.extend(segment.advance(1));
         }
         let issue = &changes[0].issue;
         assert_eq!(issue.cause, Cause::NoAnswer);
@@ -51,49 +51,49 @@ fn the_advice_for_a_next_hop_that_may_have_a_new_mac_fits_its_address_family() {
 
 #[test]
 fn probes_of_unused_rows_for_a_host_that_is_gone_are_no_incident_and_a_pods_requests_are() {
-    let mut segment = aging();
+    let mut segment = fast_aging_segment();
     segment.learn(HOST, A, 3);
     for _ in 0..8 {
         segment.request(ip(HOST), 3);
-        assert_eq!(segment.pass(2), []);
+        assert_eq!(segment.advance(2), []);
     }
     for _ in 0..3 {
         segment.request(ip(HOST), 10);
-        segment.pass(1);
+        segment.advance(1);
     }
     assert_eq!(segment.open()[0].0, Cause::NoAnswer);
 }
 
 #[test]
 fn a_first_round_of_probes_that_is_late_and_spans_two_readings_is_no_incident() {
-    let mut segment = aging();
+    let mut segment = fast_aging_segment();
     segment.learn(HOST, A, 3);
     for requests in [1, 2, 3, 3, 3] {
         segment.request(ip(HOST), requests);
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
 #[test]
 fn probes_that_a_stall_has_put_into_one_reading_are_no_incident() {
-    let mut segment = aging();
+    let mut segment = fast_aging_segment();
     segment.learn(HOST, A, 1);
     segment.request(ip(HOST), 5);
-    segment.pass(2);
+    segment.advance(2);
     segment.request(ip(HOST), 1);
-    assert_eq!(segment.pass(2), []);
+    assert_eq!(segment.advance(2), []);
 }
 
 #[test]
 fn a_probe_whose_packet_in_comes_after_its_row_has_aged_out_is_no_incident() {
-    let mut segment = aging();
+    let mut segment = fast_aging_segment();
     for router in segment.group.followers.clone() {
         segment
             .mirror
             .request(&router.external_port, ip(HOST), false, segment.now);
         segment.request(ip(HOST), 5);
     }
-    assert_eq!(segment.pass(10), []);
+    assert_eq!(segment.advance(10), []);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn requests_for_no_neighbour_are_no_incident() {
             segment.mirror.request(&port, address, false, segment.now);
             segment.request(address, 2);
         }
-        assert_eq!(segment.pass(1), []);
+        assert_eq!(segment.advance(1), []);
     }
 }
 
@@ -117,7 +117,7 @@ fn a_host_that_only_announces_itself_is_named_with_that_form() {
     for _ in 0..4 {
         segment.request(ip(HOST), 1);
         segment.send(ip(HOST), A, Some("eth1"), [0, 0, 1]);
-        segment.pass(1);
+        segment.advance(1);
     }
     let [(Cause::AnswerLost, HOST, what)] = *segment.open() else {
         panic!("{:?}", segment.open());
@@ -134,7 +134,7 @@ fn rows_that_are_deleted_between_readings_show_that_replies_arrive() {
         for row in segment.learn(learnt, A, 3) {
             segment.mirror.remove(row, segment.now);
         }
-        segment.pass(1);
+        segment.advance(1);
         segment
             .open()
             .iter()
@@ -166,7 +166,7 @@ fn a_scan_of_any_size_is_tracked_in_bounded_memory_and_hides_no_next_hop() {
         // Without any live neighbour, the routers would count as cut off.
         let uplink = Arc::clone(segment.group.uplink_name());
         segment.send(ip("10.0.0.9"), A, Some(&uplink), [1, 0, 0]);
-        segment.pass(1);
+        segment.advance(1);
         assert!(segment.requests.targets().count() <= 4_097);
     }
     let open: Vec<_> = segment
@@ -201,11 +201,13 @@ fn advice_names_only_what_helps_in_the_agents_present_mode() {
         let mut segment = Segment::new();
         segment.mode = mode;
         segment.learn("172.18.0.9", A, 2);
-        segment.pass(2);
+        segment.advance(2);
         segment.answer("172.18.0.9", B, 1);
         for _ in 0..5 {
-            (100..120).for_each(|host| segment.request([172, 18, 0, host].into(), 1));
-            segment.pass(1);
+            for host in 100..120 {
+                segment.request([172, 18, 0, host].into(), 1);
+            }
+            segment.advance(1);
         }
         let hint = |advice: &str| hints.into_iter().find(|hint| advice.contains(hint));
         let open = segment.incidents.open();
@@ -242,13 +244,14 @@ fn a_row_of_the_source_alone_is_an_incident_only_if_another_program_steers_and_r
         for _ in 0..requests {
             segment.request(ip(HOST), 1);
             segment.answer(HOST, A, 1);
-            segment.pass(1);
+            segment.advance(1);
         }
         let causes: Vec<_> = segment.open().iter().map(|incident| incident.0).collect();
-        let expected: Vec<_> = is_incident
-            .then_some(Cause::AnswerLost)
-            .into_iter()
-            .collect();
+        let expected = if is_incident {
+            vec![Cause::AnswerLost]
+        } else {
+            Vec::new()
+        };
         assert_eq!(
             causes, expected,
             "{mode:?}, {rows} rows, {requests} requests"
@@ -265,10 +268,10 @@ fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
     segment.learn(gateway, A, 3);
     segment.answer(gateway, A, 1);
     for _ in 0..4 {
-        segment.pass(1);
+        segment.advance(1);
         segment.request(ip(gateway), 2);
     }
-    segment.pass(1);
+    segment.advance(1);
     for (forwarder, open) in [(B, 1), (A, 0)] {
         segment.attempts = vec![Attempts {
             address: ip("198.51.100.1"),
@@ -279,7 +282,7 @@ fn a_next_hop_whose_rows_have_stayed_is_repaired_once_it_forwards_answers() {
             has_answered: true,
             silent_since: None,
         }];
-        segment.pass(12);
+        segment.advance(12);
         assert_eq!(segment.open().len(), open, "{:?}", segment.open());
     }
 }
@@ -296,7 +299,7 @@ fn a_sweep_of_the_subnet_is_one_incident_from_its_first_address_to_its_last() {
                     segment.request([172, 18, 1 + batch, host].into(), 2);
                 }
             }
-            let changes = segment.pass(1);
+            let changes = segment.advance(1);
             opened.extend(
                 changes
                     .iter()
@@ -312,9 +315,9 @@ fn a_sweep_of_the_subnet_is_one_incident_from_its_first_address_to_its_last() {
 fn old_mac(mut segment: Segment, hop: &str, frames: [u64; 3]) -> Diagnosis {
     segment.group.on_link = Arc::new(OnLink::new(segment.group.on_link.networks(), [ip(hop)]));
     segment.learn(hop, A, 3);
-    segment.pass(2);
+    segment.advance(2);
     segment.send(ip(hop), B, Some("eth1"), frames);
-    let issue = segment.pass(4).remove(0).issue;
+    let issue = segment.advance(4).remove(0).issue;
     assert_eq!(issue.cause, Cause::OldMac);
     issue
 }
@@ -334,10 +337,11 @@ fn a_solicitation_that_ovn_ignores_is_not_blamed_on_the_mirror() {
 
 #[test]
 fn an_old_mac_cuts_off_no_network_in_local_gateway_mode_unless_the_host_has_it_too() {
-    for (is_local, of_host, is_cut_off) in [(false, B, true), (true, B, false), (true, A, true)] {
+    for (is_local, host_entry, is_cut_off) in [(false, B, true), (true, B, false), (true, A, true)]
+    {
         let mut segment = Segment::new();
         segment.is_local_gateway = is_local;
-        segment.host.insert(ip(HOST), of_host);
+        segment.host.insert(ip(HOST), host_entry);
         let effect = old_mac(segment, HOST, [0, 0, 1]).effect;
         assert_eq!(effect.contains("cut off"), is_cut_off, "{effect}");
     }
@@ -353,9 +357,9 @@ fn in_local_gateway_mode_the_old_mac_of_a_udn_is_an_incident_only_with_an_egress
             .map(|router| Arc::clone(&router.external_port))
             .collect();
         segment.learn(HOST, A, 3);
-        segment.pass(2);
+        segment.advance(2);
         segment.answer(HOST, B, 1);
         segment.learn(HOST, B, 1);
-        assert_eq!(segment.pass(4).len(), incidents);
+        assert_eq!(segment.advance(4).len(), incidents);
     }
 }

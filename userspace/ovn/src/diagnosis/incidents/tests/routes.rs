@@ -6,22 +6,22 @@ use crate::model::routes::tests::{FAMILIES, Zone};
 impl Segment {
     fn routed(zone: &Zone) -> Self {
         let mut segment = Self::of(zone.group.clone());
-        segment.follow(zone);
+        segment.update_routes(zone);
         segment
     }
 
-    fn follow(&mut self, zone: &Zone) {
+    fn update_routes(&mut self, zone: &Zone) {
         self.next_hops
             .update(&zone.routing(), &self.group, [], self.now.at);
     }
 
     /// Requests for these addresses stay unanswered for 10 s. Returns the open incidents.
-    fn lose(&mut self, addresses: &[&str]) -> Vec<Incident> {
+    fn lose_requests(&mut self, addresses: &[&str]) -> Vec<Incident> {
         for _ in 0..5 {
             for address in addresses {
                 self.request(ip(address), 10);
             }
-            self.pass(1);
+            self.advance(1);
         }
         self.incidents.open().cloned().collect()
     }
@@ -34,7 +34,7 @@ fn a_drained_node_that_routes_lead_through_is_no_incident_and_the_gateway_still_
         zone.route(family.subnets[0], family.hops[0]);
         let hops = [family.hops[0], family.default_gateway];
         zone.group.on_link = Arc::new(OnLink::new(zone.group.on_link.networks(), hops.map(ip)));
-        let open = Segment::routed(&zone).lose(&hops);
+        let open = Segment::routed(&zone).lose_requests(&hops);
         let [incident] = open.as_slice() else {
             panic!("{open:?}");
         };
@@ -47,7 +47,7 @@ fn a_drained_node_that_routes_lead_through_is_no_incident_and_the_gateway_still_
 fn a_dead_next_hop_that_bfd_has_taken_out_is_no_incident() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "up"]);
-        assert_eq!(Segment::routed(&zone).lose(&family.hops[..1]), []);
+        assert_eq!(Segment::routed(&zone).lose_requests(&family.hops[..1]), []);
     }
 }
 
@@ -55,7 +55,7 @@ fn a_dead_next_hop_that_bfd_has_taken_out_is_no_incident() {
 fn a_dead_next_hop_of_several_without_bfd_loses_only_its_share() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["", ""]);
-        let open = Segment::routed(&zone).lose(&family.hops[..1]);
+        let open = Segment::routed(&zone).lose_requests(&family.hops[..1]);
         let Diagnosis { effect, advice, .. } = &open[0].issue;
         assert!(
             effect.starts_with("the connections that ECMP sends through"),
@@ -70,10 +70,10 @@ fn a_route_whose_sessions_all_stay_down_is_one_incident_until_one_is_up() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
         let mut segment = Segment::routed(&zone);
-        // As long as a handshake may take.
-        assert_eq!(segment.pass(2), []);
-        segment.follow(&zone);
-        let begun = segment.pass(1);
+        // No incident opens during the time that a handshake may take.
+        assert_eq!(segment.advance(2), []);
+        segment.update_routes(&zone);
+        let begun = segment.advance(1);
         let [incident] = begun.as_slice() else {
             panic!("{begun:?}");
         };
@@ -91,8 +91,8 @@ fn a_route_whose_sessions_all_stay_down_is_one_incident_until_one_is_up() {
         assert!(incident.issue.what.starts_with(&start), "{incident:?}");
         assert_eq!(incident.figures.as_ref().unwrap().networks, ["default"]);
 
-        segment.follow(&Zone::with_external_gateways(family, ["down", "up"]));
-        segment.pass(7);
+        segment.update_routes(&Zone::with_external_gateways(family, ["down", "up"]));
+        segment.advance(7);
         assert_eq!(segment.open(), []);
     }
 }
@@ -101,9 +101,9 @@ fn a_route_whose_sessions_all_stay_down_is_one_incident_until_one_is_up() {
 fn if_no_next_hop_of_a_route_answers_that_is_the_cause_and_not_bfd() {
     for family in FAMILIES {
         let zone = Zone::with_external_gateways(family, ["down", "down"]);
-        let open = Segment::routed(&zone).lose(&family.hops);
+        let open = Segment::routed(&zone).lose_requests(&family.hops);
         let causes = open.iter().map(|incident| incident.issue.cause);
-        assert_eq!(causes.into_iter().collect::<Vec<_>>(), [Cause::NoAnswer; 2]);
+        assert_eq!(causes.collect::<Vec<_>>(), [Cause::NoAnswer; 2]);
         assert!(open[0].issue.effect.starts_with("BFD has taken out"));
     }
 }
@@ -116,5 +116,5 @@ fn many_drained_nodes_are_no_scan() {
         zone.route(&format!("10.244.{subnet}.0/24"), node);
     }
     let nodes: Vec<_> = nodes.iter().map(String::as_str).collect();
-    assert_eq!(Segment::routed(&zone).lose(&nodes), []);
+    assert_eq!(Segment::routed(&zone).lose_requests(&nodes), []);
 }

@@ -1,4 +1,4 @@
-//! Hosts that go or move without a frame, and those that only filter.
+//! Hosts that fail or move without an announcement, and hosts that only filter packets.
 
 use super::*;
 
@@ -9,9 +9,9 @@ const FAMILIES: [[&str; 3]; 2] = [
 ];
 
 /// Attempts for a port that has answered before.
-fn as_before(_: &mut Destination) {}
+fn answered_before(_: &mut Destination) {}
 
-/// Attempts for a port that never has, of a host that answers others.
+/// Attempts for a port that has never answered, on a host whose other ports do.
 fn filtered(destination: &mut Destination) {
     destination.expected = Default::default();
 }
@@ -20,13 +20,15 @@ fn filtered(destination: &mut Destination) {
 fn first_pings(destination: &mut Destination) {
     filtered(destination);
     destination.has_echoes = true;
-    (destination.all.has_answered, destination.all.silent_since) = (false, None);
+    destination.all.has_answered = false;
+    destination.all.silent_since = None;
 }
 
 /// An address whose last attempt, sent to `mac` at that instant, has an answer.
 fn answered(address: &str, mac: Mac, at: Millis) -> Destination {
     let mut destination = unanswered(address, at, at);
-    (destination.all.count, destination.all.mac) = (0, mac);
+    destination.all.count = 0;
+    destination.all.mac = mac;
     filtered(&mut destination);
     destination
 }
@@ -49,26 +51,26 @@ fn unanswered(address: &str, first: Millis, last: Millis) -> Destination {
 }
 
 impl Segment {
-    /// Five attempts in the next four seconds get no answer. Returns the silent hosts then.
+    /// Simulates five unanswered attempts in four seconds, and returns the hosts reported as silent.
     fn attempt(&mut self, address: &str, change: impl Fn(&mut Destination)) -> Vec<String> {
         let mut destination = unanswered(address, self.now.at, self.now.at.after(2 * PERIOD));
         change(&mut destination);
-        self.pass(1);
-        self.silent(vec![destination])
+        self.advance(1);
+        self.silent_after_reading(vec![destination])
     }
 
-    /// The silent hosts after a reading of these.
-    fn silent(&mut self, read: Vec<Destination>) -> Vec<String> {
+    /// Returns the hosts reported as silent after a reading of these destinations.
+    fn silent_after_reading(&mut self, read: Vec<Destination>) -> Vec<String> {
         let mut destinations = Destinations::default();
         destinations.read(read);
-        self.silent_by(&destinations)
+        self.silent_hosts(&destinations)
     }
 
-    fn silent_by(&mut self, destinations: &Destinations) -> Vec<String> {
+    fn silent_hosts(&mut self, destinations: &Destinations) -> Vec<String> {
         let gateway = Gateway::of(&self.group);
         let now = self.now.at.after(PERIOD);
         self.attempts = destinations.evidence(&gateway, Some(&self.requests), now);
-        self.pass(1);
+        self.advance(1);
         let open = self.open().into_iter();
         open.map(|(cause, subject, _)| {
             assert_eq!(cause, Cause::SilentHost);
@@ -90,7 +92,7 @@ impl Segment {
         let mut segment = Self::with_row(address);
         segment.request(ip(address), 1);
         segment.answer(address, A, 1);
-        segment.pass(1);
+        segment.advance(1);
         segment
     }
 }
@@ -101,7 +103,7 @@ const NONE: [&str; 0] = [];
 fn a_host_that_has_answered_and_is_silent_now_is_named_with_its_routers() {
     for [host, ..] in FAMILIES {
         let mut segment = Segment::with_resolved(host);
-        assert_eq!(segment.attempt(host, as_before), [host]);
+        assert_eq!(segment.attempt(host, answered_before), [host]);
         assert_eq!(
             segment.open()[0].2,
             format!(
@@ -109,7 +111,7 @@ fn a_host_that_has_answered_and_is_silent_now_is_named_with_its_routers() {
                  this node has sent 5 TCP SYNs or echo requests to {host} in 4 s"
             )
         );
-        segment.pass(8);
+        segment.advance(8);
         assert_eq!(segment.open(), []);
     }
 }
@@ -170,13 +172,12 @@ fn requests_of_why_to_a_former_mac_count_only_if_no_request_of_its_probe_has_a_r
                 segment.request(ip(neighbor), 2);
                 segment.requests.note_probe(ip(neighbor), began);
                 let silent = segment.attempt(address, filtered);
-                assert_eq!(
-                    silent,
-                    (!has_reply)
-                        .then_some(neighbor)
-                        .into_iter()
-                        .collect::<Vec<_>>()
-                );
+                let expected = if has_reply {
+                    Vec::new()
+                } else {
+                    vec![neighbor]
+                };
+                assert_eq!(silent, expected);
             }
         }
     }
@@ -188,18 +189,18 @@ fn a_reply_to_a_probe_does_not_end_the_incident_and_an_answer_does() {
         for (neighbor, address) in [(host, host), (gateway, remote)] {
             let mut segment = Segment::with_resolved(neighbor);
             let first = segment.now.at;
-            assert_eq!(segment.attempt(address, as_before), [neighbor]);
+            assert_eq!(segment.attempt(address, answered_before), [neighbor]);
             for _ in 0..10 {
                 segment.request(ip(neighbor), 1);
                 segment.answer(neighbor, A, 1);
                 let read = vec![unanswered(address, first, segment.now.at)];
-                assert_eq!(segment.silent(read), [neighbor]);
+                assert_eq!(segment.silent_after_reading(read), [neighbor]);
             }
             let what = segment.open()[0].2;
             assert!(what.starts_with(protocol), "{what}");
             assert!(what.contains("is answered, packets are not"), "{what}");
-            segment.silent(vec![answered(address, A, segment.now.at)]);
-            segment.pass(1);
+            segment.silent_after_reading(vec![answered(address, A, segment.now.at)]);
+            segment.advance(1);
             assert_eq!(segment.open(), []);
         }
     }
@@ -242,19 +243,21 @@ fn single_attempts_for_many_remote_addresses_add_up_against_their_next_hop() {
             let read = (0..4).map(|number| {
                 let at = start.after(number * 1_000);
                 let mut read = unanswered(&format!("{remote}{number}"), at, at);
-                (read.all.count, read.expected.0, read.all.silent_since) = (1, 1, Some(start));
+                read.all.count = 1;
+                read.expected.0 = 1;
+                read.all.silent_since = Some(start);
                 change(&mut read);
                 read
             });
-            segment.pass(1);
-            segment.silent(read.collect());
+            segment.advance(1);
+            segment.silent_after_reading(read.collect());
             segment
                 .open()
                 .into_iter()
                 .map(|(.., what)| what.to_owned())
                 .collect::<Vec<_>>()
         };
-        let [what] = &*attempt(as_before) else {
+        let [what] = &*attempt(answered_before) else {
             panic!("{gateway}")
         };
         assert!(
@@ -284,7 +287,7 @@ fn a_mac_that_still_answers_packets_is_not_old_after_a_stray_request() {
                 let mut segment = Segment::with_resolved(neighbor);
                 let before = segment.now.at;
                 segment.send(ip(neighbor), B, Some("eth1"), [1, 0, 0]);
-                segment.pass(2);
+                segment.advance(2);
                 let mut read = answered(address, A, if is_later { segment.now.at } else { before });
                 read.answered_by = Some(answered_by);
                 segment.destinations.read(vec![read]);
@@ -292,20 +295,18 @@ fn a_mac_that_still_answers_packets_is_not_old_after_a_stray_request() {
                 segment.attempts = segment
                     .destinations
                     .evidence(&gateway, None, segment.now.at);
-                segment.pass(3);
+                segment.advance(3);
                 let causes: Vec<_> = segment
                     .open()
                     .into_iter()
                     .map(|(cause, ..)| cause)
                     .collect();
-                assert_eq!(
-                    causes,
-                    is_old
-                        .then_some(Cause::OldMac)
-                        .into_iter()
-                        .collect::<Vec<_>>(),
-                    "{address}"
-                );
+                let expected = if is_old {
+                    vec![Cause::OldMac]
+                } else {
+                    Vec::new()
+                };
+                assert_eq!(causes, expected, "{address}");
             }
         }
     }
@@ -317,9 +318,12 @@ fn a_silent_mac_that_has_only_sent_a_request_is_named_with_the_mac_that_replied(
         let mut segment = Segment::with_resolved(gateway);
         segment.send(ip(gateway), B, Some("eth1"), [1, 0, 0]);
         segment.learn(gateway, B, 2);
-        segment.pass(1);
+        segment.advance(1);
         // Other routers have kept the first MAC, which still sends to them.
-        let to_new_mac = |read: &mut Destination| (read.all.mac, read.all.silent_since) = (B, None);
+        let to_new_mac = |read: &mut Destination| {
+            read.all.mac = B;
+            read.all.silent_since = None;
+        };
         assert_eq!(segment.attempt(remote, to_new_mac), [gateway]);
         let what = segment.open()[0].2;
         assert!(
@@ -335,11 +339,13 @@ fn a_dead_server_behind_a_pair_of_switches_is_not_blamed_on_the_one_that_sends_r
         let mut segment = Segment::with_resolved(gateway);
         for (mac, frames) in [(B, [1, 0, 0]), (A, [0, 1, 0]), (B, [1, 0, 0])] {
             segment.send(ip(gateway), mac, Some("eth1"), frames);
-            segment.pass(1);
+            segment.advance(1);
         }
         segment.learn(gateway, B, 2);
-        let to_requester =
-            |read: &mut Destination| (read.all.mac, read.all.silent_since) = (B, None);
+        let to_requester = |read: &mut Destination| {
+            read.all.mac = B;
+            read.all.silent_since = None;
+        };
         assert_eq!(segment.attempt(remote, to_requester), NONE);
     }
 }
@@ -362,7 +368,7 @@ fn of_two_next_hops_with_one_mac_the_one_whose_probe_fails_is_named() {
         segment.group.on_link = Arc::new(on_link);
         segment.learn(second, A, 2);
         segment.request(ip(second), 1);
-        assert_eq!(segment.attempt(remote, as_before), [second]);
+        assert_eq!(segment.attempt(remote, answered_before), [second]);
     }
 }
 
@@ -375,12 +381,12 @@ fn a_gateway_that_drops_pings_after_a_failover_and_forwards_is_no_incident() {
             let mut segment = Segment::with_resolved(gateway);
             let first = segment.now.at;
             let last = segment.now.at.after(2 * PERIOD);
-            segment.pass(1);
+            segment.advance(1);
             let read = vec![
                 unanswered(gateway, first, last),
                 answered(remote, mac, last),
             ];
-            assert_eq!(segment.silent(read), expected);
+            assert_eq!(segment.silent_after_reading(read), expected);
         }
     }
 }
@@ -406,7 +412,7 @@ fn the_record_keeps_replies_apart_from_answers_and_their_macs() {
             let mut read = answered(address, A, segment.now.at);
             read.answered_by = Some(B);
             segment.destinations.read(vec![read]);
-            segment.pass(1);
+            segment.advance(1);
             let after = record(&segment);
             assert_eq!(after.answered_ms, Some(answered_ms));
             assert_eq!(
@@ -423,14 +429,14 @@ fn attempts_while_the_uplink_was_down_do_not_count() {
     let mut segment = Segment::with_resolved(host);
     let mut destinations = Destinations::default();
     let first = segment.now.at;
-    segment.pass(5);
+    segment.advance(5);
     destinations.read(vec![unanswered(host, first, segment.now.at)]);
     destinations.ignore_until(segment.now.at);
     for (more, expected) in [(0, &NONE[..]), (0, &NONE), (1, &NONE), (3, &[host])] {
         let mut read = unanswered(host, first, segment.now.at);
         read.expected.0 += more;
         destinations.read(vec![read]);
-        assert_eq!(segment.silent_by(&destinations), expected);
+        assert_eq!(segment.silent_hosts(&destinations), expected);
     }
 }
 
@@ -454,6 +460,6 @@ fn attempts_during_a_stall_of_the_agent_blame_no_neighbour() {
     let [host, ..] = FAMILIES[0];
     let mut segment = Segment::with_row(host);
     segment.stalled = segment.now.at.after(2 * PERIOD);
-    assert_eq!(segment.attempt(host, as_before), [""; 0]);
-    assert_eq!(segment.attempt(host, as_before), [host]);
+    assert_eq!(segment.attempt(host, answered_before), [""; 0]);
+    assert_eq!(segment.attempt(host, answered_before), [host]);
 }

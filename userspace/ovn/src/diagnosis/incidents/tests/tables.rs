@@ -18,8 +18,8 @@ fn a_full_forwarding_table_names_the_port_that_fills_it_while_it_is_listed() {
         };
         segment
             .forwarding
-            .take(snapshot, &segment.book, segment.now.at);
-        segment.pass(1);
+            .take(snapshot, &segment.neighbors, segment.now.at);
+        segment.advance(1);
         let (_, _, what) = segment.open()[0];
         assert!(what.ends_with(end), "{what}");
     }
@@ -49,7 +49,7 @@ fn only_a_scan_by_arp_gets_the_advice_of_a_scan_limit() {
             segment.mirror.request(&port, address, false, segment.now);
             segment.request(address, 1);
         }
-        segment.pass(2);
+        segment.advance(2);
         assert_eq!(
             segment.only_incident().advice.contains("--scan-limit"),
             is_advised

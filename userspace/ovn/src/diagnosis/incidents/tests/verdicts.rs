@@ -21,7 +21,7 @@ impl Segment {
             packets: 200,
         }];
         self.meters.read(&drops, &BTreeMap::new(), self.now.at);
-        self.pass(1);
+        self.advance(1);
     }
 }
 
@@ -31,12 +31,12 @@ fn a_duplicate_outlasts_unicast_probes_until_its_evidence_is_as_old_as_a_binding
         segment.resolve(address, &[A, B]);
         segment.learn(address, B, 3);
         for _ in 0..5 {
-            segment.pass(29);
+            segment.advance(29);
             let what = &segment.only_incident().what;
             assert!(what.contains(&format!("{A}, {B}")), "{what}");
             segment.resolve(address, &[B]);
         }
-        segment.pass(12);
+        segment.advance(12);
         assert_eq!(segment.open(), []);
     });
 }
@@ -47,12 +47,14 @@ fn a_duplicate_ends_if_at_most_one_host_replies_to_a_broadcast() {
         in_each_case(|mut segment, address| {
             segment.resolve(address, &[A, B]);
             segment.learn(address, B, 3);
-            segment.pass(30);
-            let place = *segment.book.neighbours().next().unwrap().0;
+            segment.advance(30);
+            let place = *segment.neighbors.neighbours().next().unwrap().0;
             let began = segment.now.at;
             segment.resolve(address, repliers);
-            segment.book.note_broadcast(place, began, segment.now.at);
-            segment.pass(20);
+            segment
+                .neighbors
+                .note_broadcast(place, began, segment.now.at);
+            segment.advance(20);
             assert_eq!(segment.open().len(), open);
         });
     }
@@ -64,7 +66,7 @@ fn an_address_that_moves_every_four_seconds_is_a_flapping_failover_until_it_stay
         for (old, new) in [(A, B), (B, A)].into_iter().cycle().take(8) {
             segment.host_sends(address, old, [1, 0, 0]);
             segment.host_sends(address, new, ANNOUNCEMENT);
-            for incident in segment.pass(2) {
+            for incident in segment.advance(2) {
                 assert!(
                     incident.issue.advice.contains("flapping failover"),
                     "{incident:?}"
@@ -72,7 +74,7 @@ fn an_address_that_moves_every_four_seconds_is_a_flapping_failover_until_it_stay
             }
         }
         assert!(segment.only_incident().advice.contains("flapping failover"));
-        segment.pass(12);
+        segment.advance(12);
         assert_eq!(segment.open(), []);
     });
 }
@@ -82,10 +84,10 @@ fn the_nodes_address_stays_taken_until_the_node_announces_it() {
     let mut segment = Segment::new();
     let own = segment.group.node_addresses[0];
     segment.host_sends(&own.to_string(), B, ANNOUNCEMENT);
-    segment.pass(60);
+    segment.advance(60);
     assert_eq!(segment.only_incident().cause, Cause::NodeAddressTaken);
     segment.send(own, segment.group.bridge_mac, None, ANNOUNCEMENT);
-    segment.pass(6);
+    segment.advance(6);
     assert_eq!(segment.open(), []);
 }
 
@@ -94,13 +96,13 @@ fn a_dead_gateway_stays_open_while_no_pod_sends_and_ends_with_any_frame_from_it(
     let mut segment = Segment::with_gateway("172.18.0.3/16");
     for _ in 0..3 {
         segment.resolve(GATEWAY, &[]);
-        segment.pass(1);
+        segment.advance(1);
     }
-    segment.pass(45);
+    segment.advance(45);
     assert_eq!(segment.only_incident().cause, Cause::NoAnswer);
     segment.host_sends(GATEWAY, A, [1, 0, 0]);
     segment.learn(GATEWAY, A, 3);
-    segment.pass(6);
+    segment.advance(6);
     assert_eq!(segment.open(), []);
 }
 
@@ -113,7 +115,7 @@ fn a_gateway_outside_the_nodes_subnet_must_announce_itself_with_a_reply() {
         let mut segment = Segment::with_gateway(network);
         segment.learn(GATEWAY, A, 3);
         segment.host_sends(GATEWAY, B, ANNOUNCEMENT);
-        segment.pass(5);
+        segment.advance(5);
         let advice = &segment.only_incident().advice;
         assert!(
             advice.contains(command) && advice.contains("mirror") == network.ends_with("/16"),
@@ -146,8 +148,10 @@ fn an_exhausted_meter_points_only_to_incidents_that_exist() {
         );
     }
     let mut segment = Segment::new();
-    (20..60).for_each(|host| segment.request([172, 18, 0, host].into(), 1));
-    segment.pass(1);
+    for host in 20..60 {
+        segment.request([172, 18, 0, host].into(), 1);
+    }
+    segment.advance(1);
     segment.drop_at("arp-resolve-rate-limiter");
     let advice = &segment.incidents.open().last().unwrap().issue.advice;
     assert!(advice.contains("the `scan` incident"), "{advice}");
@@ -164,9 +168,9 @@ fn drops_while_256_addresses_move_are_a_loss_only_for_rows_that_stay_old() {
             segment.send(ip(&address), B, Some("eth1"), ANNOUNCEMENT);
             segment.learn(&address, if host == 255 { last } else { B }, 3);
         }
-        segment.pass(1);
+        segment.advance(1);
         segment.drop_at("arp-rate-limiter");
-        segment.pass(1);
+        segment.advance(1);
         if last == B {
             assert_eq!(segment.open(), []);
         } else {

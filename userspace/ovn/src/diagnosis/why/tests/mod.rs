@@ -70,7 +70,8 @@ fn checks(change: impl FnOnce(&mut Evidence<'_>)) -> Vec<Check> {
 fn a_learnt_mac_goes_before_a_static_row_unless_that_overrides_it() {
     for (overrides, expected) in [(false, Outcome::Ok), (true, Outcome::Wrong)] {
         let checks = checks(|evidence| {
-            (evidence.before, evidence.after) = ([Some(A); 2], [Some(A); 2]);
+            evidence.before = [Some(A); 2];
+            evidence.after = [Some(A); 2];
             evidence.static_binding = Some(StaticBinding {
                 mac: B,
                 overrides,
@@ -89,8 +90,10 @@ fn flooded_packets_are_no_fault_if_ovnkubes_own_flow_causes_that_within_the_limi
         (false, false, Outcome::Wrong),
     ] {
         let checks = checks(|evidence| {
-            (evidence.port, evidence.egress.is_switched) = (None, true);
-            (evidence.reply.router, evidence.reply.is_switched) = (true, false);
+            evidence.port = None;
+            evidence.egress.is_switched = true;
+            evidence.reply.router = true;
+            evidence.reply.is_switched = false;
             evidence.reply.is_over_limit = is_over_limit;
             evidence.after = [Some(A); 2];
             evidence.is_managers_flow = is_managers_flow;
@@ -122,8 +125,10 @@ fn a_follower_without_a_binding_is_ok_only_if_something_hands_it_the_reply() {
         (Steering::Theirs, Agent::Observing, Outcome::Unknown),
         (Steering::None, Agent::Observing, Outcome::Wrong),
     ] {
-        let checks =
-            checks(|evidence| (evidence.reply.steering, evidence.agent) = (steering, agent));
+        let checks = checks(|evidence| {
+            evidence.reply.steering = steering;
+            evidence.agent = agent;
+        });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
     }
 }
@@ -185,7 +190,8 @@ fn no_route_of_a_recorded_node_is_wrong_and_each_kind_of_address_is_named() {
 fn a_stale_row_is_wrong_unless_a_redirect_takes_its_packets_to_the_right_mac() {
     for (redirected, expected) in [((B, A), Outcome::Ok), ((A, B), Outcome::Wrong)] {
         let checks = checks(|evidence| {
-            (evidence.before, evidence.after) = ([Some(B); 2], [Some(B); 2]);
+            evidence.before = [Some(B); 2];
+            evidence.after = [Some(B); 2];
             evidence.redirected = [redirected].into();
         });
         assert_eq!(verdict(&checks), expected, "{checks:?}");
@@ -195,13 +201,14 @@ fn a_stale_row_is_wrong_unless_a_redirect_takes_its_packets_to_the_right_mac() {
 #[test]
 fn a_row_with_the_mac_that_sends_the_replies_for_a_virtual_mac_is_not_wrong() {
     let checks = checks(|evidence| {
-        (evidence.before, evidence.after) = ([Some(B); 2], [Some(A); 2]);
+        evidence.before = [Some(B); 2];
+        evidence.after = [Some(A); 2];
         if let OnWire::Probed(frames) = &mut evidence.wire {
             frames[0].source = B;
         }
     });
     assert_eq!(verdict(&checks), Outcome::Ok, "{checks:?}");
-    assert!(says(
+    assert!(mentions(
         &checks,
         Outcome::Note,
         "the replies come from that MAC"
@@ -209,14 +216,14 @@ fn a_row_with_the_mac_that_sends_the_replies_for_a_virtual_mac_is_not_wrong() {
 }
 
 /// Whether a check with this outcome has the text, in what it found or in its advice.
-fn says(checks: &[Check], outcome: Outcome, text: &str) -> bool {
+fn mentions(checks: &[Check], outcome: Outcome, text: &str) -> bool {
     let mut checks = checks.iter().filter(|check| check.outcome == outcome);
     checks.any(|check| {
         check
             .advice
             .iter()
             .chain([&check.found])
-            .any(|said| said.contains(text))
+            .any(|sentence| sentence.contains(text))
     })
 }
 
@@ -229,7 +236,8 @@ fn a_stale_fdb_entry_is_named_as_it_was_before_the_probe_and_is_wrong_if_the_rou
             if !is_corrected {
                 evidence.port.clone_from(&localnet);
             }
-            (evidence.port_before, evidence.is_behind_uplink) = (localnet, true);
+            evidence.port_before = localnet;
+            evidence.is_behind_uplink = true;
         });
         let outcome = if is_switched {
             Outcome::Wrong
@@ -237,11 +245,11 @@ fn a_stale_fdb_entry_is_named_as_it_was_before_the_probe_and_is_wrong_if_the_rou
             Outcome::Note
         };
         assert!(
-            says(&checks, outcome, "on the localnet port patch-"),
+            mentions(&checks, outcome, "on the localnet port patch-"),
             "{checks:?}"
         );
         assert_eq!(
-            says(&checks, Outcome::Note, "has moved the FDB entry"),
+            mentions(&checks, Outcome::Note, "has moved the FDB entry"),
             is_corrected
         );
     }
@@ -249,7 +257,7 @@ fn a_stale_fdb_entry_is_named_as_it_was_before_the_probe_and_is_wrong_if_the_rou
 
 #[test]
 fn advice_fits_the_address_family() {
-    for (address, own, other) in [
+    for (address, expected_word, wrong_word) in [
         ("172.18.0.9", "arp_notify", "ndisc"),
         ("fd00:172:18::9", "ndisc_notify", "arp"),
     ] {
@@ -258,20 +266,25 @@ fn advice_fits_the_address_family() {
             if let OnWire::Probed(frames) = &mut evidence.wire {
                 frames[0].address = evidence.neighbor;
             }
-            (evidence.before, evidence.after) = ([Some(B); 2], [Some(A); 2]);
+            evidence.before = [Some(B); 2];
+            evidence.after = [Some(A); 2];
         });
-        assert!(says(&checks, Outcome::Wrong, own), "{checks:?}");
-        assert!(!says(&checks, Outcome::Wrong, other), "{checks:?}");
+        assert!(
+            mentions(&checks, Outcome::Wrong, expected_word),
+            "{checks:?}"
+        );
+        assert!(!mentions(&checks, Outcome::Wrong, wrong_word), "{checks:?}");
     }
 }
 
 #[test]
 fn advice_does_not_rely_on_an_agent_that_leaves_the_bridge_to_another_program() {
     let checks = checks(|evidence| {
-        (evidence.reply.steering, evidence.is_standing_down) = (Steering::None, true);
+        evidence.reply.steering = Steering::None;
+        evidence.is_standing_down = true;
     });
     assert!(
-        says(&checks, Outcome::Wrong, "another program steers"),
+        mentions(&checks, Outcome::Wrong, "another program steers"),
         "{checks:?}"
     );
 }

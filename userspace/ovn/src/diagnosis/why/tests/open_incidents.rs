@@ -44,7 +44,11 @@ fn checks(incident: Value, address: &str) -> [Vec<Check>; 3] {
 #[test]
 fn why_does_not_pass_on_the_advice_to_run_why() {
     for cause in ["silent-host", "address-disputed", "answer-lost"] {
-        let incident = json!({"cause": cause, "subject": IPV4, "advice": "run `neighsteer why`; a new firewall rule looks the same"});
+        let incident = json!({
+            "cause": cause,
+            "subject": IPV4,
+            "advice": "run `neighsteer why`; a new firewall rule looks the same",
+        });
         let [unanswered, ..] = checks(incident, IPV4);
         let advice = unanswered[0].advice.as_ref().unwrap();
         assert!(advice.contains(IPV4) && !advice.contains("why"), "{advice}");

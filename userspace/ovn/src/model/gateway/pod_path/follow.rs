@@ -9,7 +9,7 @@ use crate::model::{
     topology::GatewayRouter,
 };
 
-/// The most routers that a packet is followed through. Normally it passes two: the cluster router and the gateway
+/// The maximum number of routers that a packet is followed through. Normally it passes two: the cluster router and the gateway
 /// router.
 const MAX_ROUTERS: usize = 3;
 
@@ -31,38 +31,45 @@ impl Northbound {
         unused: &mut Vec<Unused>,
     ) -> Path {
         let no_route = || Path::NoRoute(Arc::clone(&gateway.name));
-        let Some(own) = self.routes.router(&gateway.name) else {
+        let Some(gateway_router) = self.routes.router(&gateway.name) else {
             return no_route();
         };
         let is_external = |port: &RouterPort| port.name == gateway.external_port;
-        let is_own = |port: &RouterPort| port.has(destination);
+        let has_destination = |port: &RouterPort| port.has(destination);
         if let Some((_, service)) = self.service(destination, &gateway.network)
-            && !self.routes.ports_of(own).any(is_own)
+            && !self.routes.ports_of(gateway_router).any(has_destination)
         {
             return Path::Service(Arc::clone(service));
         }
-        let is_of_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
+
+        let is_same_family = |ip: &IpAddr| ip.is_ipv4() == destination.is_ipv4();
         let management = self.management_addresses(&gateway.name);
         // With an egress-gateway bridge, a router has two external ports.
         let external = format!("{EXTERNAL_PORT_PREFIX}{}", gateway.name);
-        let inner = self.routes.ports_of(own);
-        let inner = inner.filter(|port| !is_external(port) && !port.name.ends_with(&external));
-        let inner = inner
+        let internal_addresses = self
+            .routes
+            .ports_of(gateway_router)
+            .filter(|port| !is_external(port) && !port.name.ends_with(&external))
             .flat_map(|port| &port.networks)
             .map(|network| network.address);
         // The management port is in the subnet of this node's pods, and has no policies of a pod's own.
-        let sources = pod.iter().chain(management).copied().chain(inner);
-        let Some(source) = { sources }.find(is_of_family) else {
+        let mut sources = pod
+            .iter()
+            .chain(management)
+            .copied()
+            .chain(internal_addresses);
+        let Some(source) = sources.find(is_same_family) else {
             return no_route();
         };
+
         let is_cluster_router =
-            |router: &&Router| router.is_cluster_router && router.network == own.network;
+            |router: &&Router| router.is_cluster_router && router.network == gateway_router.network;
         let mut router = self
             .routes
             .routers
             .values()
             .find(is_cluster_router)
-            .unwrap_or(own);
+            .unwrap_or(gateway_router);
         let mut previous = source;
         for _ in 0..MAX_ROUTERS {
             let inport = self.routes.port_towards(router, previous);
@@ -86,10 +93,18 @@ impl Northbound {
                     source: self.snat(router, source),
                 };
             }
-            let is_gateway = |hop: &IpAddr| self.routes.ports_of(own).any(|port| port.has(*hop));
+
+            let is_gateway = |hop: &IpAddr| {
+                self.routes
+                    .ports_of(gateway_router)
+                    .any(|port| port.has(*hop))
+            };
             match (forwarding.subnet, hops.iter().copied().find(is_gateway)) {
                 _ if hops.iter().any(|hop| management.contains(hop)) => return Path::Host,
-                (_, Some(hop)) if router.name != own.name => (router, previous) = (own, hop),
+                (_, Some(hop)) if router.name != gateway_router.name => {
+                    router = gateway_router;
+                    previous = hop;
+                }
                 (Some(subnet), _) => return Path::Internal(subnet),
                 (None, _) => {
                     return hops

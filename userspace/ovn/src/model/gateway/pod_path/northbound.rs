@@ -90,16 +90,16 @@ impl Northbound {
                     .split(' ')
                     .filter_map(|word| word.parse().ok())
                     .collect();
-                match name
-                    .strip_prefix("k8s-")
-                    .filter(|_| !ids.contains_key("pod"))
+                if let Some(suffix) = name.strip_prefix("k8s-")
+                    && !ids.contains_key("pod")
                 {
-                    Some(suffix) => drop(self.management.insert(suffix.to_owned(), addresses)),
-                    None => self.pods.push(Pod {
+                    self.management.insert(suffix.to_owned(), addresses);
+                } else {
+                    self.pods.push(Pod {
                         port: name,
                         network: ids.get(NETWORK_KEY).cloned(),
                         addresses,
-                    }),
+                    });
                 }
             }
             LOAD_BALANCER => {

@@ -20,6 +20,7 @@ impl Packet<'_> {
     /// Whether the packet matches the expression `text`; `None` if that depends on fields which [`Packet`] lacks, an
     /// unknown address set, or unsupported syntax.
     pub(super) fn matches(&self, text: &str, sets: &AddressSets) -> Option<bool> {
+        // Strip comments.
         let mut parts = text.split("/*");
         let first = parts.next().unwrap_or_default();
         let rest = parts.filter_map(|part| Some(part.split_once("*/")?.1));
@@ -30,6 +31,7 @@ impl Packet<'_> {
     fn expression(&self, text: &str, sets: &AddressSets, depth: usize) -> Option<bool> {
         let text = text.trim();
         let depth = depth.checked_sub(1)?;
+        // One operand with the decisive value settles the result, even if others are unknown.
         for (operator, decisive) in [("||", true), ("&&", false)] {
             let operands = operands(text, operator);
             if operands.len() > 1 {
@@ -39,12 +41,10 @@ impl Packet<'_> {
                 let values: Vec<_> = values.collect();
                 return if values.contains(&Some(decisive)) {
                     Some(decisive)
+                } else if values.contains(&None) {
+                    None
                 } else {
-                    if !values.contains(&None) {
-                        Some(!decisive)
-                    } else {
-                        None
-                    }
+                    Some(!decisive)
                 };
             }
         }
@@ -62,9 +62,11 @@ impl Packet<'_> {
 
     fn comparison(&self, text: &str, sets: &AddressSets) -> Option<bool> {
         let family = if self.source.is_ipv4() { "ip4" } else { "ip6" };
-        let equal = text.split_once("==").map(|sides| (sides, true));
-        let Some(((field, value), wanted)) = equal.or(text.split_once("!=").zip(Some(false)))
-        else {
+        let (field, value, expects_equal) = if let Some((field, value)) = text.split_once("==") {
+            (field, value, true)
+        } else if let Some((field, value)) = text.split_once("!=") {
+            (field, value, false)
+        } else {
             return match text {
                 "1" | "ip" => Some(true),
                 "ip4" | "ip6" => Some(text == family),
@@ -83,13 +85,10 @@ impl Packet<'_> {
         };
         match field.trim().split_once('.') {
             Some((other @ ("ip4" | "ip6"), _)) if other != family => Some(false),
-            _ => Some(
-                values
-                    .map(is_equal)
-                    .collect::<Option<Vec<_>>>()?
-                    .contains(&true)
-                    == wanted,
-            ),
+            _ => {
+                let results: Vec<_> = values.map(is_equal).collect::<Option<_>>()?;
+                Some(results.contains(&true) == expects_equal)
+            }
         }
     }
 }
@@ -104,13 +103,14 @@ fn contains(value: &str, ip: IpAddr, sets: &AddressSets) -> Option<bool> {
 /// Splits an expression at each `operator` that is outside of parentheses.
 fn operands(text: &str, operator: &str) -> Vec<String> {
     let mut operands: Vec<String> = Vec::new();
-    let mut open = 0_usize;
+    let mut open_parens = 0_usize;
     for part in text.split(operator) {
-        match operands.last_mut().filter(|_| open > 0) {
-            Some(last) => last.extend([operator, part]),
-            None => operands.push(part.to_owned()),
+        match operands.last_mut() {
+            Some(last) if open_parens > 0 => last.extend([operator, part]),
+            _ => operands.push(part.to_owned()),
         }
-        open = (open + part.matches('(').count()).saturating_sub(part.matches(')').count());
+        open_parens =
+            (open_parens + part.matches('(').count()).saturating_sub(part.matches(')').count());
     }
     operands
 }

@@ -68,16 +68,17 @@ impl Northbound {
     ) -> Result<Forwarding<'a>, Path> {
         let before = unused.len();
         let routed = self.route(router, packet, unused)?;
-        let of_routes = before..unused.len();
+        let added_by_routes = before..unused.len();
+
         let policies = self.routes.policies_of(router);
         let mut policies: Vec<_> = policies.filter(|policy| !policy.is_in_chain).collect();
         policies.sort_by_key(|policy| Reverse(policy.priority));
         // An `allow` that may match matters only above a policy that changes the path.
-        let mut doubt: Option<&Policy> = None;
+        let mut uncertain_allow: Option<&Policy> = None;
         for policy in policies {
             let matches = packet.matches(&policy.matches, &self.address_sets);
             let rerouted = self.reroute(router, policy);
-            if matches == Some(true) && doubt.is_none() {
+            if matches == Some(true) && uncertain_allow.is_none() {
                 unused.extend(policy.next_hops.iter().filter_map(|&hop| {
                     let exit = self.routes.exit_of_policy(router, policy, hop);
                     Unused::of(router, policy, hop, exit, rerouted.is_some())
@@ -87,18 +88,20 @@ impl Northbound {
                 router: Arc::clone(&router.name),
                 rule: policy.to_string(),
             };
-            match (matches, &*policy.action, doubt, rerouted) {
+            match (matches, &*policy.action, uncertain_allow, rerouted) {
                 (Some(false), ..) | (_, "reroute", _, None) => {}
                 (Some(true), "allow", ..) => break,
-                (None, "allow", ..) => doubt = doubt.or(Some(policy)),
-                (Some(true), _, Some(doubt), _) => return Err(undecided(doubt)),
+                (None, "allow", ..) => uncertain_allow = uncertain_allow.or(Some(policy)),
+                (Some(true), _, Some(uncertain_allow), _) => {
+                    return Err(undecided(uncertain_allow));
+                }
                 (Some(true), "drop", ..) => {
                     let router = Arc::clone(&router.name);
                     let rule = policy.to_string();
                     return Err(Path::Dropped { router, rule });
                 }
                 (Some(true), _, _, Some(rerouted)) => {
-                    unused.drain(of_routes);
+                    unused.drain(added_by_routes);
                     return Ok(rerouted);
                 }
                 _ => return Err(undecided(policy)),
@@ -131,6 +134,7 @@ impl Northbound {
         packet: &Packet<'_>,
         unused: &mut Vec<Unused>,
     ) -> Result<Forwarding<'a>, Path> {
+        // Each candidate is ((prefix length, tie-breaker), subnet, route, port).
         let connected = self.routes.ports_of(router).flat_map(|port| {
             let networks = port.networks.iter();
             let networks = networks.filter(|network| network.contains(packet.destination));
@@ -143,7 +147,7 @@ impl Northbound {
                 )
             })
         });
-        let mut best: Vec<_> = connected.into_iter().collect();
+        let mut best: Vec<_> = connected.collect();
         let mut left_out = Vec::new();
         for route in self
             .routes
@@ -165,6 +169,7 @@ impl Northbound {
                 exit => left_out.push((Some(rank), route, exit)),
             }
         }
+
         let rank = best.iter().map(|(rank, ..)| *rank).max();
         best.retain(|(other, ..)| Some(*other) == rank);
         left_out.retain(|(other, ..)| *other >= rank);

@@ -66,7 +66,7 @@ fn the_default_router_is_the_source_and_primary_networks_follow() {
     assert_eq!(addresses, ["172.18.0.3", "fd00::3"]);
 }
 
-/// A node with something of everything, the broken kinds included.
+/// Builds a node with every kind of network and port, including broken ones.
 fn varied_node() -> Node {
     let mut node = Node::new(&[Network::default_network()]);
     for index in 0..6 {
@@ -143,7 +143,7 @@ fn masquerade_addresses_of_an_uplinks_source_are_not_the_nodes() {
             ["172.28.0.2/24", "fd00:172:28::2/64"],
             ["172.28.0.2", "fd00:172:28::2"],
         ),
-        // As some clouds give them.
+        // Some clouds give the node a /32.
         (
             ["10.0.128.2/32", "fd00:172:28::2/64"],
             ["10.0.128.2", "fd00:172:28::2"],
@@ -184,7 +184,7 @@ fn a_router_that_joins_does_not_move_the_source_and_one_that_leaves_does() {
 }
 
 #[test]
-fn the_default_router_becomes_the_source_whoever_was_it_before() {
+fn the_default_router_replaces_any_previous_source() {
     let incumbents = Incumbents::from([("breth0".into(), "GR_blue_node-1".into())]);
     let node = Node::new(&[Network::user_defined("blue", 3), Network::default_network()]);
     let group = only_group(build(&node.rows(), &incumbents));
@@ -247,7 +247,11 @@ fn a_named_uplink_goes_before_the_only_system_port_and_that_before_the_name_rule
         only_group(node.topology()).uplink.name.to_string()
     };
     assert_eq!(uplink(&[], &[]), "eth0");
-    assert_eq!(uplink(&[("ens9", "")], &[]), "eth0", "named after");
+    assert_eq!(
+        uplink(&[("ens9", "")], &[]),
+        "eth0",
+        "breth0 is named after eth0"
+    );
     assert_eq!(
         uplink(&[("ens9", "")], &[("bridge-uplink", "ens9")]),
         "ens9"
@@ -264,9 +268,12 @@ fn a_bridge_whose_default_router_is_left_out_is_not_steered_at_another_one() {
     node.network(&Network::user_defined("blue", 3));
     let topology = node.topology();
     assert_eq!(topology.groups, []);
-    let said: Vec<String> = topology.skipped.iter().map(ToString::to_string).collect();
-    let said = said.join("\n");
-    assert!(said.contains("without it nothing is steered"), "{said}");
+    let reasons: Vec<String> = topology.skipped.iter().map(ToString::to_string).collect();
+    let reasons = reasons.join("\n");
+    assert!(
+        reasons.contains("without it nothing is steered"),
+        "{reasons}"
+    );
 }
 
 #[test]

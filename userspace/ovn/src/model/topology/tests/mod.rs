@@ -1,4 +1,4 @@
-//! A node as OVN-Kubernetes makes it, and every way in which it can be half made.
+//! Topologies of complete and of partly configured OVN-Kubernetes nodes.
 
 mod egress_gateway;
 mod groups;

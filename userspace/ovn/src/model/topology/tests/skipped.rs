@@ -8,11 +8,10 @@ fn skipped(topology: &Topology) -> Vec<String> {
     topology.skipped.iter().map(ToString::to_string).collect()
 }
 
-/// A node with a good default network, to which something odd is added: the good part must stay,
-/// and the odd one must be named.
-fn with(odd: impl Fn(&mut Node)) -> Vec<String> {
+/// Applies `change` to a healthy node, checks that its group is intact, and returns the skip reasons.
+fn skipped_after(change: impl Fn(&mut Node)) -> Vec<String> {
     let mut node = Node::new(&[Network::default_network(), Network::user_defined("good", 3)]);
-    odd(&mut node);
+    change(&mut node);
     let topology = node.topology();
     let group = topology.group("breth0").unwrap();
     assert_eq!(&*group.source.name, "GR_node-1");
@@ -21,11 +20,11 @@ fn with(odd: impl Fn(&mut Node)) -> Vec<String> {
 }
 
 #[test]
-fn a_router_of_another_chassis_is_none_of_ours() {
+fn a_router_of_another_chassis_is_skipped() {
     let mut network = Network::user_defined("blue", 4);
     network.chassis = "chassis-2".to_owned();
     assert_eq!(
-        with(|node| node.network(&network))[0],
+        skipped_after(|node| node.network(&network))[0],
         "GR_blue_node-1: it is pinned to chassis chassis-2"
     );
 }
@@ -35,16 +34,16 @@ fn a_secondary_networks_router_is_no_follower() {
     let mut network = Network::user_defined("blue", 4);
     network.role = "secondary".to_owned();
     assert_eq!(
-        with(|node| node.network(&network))[0],
-        "GR_blue_node-1: its network has the role \"secondary\": only primary networks have gateway \
-         routers"
+        skipped_after(|node| node.network(&network))[0],
+        "GR_blue_node-1: its network has the role \"secondary\": only primary networks have \
+         gateway routers"
     );
 }
 
 #[test]
-fn a_router_that_is_no_gateway_router_is_passed_by() {
+fn routers_other_than_gateway_routers_are_skipped() {
     let other = |name: &'static str, options: &'static [(&str, &str)]| {
-        with(move |node| {
+        skipped_after(move |node| {
             node.add(
                 Table::LogicalRouter,
                 &[("name", text(name)), ("options", map(options))],
@@ -66,11 +65,11 @@ fn a_router_that_is_no_gateway_router_is_passed_by() {
 fn a_router_on_an_odd_external_switch_is_left_out() {
     let network = Network::user_defined("blue", 4);
     assert_eq!(
-        with(|node| node.external_side(&network, "ext_blue", &[])),
+        skipped_after(|node| node.external_side(&network, "ext_blue", &[])),
         ["GR_blue_node-1: its external switch ext_blue has no localnet port"]
     );
     assert_eq!(
-        with(|node| {
+        skipped_after(|node| {
             let localnets = [
                 node.localnet("one", "physnet", 0),
                 node.localnet("two", "physnet", 0),
@@ -80,14 +79,14 @@ fn a_router_on_an_odd_external_switch_is_left_out() {
         ["GR_blue_node-1: its external switch ext_blue has 2 localnet ports: one is expected"]
     );
     assert_eq!(
-        with(|node| {
+        skipped_after(|node| {
             let localnet = node.localnet("one", "elsewhere", 0);
             node.external_side(&network, "ext_blue", &[localnet]);
         }),
         ["GR_blue_node-1: ovn-bridge-mappings has no bridge for the physical network elsewhere"]
     );
     assert_eq!(
-        with(|node| {
+        skipped_after(|node| {
             node.map("elsewhere", "br-none");
             let localnet = node.localnet("one", "elsewhere", 0);
             node.external_side(&network, "ext_blue", &[localnet]);
@@ -100,7 +99,7 @@ fn a_router_on_an_odd_external_switch_is_left_out() {
 fn a_router_without_a_usable_patch_port_is_left_out() {
     let network = Network::user_defined("blue", 4);
     let half_built = |ofports: &[Datum]| {
-        with(|node| {
+        skipped_after(|node| {
             let localnet = node.localnet("one", "physnet", 0);
             node.external_side(&network, "ext_blue", &[localnet]);
             for ofport in ofports {
@@ -124,7 +123,7 @@ fn a_router_without_a_usable_patch_port_is_left_out() {
 fn two_ports_for_one_localnet_port_are_refused() {
     let network = Network::user_defined("blue", 4);
     assert_eq!(
-        with(|node| {
+        skipped_after(|node| {
             let localnet = node.localnet("one", "physnet", 0);
             node.external_side(&network, "ext_blue", &[localnet]);
             for name in ["first", "second"] {
@@ -157,14 +156,14 @@ fn routers_that_share_an_external_switch_do_not_both_follow() {
 #[test]
 fn a_patch_port_that_leads_nowhere_is_named() {
     assert_eq!(
-        with(|node| node.patch("breth0", "gone", number(9))),
+        skipped_after(|node| node.patch("breth0", "gone", number(9))),
         [
             "patch-gone-to-br-int: it is the patch port of gone, which belongs to no gateway \
              router and no secondary localnet network"
         ]
     );
     assert_eq!(
-        with(|node| node.secondary_localnet("vlan7", "breth0", None)),
+        skipped_after(|node| node.secondary_localnet("vlan7", "breth0", None)),
         ["patch-vlan7_ovn_localnet_port-to-br-int: port \
              patch-vlan7_ovn_localnet_port-to-br-int has no OpenFlow number (yet)"]
     );
@@ -172,7 +171,7 @@ fn a_patch_port_that_leads_nowhere_is_named() {
 
 #[test]
 fn a_secondary_localnet_network_on_an_uplink_bridge_is_no_ingress() {
-    let found = with(|node| {
+    let found = skipped_after(|node| {
         node.bridge("br-up", "ens7", &[]);
         node.map("net-br-up", "br-up");
         node.network(&Network::user_defined("coral", 6).on_uplink("br-up"));
@@ -192,13 +191,13 @@ fn a_follower_in_another_vlan_is_in_another_segment() {
     let mut network = Network::user_defined("blue", 4);
     network.vlan = 7;
     assert_eq!(
-        with(|node| node.network(&network)),
+        skipped_after(|node| node.network(&network)),
         ["GR_blue_node-1: it is in VLAN 7, and its bridge's source in no VLAN"]
     );
 }
 
 #[test]
-fn an_address_that_cannot_be_read_does_not_take_the_others_with_it() {
+fn an_invalid_address_does_not_affect_the_others() {
     let mut network = Network::default_network();
     network.addresses = vec!["172.18.0.3/16".to_owned(), "172.18.0.300/16".to_owned()];
     let topology = Node::new(&[network]).topology();
@@ -210,9 +209,9 @@ fn an_address_that_cannot_be_read_does_not_take_the_others_with_it() {
 }
 
 #[test]
-fn a_mapping_that_is_none_does_not_take_the_others_with_it() {
+fn an_invalid_mapping_does_not_affect_the_others() {
     assert_eq!(
-        with(|node| {
+        skipped_after(|node| {
             node.map("", "br-x");
             node.map("physnet", "br-second");
         }),

@@ -160,10 +160,10 @@ fn the_bridges_of_dpf_need_no_bridge_uplink_and_get_no_program() {
         ["br-hbn", "br-phy"],
     ];
     for ([one, other], id) in patches.into_iter().zip(30..) {
-        for (here, there) in [(one, other), (other, one)] {
-            let port = format!("p{id}{here}");
-            let peer = format!("p{id}{there}");
-            node.port(here, &port, "patch", number(id), &[]);
+        for (bridge, peer_bridge) in [(one, other), (other, one)] {
+            let port = format!("p{id}{bridge}");
+            let peer = format!("p{id}{peer_bridge}");
+            node.port(bridge, &port, "patch", number(id), &[]);
             node.set(
                 Table::Interface,
                 &port,
