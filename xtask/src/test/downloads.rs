@@ -2,6 +2,7 @@
 
 use crate::{
     harness::Tier,
+    lab,
     setup::{
         conda::HELM,
         trees::{BROWSER, CLIENTS, LAB, NEWER, NEWEST, OTHERS, Tree},
@@ -13,6 +14,10 @@ use crate::{
 pub(super) fn ensure(workspace: &Workspace, tiers: &[Tier]) -> anyhow::Result<()> {
     for tree in tiers.iter().flat_map(|tier| trees(*tier)) {
         tree.ensure(workspace)?;
+    }
+    if tiers.contains(&Tier::Smoke) || tiers.contains(&Tier::Lab) {
+        // `NEIGHSTEER_LAB_OVN` may select another release.
+        lab::fetch_selected_ovn(workspace, &[])?;
     }
     if tiers.contains(&Tier::Lab) || tiers.contains(&Tier::Newest) {
         println!("the newest OVN is {}", NEWEST.ovn_version(workspace)?);

@@ -57,6 +57,13 @@ impl Runner<'_> {
             let cargo = exec::command_line(&cargo);
             println!("{cargo} ended with {status} and no test failure of its own");
         }
+        if run.tier == Tier::Smoke
+            && counts.failed == 0
+            && counts.passed + counts.skipped < smoke::names(self.args.filter.as_deref()).len()
+        {
+            counts.failed += 1;
+            println!("a smoke test was renamed or moved; update xtask/src/test/smoke.rs");
+        }
         Ok(Row {
             tier: run.tier,
             counts,
