@@ -51,10 +51,10 @@ impl Args {
 
 /// The global flags of kubectl and oc for their logs, caches and profiles. Aliases and scripts pass them to every command.
 fn flags_without_effect() -> impl Iterator<Item = clap::Arg> {
-    let with_value = "cache-dir kuberc log-backtrace-at log-dir log-file log-file-max-size log-flush-frequency loglevel \
-                      profile profile-output stderrthreshold vmodule";
-    let switches = "add-dir-header alsologtostderr disable-compression logtostderr match-server-version one-output \
-                    skip-headers skip-log-headers warnings-as-errors";
+    let with_value = "cache-dir kuberc log-backtrace-at log-dir log-file log-file-max-size \
+         log-flush-frequency loglevel profile profile-output stderrthreshold vmodule";
+    let switches = "add-dir-header alsologtostderr disable-compression logtostderr match-server-version \
+         one-output skip-headers skip-log-headers warnings-as-errors";
     let flag = |name: &'static str| clap::Arg::new(name).long(name).global(true).hide(true);
     let switch = move |name| flag(name).num_args(0..=1).require_equals(true);
     let level = flag("v").short('v').value_name("LEVEL").num_args(0..=1);
@@ -315,13 +315,16 @@ pub(crate) fn is_name(text: &str) -> bool {
 }
 
 fn name(text: &str) -> Result<String, &'static str> {
-    let name = is_name(text).then(|| text.to_owned());
-    name.ok_or("a name in Kubernetes has lower-case letters, digits, '-' and '.'")
+    if !is_name(text) {
+        return Err("a name in Kubernetes has lower-case letters, digits, '-' and '.'");
+    }
+    Ok(text.to_owned())
 }
 
 fn pod(text: &str) -> Result<String, &'static str> {
-    text.splitn(2, '/')
-        .try_for_each(|part| name(part).map(drop))?;
+    for part in text.splitn(2, '/') {
+        name(part)?;
+    }
     Ok(text.to_owned())
 }
 

@@ -1,5 +1,5 @@
 //! Completion. kubectl runs `kubectl_complete-neighsteer` with the words so far, and reads Cobra's format: a line for each
-//! candidate, and last one with a number that tells the shell what else to do.
+//! candidate, then a line with a number that tells the shell what else to do.
 
 use std::{
     io::{self, Write as _},
@@ -35,7 +35,7 @@ pub(crate) async fn run(words: &[String]) {
         .split_last()
         .map_or(("", words), |(word, before)| (&**word, before));
     let line = Line::read(&root, before);
-    let valued = match (line.open_flag, line.flag(word)) {
+    let open_argument = match (line.open_flag, line.flag(word)) {
         (Some(flag), _) => Some((flag, word)),
         (None, Some((flag, Some(value)))) => Some((flag, value)),
         _ if word.starts_with('-') => None,
@@ -45,14 +45,15 @@ pub(crate) async fn run(words: &[String]) {
             .nth(line.positionals)
             .map(|argument| (argument, word)),
     };
-    let (candidates, start) = match valued {
+    let (candidates, start) = match open_argument {
         Some((argument, start)) => {
             let values = timeout(TIMEOUT, values(argument, start, &line.globals)).await;
             (values.ok().flatten().unwrap_or_default(), start)
         }
         None => (names(line.command, word.starts_with('-')), word),
     };
-    let kinds = valued.and_then(|(argument, _)| argument.get_value_names());
+
+    let kinds = open_argument.and_then(|(argument, _)| argument.get_value_names());
     let is_path = |kind: &clap::builder::Str| ["FILE", "FOLDER", "PATH"].contains(&kind.as_str());
     let directive = if kinds.is_some_and(|kinds| kinds.iter().any(is_path)) {
         FILES
@@ -69,8 +70,8 @@ pub(crate) async fn run(words: &[String]) {
 }
 
 /// The candidates for a command's flags or subcommands, each with its help after a tab.
-fn names(command: &Command, of_flags: bool) -> Vec<String> {
-    if of_flags {
+fn names(command: &Command, wants_flags: bool) -> Vec<String> {
+    if wants_flags {
         let flags = command.get_arguments().filter(|flag| !flag.is_hide_set());
         let flags = flags.filter_map(|flag| {
             let help = flag.get_help().map(ToString::to_string);
@@ -82,9 +83,9 @@ fn names(command: &Command, of_flags: bool) -> Vec<String> {
         });
         return flags.collect();
     }
-    let commands = command.get_subcommands().map(|below| {
-        let help = below.get_about().map(ToString::to_string);
-        format!("{}\t{}", below.get_name(), help.unwrap_or_default())
+    let commands = command.get_subcommands().map(|subcommand| {
+        let help = subcommand.get_about().map(ToString::to_string);
+        format!("{}\t{}", subcommand.get_name(), help.unwrap_or_default())
     });
     commands.collect()
 }
@@ -120,9 +121,12 @@ async fn values(argument: &Arg, start: &str, globals: &[String]) -> Option<Vec<S
         "pod" => {
             let api = api()?;
             let typed = start.split_once('/').map(|(namespace, _)| namespace);
-            let namespace = typed.or(args.pod_namespace());
-            let namespace = Some(namespace.unwrap_or(api.default_namespace()));
-            let namespace = namespace.filter(|namespace| is_name(namespace))?;
+            let namespace = typed
+                .or(args.pod_namespace())
+                .unwrap_or(api.default_namespace());
+            if !is_name(namespace) {
+                return None;
+            }
             let pods = list(&api, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
             let prefix = typed.map(|namespace| format!("{namespace}/"));
             let prefix = prefix.unwrap_or_default();

@@ -28,11 +28,16 @@ impl<'a> Line<'a> {
                 Some(flag)
             } else if let Some((flag, value)) = line.flag(word) {
                 let needs_value = flag.get_action().takes_values() && !flag.is_require_equals_set();
-                line.open_flag = (needs_value && value.is_none()).then_some(flag);
+                if needs_value && value.is_none() {
+                    line.open_flag = Some(flag);
+                }
                 Some(flag)
             } else {
                 match line.command.find_subcommand(word) {
-                    Some(command) => (line.command, line.command_index) = (command, Some(index)),
+                    Some(command) => {
+                        line.command = command;
+                        line.command_index = Some(index);
+                    }
                     None => line.positionals += 1,
                 }
                 None

@@ -48,7 +48,7 @@ pub(crate) fn print(
     Ok(report.exit_code(coverage).into())
 }
 
-/// Writes to standard output. A reader that has gone is no error.
+/// Writes to standard output. A closed pipe is not an error.
 pub(crate) fn write(text: &str) -> anyhow::Result<()> {
     match io::stdout().lock().write_all(text.as_bytes()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

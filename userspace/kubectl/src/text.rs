@@ -5,7 +5,7 @@ use std::fmt;
 pub(crate) use neighsteer_contract::Text;
 
 /// The most names that a list shows without `-o wide`.
-const NAMES: usize = 5;
+const MAX_NAMES: usize = 5;
 
 /// A number with its noun, which takes an `s` in the plural.
 pub(crate) fn count(number: usize, noun: &str) -> String {
@@ -20,7 +20,7 @@ pub(crate) fn names<T: fmt::Display>(names: impl IntoIterator<Item = T>, is_wide
     let mut names = names.into_iter();
     let first = names
         .by_ref()
-        .take(if is_wide { usize::MAX } else { NAMES });
+        .take(if is_wide { usize::MAX } else { MAX_NAMES });
     let first = first
         .map(|name| name.to_string())
         .collect::<Vec<_>>()

@@ -51,10 +51,10 @@ impl Exit {
     pub(crate) fn caveats(&self) -> Vec<Text> {
         let stderr = String::from_utf8_lossy(&self.stderr);
         let caveats = stderr.lines().filter_map(|line| {
-            let said = line
+            let caveat = line
                 .strip_prefix("warning: ")
                 .or(line.strip_prefix("note: "));
-            said.or_else(|| Some(line.split_once("Z  WARN ")?.1.split_once(": ")?.1))
+            caveat.or_else(|| Some(line.split_once("Z  WARN ")?.1.split_once(": ")?.1))
         });
         caveats.map(Text::new).collect()
     }
@@ -129,6 +129,7 @@ impl Api {
         let target = format!("/api/v1/namespaces/{namespace}/pods/{pod}/exec?{query}");
         let protocols = "v5.channel.k8s.io, v4.channel.k8s.io";
         let mut socket = self.websocket(&target, protocols).await?;
+
         let mut stderr = Vec::new();
         let mut status = Vec::new();
         let mut length = 0;

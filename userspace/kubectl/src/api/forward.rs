@@ -12,7 +12,7 @@ use super::{Api, Container, Error, websocket::connection_lost};
 const DATA: u8 = 0;
 const ERROR: u8 = 1;
 /// The length in bytes of the port number with which each port-forward channel begins.
-const PREFIX: usize = 2;
+const PORT_PREFIX_LEN: usize = 2;
 /// The most bytes of a response's status line and headers.
 const MAX_HEAD: usize = 8 << 10;
 
@@ -30,6 +30,7 @@ impl Api {
         let request = format!("GET {route} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\n\r\n");
         let request = Message::binary([&[DATA], request.as_bytes()].concat());
         socket.send(request).await.map_err(connection_lost)?;
+
         let mut data = Vec::new();
         let mut error = Vec::new();
         while let Some(message) = socket.next().await {
@@ -41,7 +42,7 @@ impl Api {
                 Some((&ERROR, bytes)) => error.extend(bytes),
                 _ => {}
             }
-            if let Some(text @ [_, ..]) = error.get(PREFIX..) {
+            if let Some(text @ [_, ..]) = error.get(PORT_PREFIX_LEN..) {
                 let text = String::from_utf8_lossy(text);
                 return Err(Error::other(format!("port-forward failed: {text}")));
             }
@@ -49,7 +50,7 @@ impl Api {
                 let error = format!("the answer is larger than {max_mib} MiB");
                 return Err(Error::other(error));
             }
-            if let Some((status, body)) = data.get(PREFIX..).and_then(whole_answer) {
+            if let Some((status, body)) = data.get(PORT_PREFIX_LEN..).and_then(parse_response) {
                 // Without this the API server logs an error. The answer is complete in any case.
                 let _ = timeout(Duration::from_secs(1), socket.close(None)).await;
                 return Ok((status, body.to_vec()));
@@ -60,7 +61,7 @@ impl Api {
 }
 
 /// The HTTP status and the body; `None` while the response is incomplete. The agent always sends a `content-length`.
-fn whole_answer(bytes: &[u8]) -> Option<(u16, &[u8])> {
+fn parse_response(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let mut windows = bytes.windows(4).take(MAX_HEAD);
     let (head, body) = bytes.split_at(windows.position(|window| window == b"\r\n\r\n")? + 4);
     let head = str::from_utf8(head).ok()?.to_ascii_lowercase();

@@ -113,12 +113,14 @@ fn config(access: &Access) -> Result<Config, ClientError> {
             return Config::incluster().map_err(|_| error.into());
         }
     };
+
     context.cluster = access.cluster.clone().unwrap_or(context.cluster);
     let mut clusters = file.clusters.into_iter();
     let cluster = clusters.find(|named| named.name == context.cluster);
     if cluster.is_none() && (access.server.is_none() || access.cluster.is_some()) {
         return Err(KubeconfigError::LoadClusterOfContext(context.cluster).into());
     }
+
     let user_name = access.user.clone().or(context.user).unwrap_or_default();
     let mut users = file.auth_infos.into_iter();
     let user = users.find(|named| named.name == user_name);
@@ -130,6 +132,7 @@ fn config(access: &Access) -> Result<Config, ClientError> {
     let mut cluster = cluster.and_then(|named| named.cluster).unwrap_or_default();
     let mut user = user.and_then(|named| named.auth_info).unwrap_or_default();
     apply_flags(access, &mut cluster, &mut user);
+
     context.user = Some(user_name.clone());
     let name = "chosen".to_owned();
     let chosen = Kubeconfig {
@@ -167,19 +170,23 @@ fn apply_flags(access: &Access, cluster: &mut Cluster, user: &mut AuthInfo) {
             .clone_from(&access.certificate_authority);
     }
     if let Some(token) = &access.token {
-        (user.token, user.token_file) = (Some(token.as_str().into()), None);
+        user.token = Some(token.as_str().into());
+        user.token_file = None;
         // kube would prefer the kubeconfig's login to the flag.
-        (user.username, user.password) = (None, None);
+        user.username = None;
+        user.password = None;
     }
     user.username = access.username.clone().or(user.username.take());
     if let Some(password) = &access.password {
         user.password = Some(password.as_str().into());
     }
     if let Some(path) = &access.client_certificate {
-        (user.client_certificate, user.client_certificate_data) = (Some(path.clone()), None);
+        user.client_certificate = Some(path.clone());
+        user.client_certificate_data = None;
     }
     if let Some(path) = &access.client_key {
-        (user.client_key, user.client_key_data) = (Some(path.clone()), None);
+        user.client_key = Some(path.clone());
+        user.client_key_data = None;
     }
 }
 

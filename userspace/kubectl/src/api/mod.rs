@@ -19,13 +19,13 @@ pub(crate) use self::exec::{Container, Exit};
 use crate::{args::Access, text::Text};
 
 /// Objects in a page of a list.
-const PAGE: &str = "100";
+const PAGE_SIZE: &str = "100";
 /// The most pages of a list.
 const MAX_PAGES: usize = 2_000;
 /// The longest page, in bytes.
-const MAX_PAGE: usize = 64 << 20;
+const MAX_PAGE_BYTES: usize = 64 << 20;
 /// The most bytes that are read of an error response.
-const MAX_REFUSAL: usize = 64 << 10;
+const MAX_ERROR_BYTES: usize = 64 << 10;
 /// The `Accept` header with which the API server sends only the objects' metadata.
 const ONLY_METADATA: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -42,7 +42,8 @@ pub(crate) enum Error {
         scope: Text,
     },
     #[error(
-        "the API server does not accept your credentials: log in again, or run any kubectl command to refresh an OIDC token"
+        "the API server does not accept your credentials: log in again, or run any kubectl \
+         command to refresh an OIDC token"
     )]
     Unauthorized,
     #[error("{0}")]
@@ -67,7 +68,7 @@ impl Error {
 
     /// The error for an HTTP error response. A 403 is `Forbidden` only with RBAC's message: an admission webhook or a
     /// kubelet may answer 403 too.
-    fn of_refusal(status: StatusCode, body: &[u8]) -> Self {
+    fn from_response(status: StatusCode, body: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Refusal {
             message: Text,
@@ -84,11 +85,10 @@ impl Error {
                 Some((namespace, _)) => format!("in the namespace {namespace}"),
                 None => "in the whole cluster".to_owned(),
             };
-            let [verb, resource, scope] = [verb, resource, &scope].map(Text::new);
             Some(Self::Forbidden {
-                verb,
-                resource,
-                scope,
+                verb: Text::new(verb),
+                resource: Text::new(resource),
+                scope: Text::new(scope),
             })
         };
         match (status, missing_right()) {
@@ -162,14 +162,17 @@ impl Api {
         };
         let mut next = String::new();
         for _ in 0..MAX_PAGES {
+            let token = if next.is_empty() { None } else { Some(&next) };
             let parameters = form_urlencoded::Serializer::new(String::new())
-                .append_pair("limit", PAGE)
+                .append_pair("limit", PAGE_SIZE)
                 .extend_pairs(query.selector.map(|selector| ("labelSelector", selector)))
-                .extend_pairs((!next.is_empty()).then_some(("continue", &next)))
+                .extend_pairs(token.map(|token| ("continue", token)))
                 .finish();
             let target = format!("{}?{parameters}", query.path);
             let page: Page<T> = self.fetch(&target, accept).await?;
-            page.items.into_iter().flatten().for_each(&mut each);
+            for object in page.items.into_iter().flatten() {
+                each(object);
+            }
             next = page.metadata.next;
             if next.is_empty() {
                 return Ok(());
@@ -182,7 +185,9 @@ impl Api {
     async fn fetch<T: DeserializeOwned>(&self, target: &str, accept: &str) -> Result<T, Error> {
         let fetch = async {
             let response = self.send(target, &[("accept", accept)]).await?;
-            let body = Limited::new(response.into_body(), MAX_PAGE).collect().await;
+            let body = Limited::new(response.into_body(), MAX_PAGE_BYTES)
+                .collect()
+                .await;
             let body = body.map_err(|error| format!("the API server's answer failed: {error}"));
             let object = serde_json::from_slice(&body.map_err(Error::other)?.to_bytes());
             object.map_err(|error| {
@@ -198,31 +203,31 @@ impl Api {
     async fn send(&self, target: &str, headers: &[(&str, &str)]) -> Result<Response<Body>, Error> {
         let mut backoff = Duration::from_millis(250);
         loop {
-            let request = headers
-                .iter()
-                .fold(Request::get(target), |request, (name, value)| {
-                    request.header(*name, *value)
-                });
-            let request = request.body(Body::empty());
-            let request =
-                request.map_err(|error| Error::other(format!("invalid request: {error}")))?;
+            let mut builder = Request::get(target);
+            for (name, value) in headers {
+                builder = builder.header(*name, *value);
+            }
+            let request = builder
+                .body(Body::empty())
+                .map_err(|error| Error::other(format!("invalid request: {error}")))?;
             let response = self
                 .client
                 .send(request)
                 .await
                 .map_err(|error| no_response(&error))?;
+
             let status = response.status();
             if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(response);
             }
             if status != StatusCode::TOO_MANY_REQUESTS {
-                let body = Limited::new(response.into_body(), MAX_REFUSAL).collect();
+                let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect();
                 let body = body.await.map(|body| body.to_bytes()).unwrap_or_default();
-                return Err(Error::of_refusal(status, &body));
+                return Err(Error::from_response(status, &body));
             }
-            let wanted = response.headers().get("retry-after");
-            let wanted = wanted.and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
-            sleep(backoff.max(Duration::from_secs(wanted.unwrap_or(0).into()))).await;
+            let retry_after = response.headers().get("retry-after");
+            let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
+            sleep(backoff.max(Duration::from_secs(retry_after.unwrap_or(0).into()))).await;
             backoff = (backoff * 2).min(Duration::from_secs(8));
         }
     }
@@ -232,7 +237,8 @@ impl Api {
 fn no_response(error: &kube::Error) -> Error {
     let cause = redacted(error).unwrap_or_else(|| match TlsRefusal::of(error) {
         Some(TlsRefusal::ByClient(reason)) => format!(
-            "the API server's certificate is refused ({reason}): check the kubeconfig's server and certificate-authority"
+            "the API server's certificate is refused ({reason}): check the kubeconfig's server \
+             and certificate-authority"
         ),
         Some(TlsRefusal::ByServer(reason)) => {
             format!("the API server refuses the TLS connection ({reason})")

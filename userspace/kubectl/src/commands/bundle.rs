@@ -26,7 +26,7 @@ use crate::{
 /// The size limit of a node's archive, or of all answers together of an agent that has no `bundle`.
 const MAX_ARCHIVE_MIB: usize = 64;
 /// The commands whose JSON is saved instead of an archive, if an agent has no `bundle`.
-const ANSWERS: [&[&str]; 10] = [
+const FALLBACK_COMMANDS: [&[&str]; 10] = [
     &["status"],
     &["incidents", "--all"],
     &["neighbors"],
@@ -53,15 +53,18 @@ pub(super) async fn run(
         entries.next().is_none(),
         "the folder {name} is not empty: name another one"
     );
+
     let mut report = BundleReport {
         folder: name,
         nodes: Default::default(),
     };
     let query = async |agent: &Agent| save(fleet, agent, folder).await;
-    let merge = |agent: &Agent, saved| drop(report.nodes.insert(agent.node.clone(), saved));
+    let merge = |agent: &Agent, saved| {
+        report.nodes.insert(agent.node.clone(), saved);
+    };
     let coverage = fleet.each(fleet.agents(), query, merge).await;
     if is_default && report.nodes.is_empty() {
-        // The error says more than an empty folder that cannot be removed.
+        // Ignore a failure to remove the empty folder: it would hide why no node was saved.
         let _ = fs::remove_dir(folder);
     }
     let coverage = coverage?;
@@ -107,6 +110,7 @@ async fn save(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Saved, Erro
             error => Err(error),
         };
     }
+
     fleet.add_caveats(agent, exit.caveats());
     let archive = BufReader::new(file.reopen().map_err(save_error)?);
     let inspected = spawn_blocking(|| inspect(archive))
@@ -132,22 +136,21 @@ async fn save_answers(fleet: &Fleet, agent: &Agent, folder: &Path) -> Result<Sav
         notes: vec![Text::new(older)],
     };
     let answers = tempfile::tempdir_in(folder).map_err(save_error)?;
-    for arguments in ANSWERS {
+    for arguments in FALLBACK_COMMANDS {
         let name = arguments.first().unwrap_or(&"");
         let mut file = NamedTempFile::new_in(&answers).map_err(save_error)?;
         let arguments = [arguments, &["--output", "json"]].concat();
-        let room = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
+        let remaining_mib = MAX_ARCHIVE_MIB.saturating_sub(saved.bytes.div_ceil(1 << 20) as usize);
         let exit = fleet
             .api
-            .exec(&agent.container, &arguments, &mut file, room);
-        match exit.await.and_then(|exit| {
-            if exit.code > 1 {
-                Err(exit.error())
-            } else {
-                Ok(())
+            .exec(&agent.container, &arguments, &mut file, remaining_mib);
+        match exit.await {
+            Ok(exit) if exit.code > 1 => {
+                saved
+                    .notes
+                    .push(Text::new(format!("{name}: {}", exit.error())));
             }
-        }) {
-            Ok(()) => {
+            Ok(_) => {
                 let file = file.persist(answers.path().join(format!("{name}.json")));
                 saved.bytes += file
                     .map_err(save_error)?

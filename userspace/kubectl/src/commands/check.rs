@@ -23,7 +23,9 @@ const MAX_DRY_RUN_MIB: usize = 256;
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(CheckReport, Coverage)> {
     let mut report = CheckReport::default();
     let query = async |agent: &Agent| check(fleet, agent).await;
-    let merge = |agent: &Agent, check| drop(report.nodes.insert(agent.node.clone(), check));
+    let merge = |agent: &Agent, check| {
+        report.nodes.insert(agent.node.clone(), check);
+    };
     let queries = fleet.each(fleet.agents(), query, merge);
     let (coverage, without_agent) = tokio::join!(queries, fleet.nodes_without_agent());
     report.without_agent = without_agent;

@@ -24,7 +24,7 @@ use crate::{
 const MAX_PATHS: usize = 5;
 
 /// Hands the files of one path to the collector, and shows on a terminal which is being read.
-struct Reading<'a> {
+struct PathReader<'a> {
     collector: &'a mut Collector,
     root: &'a Path,
     /// All paths that the user has named, without links.
@@ -33,7 +33,7 @@ struct Reading<'a> {
     has_files: bool,
 }
 
-impl PlainFiles for Reading<'_> {
+impl PlainFiles for PathReader<'_> {
     fn read(&mut self, path: &Path, content: &mut dyn Read) {
         self.has_files = true;
         let name = Text::new(path.file_name().unwrap_or_default().to_string_lossy());
@@ -61,6 +61,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Ok((path, input?))
     });
     let inputs = inputs.collect::<anyhow::Result<Vec<_>>>()?;
+
     let style = ProgressStyle::with_template("{spinner} {bytes} read ({elapsed}) {wide_msg}")?;
     let progress = &ProgressBar::new_spinner().with_style(style);
     progress.enable_steady_tick(Duration::from_millis(120));
@@ -71,33 +72,35 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         .flat_map(|path| path.canonicalize())
         .collect::<Vec<_>>();
     for (path, input) in inputs {
-        let mut reading = Reading {
+        let mut reader = PathReader {
             collector: &mut collector,
             root: input.piped_bytes().map_or(path, |_| Path::new("-")),
             roots,
             progress,
             has_files: false,
         };
-        input.each_file(&mut reading);
-        if !reading.has_files {
-            collector.has_no_files(path);
+        input.each_file(&mut reader);
+        if !reader.has_files {
+            collector.record_empty(path);
         }
     }
     progress.finish_and_clear();
+
     let mut found = collector.finish();
     warn("warning: not searched", &found.unsearched, args);
     if found.nodes.is_empty() {
         let (report, _) = FilesReport::new(found);
-        report
-            .without_verdicts(true)
-            .iter()
-            .for_each(|line| eprintln!("{line}"));
+        for line in report.without_verdicts(true) {
+            eprintln!("{line}");
+        }
         let paths = names(args.from.iter().map(|path| path.display()), false);
         bail!(
-            "no node can be judged: {paths} has no readable database of OVN and no bundle. Give a must-gather with \
-             network_logs, a sosreport, or a node's ovnnb_db.db and ovnsb_db.db"
+            "no node can be judged: {paths} has no readable database of OVN and no bundle. Give \
+             a must-gather with network_logs, a sosreport, or a node's ovnnb_db.db and \
+             ovnsb_db.db"
         );
     }
+
     let chosen: Vec<_> = args.selection.nodes.iter().map(Text::new).collect();
     if !chosen.is_empty() {
         let missing = chosen.iter().filter(|node| !found.nodes.contains_key(node));
@@ -107,7 +110,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
             bail!("the files have no readable database of {missing}");
         }
         found.nodes.retain(|node, _| chosen.contains(node));
-        // A log of no known node may be that of a chosen one.
+        // Keep logs whose node is unknown: they may belong to a selected node.
         found
             .logs
             .retain(|(node, ..)| node.as_ref().is_none_or(|node| chosen.contains(node)));
@@ -131,7 +134,8 @@ fn warn(label: &str, reasons: &BTreeMap<Text, Text>, args: &Args) {
     for (path, reason) in reasons.iter().take(shown) {
         eprintln!("{label}: {path}: {reason}");
     }
-    if let more @ 1.. = reasons.len().saturating_sub(shown) {
+    let more = reasons.len().saturating_sub(shown);
+    if more > 0 {
         eprintln!("{label}: {more} more, which `-o wide` lists");
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     api::Api,
     args::{self, Args, Command},
     clock::now_ms,
-    fleet::{Agent, Fleet, agents, least_right},
+    fleet::{Agent, Fleet, agents, port_forward_or_exec},
     merge::{
         Coverage, Report, audit::AuditReport, bindings::BindingsReport, caveats,
         doctor::DoctorReport, incidents, pause::PauseReport,
@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// The default of `--request-timeout` for commands that the agent answers from memory.
-const QUICK: Duration = Duration::from_secs(15);
+const QUICK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The default of `--request-timeout` for commands that read databases, trace frames or wait for a bridge.
-const SLOW: Duration = Duration::from_mins(1);
+const SLOW_TIMEOUT: Duration = Duration::from_mins(1);
 /// The largest answer of `bindings`, which lists every row that differs.
 const MAX_BINDINGS_MIB: usize = 256;
 
@@ -55,12 +55,13 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
             .check_pause(all_nodes)
             .map_err(anyhow::Error::msg)?;
     }
+
     let timeout = selection.request_timeout.unwrap_or(match args.command {
-        Command::Status | Command::Incidents { .. } | Command::Neighbors { .. } => QUICK,
-        _ => SLOW,
+        Command::Status | Command::Incidents { .. } | Command::Neighbors { .. } => QUICK_TIMEOUT,
+        _ => SLOW_TIMEOUT,
     });
     // A short timeout for nodes is not meant for listing pods and nodes.
-    let api = Api::new(&args.access, timeout.max(QUICK))?;
+    let api = Api::new(&args.access, timeout.max(QUICK_TIMEOUT))?;
     let named = selection
         .agent_namespace
         .as_deref()
@@ -74,6 +75,7 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
             (String::new(), agents)
         }
     };
+
     let fleet = &Fleet::new(api, agents, selection, timeout).await?;
     match &args.command {
         Command::Status => print(format, status::run(fleet).await?),
@@ -92,13 +94,13 @@ pub(crate) async fn run(args: &Args, commit: Option<&str>) -> anyhow::Result<Exi
 }
 
 async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Report, Coverage)> {
-    let arguments: Vec<_> = ["incidents"]
-        .into_iter()
-        .chain(with_over.then_some("--all"))
-        .collect();
+    let mut arguments = vec!["incidents"];
+    if with_over {
+        arguments.push("--all");
+    }
     let query = async |agent: &Agent| {
         let by_exec = async { Ok(fleet.json(agent, &arguments).await?.0) };
-        least_right(fleet.get(agent, "/incidents"), by_exec).await
+        port_forward_or_exec(fleet.get(agent, "/incidents"), by_exec).await
     };
     let mut merger = incidents::Merger::new(with_over);
     let merge = |agent: &Agent, answer: Incidents| {
@@ -112,7 +114,9 @@ async fn incidents(fleet: &Fleet, with_over: bool) -> anyhow::Result<(impl Repor
 async fn doctor(fleet: &Fleet) -> anyhow::Result<(DoctorReport, Coverage)> {
     let query = async |agent: &Agent| fleet.json(agent, &["doctor"]).await;
     let mut report = DoctorReport::default();
-    let merge = |agent: &Agent, (checks, _)| drop(report.nodes.insert(agent.node.clone(), checks));
+    let merge = |agent: &Agent, (checks, _)| {
+        report.nodes.insert(agent.node.clone(), checks);
+    };
     let coverage = fleet.each(fleet.agents(), query, merge).await?;
     Ok((report, coverage))
 }
@@ -146,7 +150,9 @@ async fn bindings(
 async fn pause(fleet: &Fleet, verb: &str) -> anyhow::Result<(PauseReport, Coverage)> {
     let query = async |agent: &Agent| fleet.json(agent, &[verb]).await;
     let mut report = PauseReport::default();
-    let merge = |agent: &Agent, (answer, _)| drop(report.nodes.insert(agent.node.clone(), answer));
+    let merge = |agent: &Agent, (answer, _)| {
+        report.nodes.insert(agent.node.clone(), answer);
+    };
     let coverage = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
     Ok((report, coverage))
 }

@@ -13,7 +13,7 @@ use crate::{
         objects::{EGRESS_IPS, NODES, SERVICES},
     },
     clock::now_ms,
-    fleet::{Agent, Fleet, least_right},
+    fleet::{Agent, Fleet, port_forward_or_exec},
     merge::{
         Coverage, caveats,
         neighbors::{Merger, NeighborsReport},
@@ -42,11 +42,12 @@ pub(super) async fn run(
             let (list, _): (List<Neighbor>, _) = fleet.json(agent, &["neighbors", &text]).await?;
             Ok(list.0)
         };
-        least_right(by_port, by_exec).await
+        port_forward_or_exec(by_port, by_exec).await
     };
+
     // A node that has another MAC for an address does not list it under this MAC. So the addresses come first.
     let mut addresses = BTreeSet::new();
-    let mut first = Coverage::default();
+    let mut first_pass = Coverage::default();
     match wanted {
         Wanted::Address(address) => addresses.extend([address]),
         Wanted::Mac(_) => {
@@ -54,9 +55,10 @@ pub(super) async fn run(
             let merge = |_: &Agent, entries: Vec<Neighbor>| {
                 addresses.extend(entries.iter().map(|entry| entry.address))
             };
-            first = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
+            first_pass = fleet.each(fleet.agents_with_ovn(), query, merge).await?;
         }
     }
+
     let mut addresses = addresses.into_iter();
     let compared: Vec<_> = addresses.by_ref().take(MAX_ADDRESSES).collect();
     let query = async |agent: &Agent| {
@@ -71,11 +73,11 @@ pub(super) async fn run(
     let mut merger = Merger::default();
     let agents = fleet
         .agents_with_ovn()
-        .filter(|agent| !first.unanswered.contains_key(&agent.node));
+        .filter(|agent| !first_pass.unanswered.contains_key(&agent.node));
     let merge = |agent: &Agent, entries| merger.add(&agent.node, entries);
     let mut coverage = fleet.each(agents, query, merge).await?;
-    coverage.unanswered.extend(first.unanswered);
-    for (node, caveats) in first.caveats {
+    coverage.unanswered.extend(first_pass.unanswered);
+    for (node, caveats) in first_pass.caveats {
         coverage.add_caveats(&node, caveats);
     }
 
@@ -83,7 +85,8 @@ pub(super) async fn run(
     let mut owners = Owners::of(printed.chain(merger.macs().map(Wanted::Mac)));
     let notes = find_owners(&fleet.api, &mut owners).await;
     let mut report = merger.finish(wanted, &owners, now_ms());
-    (report.more_addresses, report.notes) = (addresses.collect(), notes);
+    report.more_addresses = addresses.collect();
+    report.notes = notes;
     Ok((report, coverage))
 }
 

@@ -77,6 +77,7 @@ impl Recorded {
             let failure = Text::new(failure.to_string());
             eprintln!("warning: not searched for bundles: {failure}");
         }
+
         let mut bundles = BTreeMap::<Text, Found>::new();
         for found in search.bundles {
             if !nodes.is_empty() && !nodes.contains(&found.node) {
@@ -92,13 +93,17 @@ impl Recorded {
         let missing = nodes.iter().map(Text::new);
         let missing = names(missing.filter(|node| !bundles.contains_key(node)), false);
         ensure!(missing.is_empty(), "it has no bundle of {missing}");
-        let lost = search.lost.into_iter().filter(|_| nodes.is_empty());
-        let lost =
-            lost.map(|(path, reason)| (Text::new(path.to_string_lossy()), Text::new(reason)));
+
+        let mut lost = BTreeMap::new();
+        if nodes.is_empty() {
+            for (path, reason) in search.lost {
+                lost.insert(Text::new(path.to_string_lossy()), Text::new(reason));
+            }
+        }
         Ok(Self {
             input,
             bundles,
-            lost: lost.collect(),
+            lost,
         })
     }
 
@@ -134,6 +139,7 @@ impl Recorded {
             };
             coverage.unanswered.insert(node.clone(), Text::new(reason));
         }
+
         let readable = self.bundles.values().filter(is_readable);
         let now_ms = now_ms();
         self.input.read_part(readable, part, |found, bytes| {
@@ -150,11 +156,11 @@ impl Recorded {
                     coverage.unanswered.remove(&node);
                     coverage.answered += 1;
                 }
-                Err(error) => drop(
+                Err(error) => {
                     coverage
                         .unanswered
-                        .insert(node, Text::new(error.to_string())),
-                ),
+                        .insert(node, Text::new(error.to_string()));
+                }
             }
         });
         coverage
@@ -250,9 +256,9 @@ impl Recorded {
             let nodes = names(self.bundles.keys(), true);
             bail!("there are bundles of {nodes}: name the pod's node with --node");
         };
-        let pod = match namespace.filter(|_| !args.pod.contains('/')) {
-            Some(namespace) => format!("{namespace}/{}", args.pod),
-            None => args.pod.clone(),
+        let pod = match namespace {
+            Some(namespace) if !args.pod.contains('/') => format!("{namespace}/{}", args.pod),
+            _ => args.pod.clone(),
         };
         let (stdout, exit) = neighsteer(
             &["why", &pod, &args.address.to_string()],
@@ -282,8 +288,8 @@ fn neighsteer(
     input: &Input,
     bundle: &Found,
 ) -> anyhow::Result<(Vec<u8>, Exit)> {
-    let beside = env::current_exe().map(|plugin| plugin.with_file_name("neighsteer"));
-    let program = beside.ok().filter(|program| program.is_file());
+    let sibling = env::current_exe().map(|plugin| plugin.with_file_name("neighsteer"));
+    let program = sibling.ok().filter(|program| program.is_file());
     let mut command = process::Command::new(program.unwrap_or_else(|| PathBuf::from("neighsteer")));
     let mut from = OsString::from("--from=");
     from.push(&bundle.path);

@@ -4,7 +4,7 @@ use neighsteer_contract::status::Status;
 
 use crate::{
     api::Error,
-    fleet::{Agent, Fleet, least_right},
+    fleet::{Agent, Fleet, port_forward_or_exec},
     merge::{
         Coverage, caveats,
         status::{NodeStatus, StatusReport},
@@ -15,14 +15,16 @@ use crate::{
 
 pub(super) async fn run(fleet: &Fleet) -> anyhow::Result<(StatusReport, Coverage)> {
     let query = async |agent: &Agent| {
-        let status = least_right(by_port(fleet, agent), by_exec(fleet, agent)).await?;
+        let status = port_forward_or_exec(by_port(fleet, agent), by_exec(fleet, agent)).await?;
         fleet.add_caveats(agent, caveats::of_status(&status));
         let pod = Text::new(&agent.container.pod);
         let image = agent.image.clone();
         Ok(NodeStatus::new(status, pod, image))
     };
     let mut report = StatusReport::default();
-    let merge = |agent: &Agent, status| drop(report.nodes.insert(agent.node.clone(), status));
+    let merge = |agent: &Agent, status| {
+        report.nodes.insert(agent.node.clone(), status);
+    };
     let queries = fleet.each(fleet.agents(), query, merge);
     let (coverage, without_agent) = tokio::join!(queries, fleet.nodes_without_agent());
     report.without_agent = without_agent;
@@ -46,7 +48,8 @@ async fn by_exec(fleet: &Fleet, agent: &Agent) -> Result<Status, Error> {
         let mut code = code;
         if code != 0 {
             let (printed, exit) = fleet.output(agent, &["status"]).await?;
-            (text, code) = (printed, exit.code);
+            text = printed;
+            code = exit.code;
         }
         let text = String::from_utf8_lossy(&text);
         status.problems = Some(problems_in_text(&status, &text, code));

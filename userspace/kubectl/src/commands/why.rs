@@ -8,7 +8,7 @@ use neighsteer_contract::why as contract;
 use crate::{
     api::{Api, Error, objects::Pod},
     args::{Selection, Why, is_name},
-    fleet::{Agent, Fleet, agents, least_right},
+    fleet::{Agent, Fleet, agents, port_forward_or_exec},
     merge::{
         Coverage,
         why::{Path, WhyReport},
@@ -31,27 +31,27 @@ pub(super) async fn locate(
         Some((kind @ ("pod" | "pods"), name)) if !exists(api, kind, name).await => name,
         _ => pod,
     };
-    let own = api.default_namespace();
+    let context_namespace = api.default_namespace();
     let named = selection.namespace.as_deref();
-    let in_pod = pod.split_once('/').map(|(namespace, _)| namespace);
-    let namespaces = match (selection.agent_namespace.as_deref(), named, in_pod) {
-        (Some(of_agents), ..) => vec![of_agents],
-        (None, Some(named), Some(in_pod)) if named != in_pod => vec![named],
-        (None, Some(named), None) if named != own && is_name(own) => {
-            if exists(api, own, pod).await
+    let pod_namespace = pod.split_once('/').map(|(namespace, _)| namespace);
+    let namespaces = match (selection.agent_namespace.as_deref(), named, pod_namespace) {
+        (Some(agent_namespace), ..) => vec![agent_namespace],
+        (None, Some(named), Some(pod_namespace)) if named != pod_namespace => vec![named],
+        (None, Some(named), None) if named != context_namespace && is_name(context_namespace) => {
+            if exists(api, context_namespace, pod).await
                 && let Ok(agents) = agents::find(api, selection, &[named]).await
             {
-                return Ok((format!("{own}/{pod}"), agents));
+                return Ok((format!("{context_namespace}/{pod}"), agents));
             }
             agents::usual_namespaces(api, Some(named))
         }
         _ => agents::usual_namespaces(api, named),
     };
     let agents = agents::find(api, selection, &namespaces).await?;
-    if in_pod.is_some() {
+    if pod_namespace.is_some() {
         return Ok((pod.to_owned(), agents));
     }
-    let namespace = named.unwrap_or(own);
+    let namespace = named.unwrap_or(context_namespace);
     ensure!(is_name(namespace), "give the pod as NAMESPACE/POD");
     Ok((format!("{namespace}/{pod}"), agents))
 }
@@ -82,6 +82,7 @@ pub(super) async fn run(
         !spec.host_network,
         "the pod {pod} uses the host's network, so no gateway router is on its path"
     );
+
     let agent = fleet.agent(&node);
     let agent = agent.with_context(|| format!("the pod {pod} is on {node}, which has no agent"))?;
     ensure!(
@@ -97,10 +98,10 @@ pub(super) async fn run(
     };
 
     // Each probe is a broadcast, so only a few nodes take part, spread over all of them.
-    let candidates = fleet
+    let candidates: Vec<_> = fleet
         .agents_with_ovn()
-        .filter(|other| other.node != node && other.is_ready);
-    let candidates: Vec<_> = candidates.into_iter().collect();
+        .filter(|other| other.node != node && other.is_ready)
+        .collect();
     let step = (candidates.len() / args.others.max(1)).max(1);
     let sample = candidates.into_iter().step_by(step).take(args.others);
     // The name comes from a node, and must not be read as a flag on another one.
@@ -117,7 +118,9 @@ pub(super) async fn run(
         result => result,
     };
     let mut others = BTreeMap::new();
-    let merge = |agent: &Agent, path| drop(others.insert(agent.node.clone(), path));
+    let merge = |agent: &Agent, path| {
+        others.insert(agent.node.clone(), path);
+    };
     let mut coverage = fleet.each(sample, query, merge).await?;
     coverage.answered += 1;
     Ok((WhyReport::new(args, (pod, node), path, others), coverage))
@@ -126,13 +129,15 @@ pub(super) async fn run(
 async fn query_path(fleet: &Fleet, agent: &Agent, from: &str, args: &Why) -> Result<Path, Error> {
     let address = args.address.to_string();
     let mut arguments = vec!["why", from, &address];
-    arguments.extend(args.passive.then_some("--passive"));
+    if args.passive {
+        arguments.push("--passive");
+    }
     let by_exec = async { Ok(fleet.json::<contract::Why>(agent, &arguments).await?.0) };
     let why = if args.passive {
         let query = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("from", from), ("address", &address)])
             .finish();
-        least_right(fleet.get(agent, &format!("/why?{query}")), by_exec).await?
+        port_forward_or_exec(fleet.get(agent, &format!("/why?{query}")), by_exec).await?
     } else {
         by_exec.await?
     };

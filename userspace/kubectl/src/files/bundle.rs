@@ -57,7 +57,7 @@ struct RecordedRow {
     row: BTreeMap<Arc<str>, Datum>,
 }
 
-/// The bridge whose flows a part has.
+/// Returns the bridge's name if the part is a flow dump.
 fn bridge(part: &str) -> Option<&str> {
     part.strip_prefix("switch/")?.strip_suffix(".flows")
 }
@@ -74,7 +74,10 @@ pub(super) fn part(path: &Path) -> Option<(&Path, String)> {
         return Some((folder, name.to_owned()));
     }
     let part = format!("{}/{name}", folder.file_name()?.to_str()?);
-    is_needed(&part).then_some((folder.parent()?, part))
+    if !is_needed(&part) {
+        return None;
+    }
+    Some((folder.parent()?, part))
 }
 
 impl Parts {
@@ -82,13 +85,14 @@ impl Parts {
         let content = BufReader::new(content.take(MAX_UNPACKED_BYTES));
         if part == MANIFEST {
             let manifest = serde_json::from_reader::<_, Manifest>(content).ok();
-            self.manifest = manifest.filter(|it| it.format > 0 && !it.node.is_empty());
+            self.manifest =
+                manifest.filter(|manifest| manifest.format > 0 && !manifest.node.is_empty());
             return;
         }
         if let Some(bridge) = bridge(&part) {
-            let is_steered = text::is_steered(content).ok().flatten();
-            self.steered
-                .extend(is_steered.map(|is_steered| (bridge.to_owned(), is_steered)));
+            if let Ok(Some(is_steered)) = text::is_steered(content) {
+                self.steered.insert(bridge.to_owned(), is_steered);
+            }
         } else if part == STATUS {
             self.status = serde_json::from_reader(content).unwrap_or_default();
         } else {
@@ -121,7 +125,7 @@ impl Parts {
     }
 
     /// Whether the manifest and all needed parts that it lists have arrived.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.manifest.as_ref().is_some_and(|manifest| {
             let mut needed = manifest.parts.keys().filter(|part| is_needed(part));
             needed.all(|part| self.names.contains(part))
@@ -134,14 +138,17 @@ impl Parts {
         path: &Path,
         names: &mut Names,
     ) -> anyhow::Result<(String, Node)> {
-        let is_sound = self.is_whole() && !self.is_damaged;
-        let manifest = self.manifest.filter(|it| is_sound || it.format > FORMAT);
+        let is_intact = self.is_complete() && !self.is_damaged;
+        let manifest = self
+            .manifest
+            .filter(|manifest| is_intact || manifest.format > FORMAT);
         let manifest = manifest.context("it is a damaged or incomplete bundle; copy it again")?;
         let format = manifest.format;
         ensure!(
             format <= FORMAT,
             "it is a bundle of format {format}: use a newer plugin"
         );
+
         let ids = self
             .rows
             .rows("Open_vSwitch")
@@ -160,6 +167,7 @@ impl Parts {
         let mappings = ids.remove("ovn-bridge-mappings");
         let mappings = mappings.map(|mappings| (Arc::clone(&routers.chassis), mappings));
         bindings.mappings = Arc::new(mappings.into_iter().collect());
+
         let source = Source {
             path: path.to_owned(),
             at_ms: Some(manifest.at_ms),

@@ -38,7 +38,7 @@ const MAX_ITEMS: usize = 10_000;
 /// The bytes by which a file is recognised.
 const HEAD_BYTES: u64 = 512;
 
-/// What all files show.
+/// The data collected from all files.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) nodes: BTreeMap<Text, Node>,
@@ -79,6 +79,7 @@ impl Collector {
         if let Err(error) = content.by_ref().take(HEAD_BYTES).read_to_end(&mut head) {
             return self.failed(path, &error.into(), is_named);
         }
+
         let mut content = head.as_slice().chain(content);
         if is_database(&head) || is_named_like_database(path) || (is_named && head.is_empty()) {
             self.add_database(path, &mut content, is_named);
@@ -89,22 +90,24 @@ impl Collector {
         } else if let Some((folder, part)) = bundle::part(path) {
             let mut parts = self.bundles.remove(folder).unwrap_or_default();
             parts.add(part, content);
-            if parts.is_whole() {
+            if parts.is_complete() {
                 self.finish_bundle(folder, parts);
             } else if !parts.is_empty() && self.bundles.len() < MAX_ITEMS {
                 self.bundles.insert(folder.to_owned(), parts);
             }
         } else if let Some(bridge) = dumped_bridge(path) {
-            let is_steered = text::is_steered(content).ok().flatten();
-            let dump =
-                is_steered.map(|is_steered| (path.to_owned(), bridge.to_owned(), is_steered));
-            self.dumps
-                .extend(dump.filter(|_| self.dumps.len() < MAX_ITEMS));
+            if let Ok(Some(is_steered)) = text::is_steered(content)
+                && self.dumps.len() < MAX_ITEMS
+            {
+                self.dumps
+                    .push((path.to_owned(), bridge.to_owned(), is_steered));
+            }
         } else if is_named_like_archive(path) {
             let reason = if head.is_empty() {
                 "it is empty; copy it again"
             } else {
-                "it is no archive: a download has failed, or a shell's `>` has changed it; copy it with `kubectl cp` or scp"
+                "it is no archive: a download has failed, or a shell's `>` has changed it; copy \
+                 it with `kubectl cp` or scp"
             };
             self.add_unread_archive(path, reason, is_named);
         } else {
@@ -159,7 +162,7 @@ impl Collector {
     }
 
     /// Notes a folder or archive that the user has named, and that has no file.
-    pub(crate) fn has_no_files(&mut self, path: &Path) {
+    pub(crate) fn record_empty(&mut self, path: &Path) {
         add_reason(&mut self.found.unread, path, "it has no files");
     }
 
@@ -222,9 +225,10 @@ impl Collector {
             !nodes.is_empty(),
             "it has no gateway router of OVN-Kubernetes"
         );
-        nodes
-            .into_iter()
-            .try_for_each(|(name, node)| self.add_node(&name, node))
+        for (name, node) in nodes {
+            self.add_node(&name, node)?;
+        }
+        Ok(())
     }
 
     fn add_node(&mut self, name: &str, node: Node) -> anyhow::Result<()> {
@@ -256,12 +260,14 @@ impl Collector {
                 self.found.nodes.entry(node).or_default();
             }
         }
+
         let Found { nodes, logs, .. } = &mut self.found;
         for (path, bridge, is_steered) in self.dumps {
             if let Some(node) = owner(nodes, &path).and_then(|name| nodes.get_mut(&name)) {
                 *node.steered.entry(bridge).or_default() |= is_steered;
             }
         }
+
         for (host, path, _) in logs.iter_mut() {
             // A journal has the host's name with or without its domain.
             let is_host = |node: &&Text| {
@@ -270,7 +276,7 @@ impl Collector {
                 })
             };
             let exact = host.clone().filter(|host| nodes.contains_key(host));
-            let node = exact.or_else(|| only(nodes.keys().filter(is_host)).cloned());
+            let node = exact.or_else(|| exactly_one(nodes.keys().filter(is_host)).cloned());
             let in_sosreport = || sosreport(path).and_then(|_| owner(nodes, path));
             *host = node
                 .or_else(in_sosreport)
@@ -284,7 +290,7 @@ impl Collector {
 }
 
 impl Found {
-    /// Archives of other programs and databases that are out of use hide no node.
+    /// Moves other programs' archives and obsolete databases from `unread` to `unsearched`: they hold no node's data.
     fn ignore_unrelated(&mut self, archives: &BTreeSet<Text>) {
         let sources = || {
             self.nodes
@@ -308,8 +314,12 @@ impl Found {
     }
 }
 
-fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
-    items.next().filter(|_| items.next().is_none())
+fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    let first = items.next()?;
+    if items.next().is_some() {
+        return None;
+    }
+    Some(first)
 }
 
 /// The top folder of the sosreport that has this log or output of a command.
@@ -324,14 +334,14 @@ fn sosreport(path: &Path) -> Option<&Path> {
 /// The one node whose databases are in the same sosreport as `path`, or else in the same folder.
 fn owner(nodes: &BTreeMap<Text, Node>, path: &Path) -> Option<Text> {
     let top = sosreport(path);
-    let is_beside = |source: &Source| match top {
+    let is_in_same_place = |source: &Source| match top {
         Some(top) => source.path.starts_with(top),
         None => source.path.parent() == path.parent(),
     };
     let owners = nodes
         .iter()
-        .filter(|(_, node)| node.sources().any(is_beside));
-    only(owners).map(|(name, _)| name.clone())
+        .filter(|(_, node)| node.sources().any(is_in_same_place));
+    exactly_one(owners).map(|(name, _)| name.clone())
 }
 
 /// The node of a log outside a sosreport. The nearest folder that has a node's name or any databases decides.
@@ -339,14 +349,19 @@ fn nearest(nodes: &BTreeMap<Text, Node>, log: &Path) -> Option<Text> {
     if sosreport(log).is_some() {
         return None;
     }
-    let owners = log.ancestors().find_map(|folder| {
-        let owners = nodes.iter().filter(move |(name, node)| {
-            folder.ends_with(&***name)
-                || node.sources().any(|source| source.path.starts_with(folder))
-        });
-        owners.clone().next().map(|_| owners)
-    });
-    only(owners?).map(|(name, _)| name.clone())
+    for folder in log.ancestors() {
+        let mut owners = nodes
+            .iter()
+            .filter(|(name, node)| {
+                folder.ends_with(&***name)
+                    || node.sources().any(|source| source.path.starts_with(folder))
+            })
+            .peekable();
+        if owners.peek().is_some() {
+            return exactly_one(owners).map(|(name, _)| name.clone());
+        }
+    }
+    None
 }
 
 /// Keeps the first reason for each path.

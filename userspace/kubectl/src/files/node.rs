@@ -38,7 +38,7 @@ pub(crate) struct Node {
     /// What the agent in a bundle has seen go wrong, by bridge.
     pub(crate) observed: BTreeMap<String, Observed>,
     /// The files of two different nodes with this name.
-    pub(super) namesakes: Option<[PathBuf; 2]>,
+    pub(super) name_clash: Option<[PathBuf; 2]>,
 }
 
 impl Node {
@@ -57,17 +57,17 @@ impl Node {
         northbound.chain(self.bindings.iter().map(|(source, _)| source))
     }
 
-    /// Why the files are not those of one whole node.
+    /// Explains why the node's databases are incomplete or inconsistent; `None` if they are fine.
     pub(crate) fn gap(&self) -> Option<String> {
-        let of_two_nodes = |one: &PathBuf, other: &PathBuf| {
+        let name_clash_message = |one: &PathBuf, other: &PathBuf| {
             format!(
                 "two nodes have this name, in {} and {}: check their files separately",
                 one.display(),
                 other.display()
             )
         };
-        if let Some([one, other]) = &self.namesakes {
-            return Some(of_two_nodes(one, other));
+        if let Some([one, other]) = &self.name_clash {
+            return Some(name_clash_message(one, other));
         }
         let (Some((north, routers)), Some((south, bindings))) = (&self.routers, &self.bindings)
         else {
@@ -81,29 +81,35 @@ impl Node {
             return Some(missing.to_owned());
         };
         if !bindings.mappings.is_empty() && !bindings.mappings.contains_key(&routers.chassis) {
-            return Some(of_two_nodes(&north.path, &south.path));
+            return Some(name_clash_message(&north.path, &south.path));
         }
+
         // A lost last record may have added or deleted one router.
         let tolerated = usize::from(north.is_cut_off || south.is_cut_off);
-        let northern = routers.stems();
-        let southern = bindings.routers.stems();
-        if northern.symmetric_difference(&southern).count() <= tolerated {
+        let northbound_stems = routers.stems();
+        let southbound_stems = bindings.routers.stems();
+        if northbound_stems
+            .symmetric_difference(&southbound_stems)
+            .count()
+            <= tolerated
+        {
             return None;
         }
-        let difference = if northern.len() == southern.len() {
+        let difference = if northbound_stems.len() == southbound_stems.len() {
             format!(
                 "each has {} that the other lacks",
-                northern.difference(&southern).count()
+                northbound_stems.difference(&southbound_stems).count()
             )
         } else {
             format!(
                 "the northbound one has {}, the southbound one {}",
-                northern.len(),
-                southern.len()
+                northbound_stems.len(),
+                southbound_stems.len()
             )
         };
         Some(format!(
-            "its databases disagree on the gateway routers: {difference}; copy both again, and check that ovn-northd runs"
+            "its databases disagree on the gateway routers: {difference}; copy both again, and \
+             check that ovn-northd runs"
         ))
     }
 
@@ -113,10 +119,10 @@ impl Node {
             && (kept.chassis != new.chassis
                 || one.at_ms == another.at_ms && kept.stems() != new.stems())
         {
-            self.namesakes = Some(sorted_paths(one, another));
+            self.name_clash = Some(sorted_paths(one, another));
         }
         if let (Some((one, kept)), Some((another, new))) = (&self.bindings, &other.bindings)
-            && self.namesakes.is_none()
+            && self.name_clash.is_none()
             && !kept.mappings.is_empty()
             && !new.mappings.is_empty()
             && !kept
@@ -124,8 +130,9 @@ impl Node {
                 .keys()
                 .any(|chassis| new.mappings.contains_key(chassis))
         {
-            self.namesakes = Some(sorted_paths(one, another));
+            self.name_clash = Some(sorted_paths(one, another));
         }
+
         let newest = |node: &Self| node.sources().map(|source| source.at_ms).max();
         if newest(&other) >= newest(self) {
             self.steered.extend(other.steered);
@@ -142,7 +149,7 @@ impl Node {
             let note = format!("{} is ignored: another copy is newer", path.display());
             self.insert_note(&note, NoteKind::OlderCopy);
         }
-        if self.namesakes.is_some() {
+        if self.name_clash.is_some() {
             self.notes.retain(|_, kind| *kind != NoteKind::OlderCopy);
         }
     }
@@ -154,7 +161,7 @@ fn sorted_paths(one: &Source, other: &Source) -> [PathBuf; 2] {
     paths
 }
 
-/// Returns the path of the copy that is dropped, unless both are of the same time.
+/// Keeps the newer copy in `kept`. Returns the dropped copy's path, unless both have the same time.
 fn keep_newer<T>(
     kept: &mut Option<(Source, T)>,
     mut other: Option<(Source, T)>,
@@ -163,6 +170,8 @@ fn keep_newer<T>(
     if time(&other) > time(kept) {
         std::mem::swap(kept, &mut other);
     }
-    let is_older = time(&other) < time(kept);
-    other.filter(|_| is_older).map(|(source, _)| source.path)
+    if time(&other) == time(kept) {
+        return None;
+    }
+    other.map(|(source, _)| source.path)
 }

@@ -96,6 +96,7 @@ pub(super) fn by_node(
             rows.apply(table, uuid, Some(row));
         }
     }
+
     let mut nodes = BTreeMap::<String, Routers>::new();
     let mut router_names = BTreeMap::<String, Vec<&str>>::new();
     let networks: BTreeMap<_, _> = rows
@@ -130,6 +131,7 @@ pub(super) fn by_node(
             vlan: port.vlan,
         });
     }
+
     for route in rows.routes.values() {
         let port = route.output_port.as_deref();
         let node = port.and_then(|port| nodes.get_mut(names.split(port)?.1));
@@ -137,8 +139,9 @@ pub(super) fn by_node(
             routers.next_hops.extend(route.next_hop.parse::<IpAddr>());
         }
     }
+
     // The database of a zone with several nodes does not say which node has a port.
-    let is_of_one_node = nodes.len() == 1;
+    let is_single_node_zone = nodes.len() == 1;
     for (routers, router_names) in nodes.values_mut().zip(router_names.into_values()) {
         let addresses: Vec<_> = routers
             .subnets
@@ -146,7 +149,7 @@ pub(super) fn by_node(
             .map(|(subnet, _)| subnet.address)
             .collect();
         routers.setup = meters.of_routers(router_names.into_iter(), &addresses);
-        if is_of_one_node {
+        if is_single_node_zone {
             routers.localnet_ports = localnet_ports(&rows);
         }
     }

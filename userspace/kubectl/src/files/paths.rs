@@ -1,4 +1,4 @@
-//! What the path of a file says about it.
+//! Classifies files by their paths.
 
 use std::path::Path;
 
@@ -41,18 +41,16 @@ fn has_ending(path: &Path, endings: &[&str]) -> bool {
 
 pub(super) fn is_named_like_database(path: &Path) -> bool {
     let words = ["nb", "sb", "nbdb", "sbdb", "ovnnb", "ovnsb"];
-    (has_ending(
-        path,
-        &["_nbdb", "_sbdb", "nb_db.db", "sb_db.db", "nb.db", "sb.db"],
-    ) || has_ending(path, &[".db"])
-        && has_whole_word(path, &words)
-        && !is_named_like_leftover(path))
-        && !is_named_like_other_database(path)
+    let endings = ["_nbdb", "_sbdb", "nb_db.db", "sb_db.db", "nb.db", "sb.db"];
+    let is_renamed_copy =
+        has_ending(path, &[".db"]) && has_whole_word(path, &words) && !is_named_like_leftover(path);
+    (has_ending(path, &endings) || is_renamed_copy) && !is_named_like_other_database(path)
 }
 
 /// Whether a file is named like a database that has no gateway routers.
 pub(super) fn is_named_like_other_database(path: &Path) -> bool {
-    has_word(path, &["usb.db", "ic_nb_db", "ic_sb_db"]) || has_whole_word(path, &["conf", "vtep"])
+    name_contains(path, &["usb.db", "ic_nb_db", "ic_sb_db"])
+        || has_whole_word(path, &["conf", "vtep"])
 }
 
 pub(super) fn is_named_like_archive(path: &Path) -> bool {
@@ -78,12 +76,12 @@ pub(super) fn dumped_bridge(path: &Path) -> Option<&str> {
 
 /// Whether a file is named like a backup, or like the temporary file of a compaction.
 pub(super) fn is_named_like_leftover(path: &Path) -> bool {
-    has_word(path, &[".tmp", ".bak", ".backup", ".old", ".orig"])
+    name_contains(path, &[".tmp", ".bak", ".backup", ".old", ".orig"])
 }
 
 /// Whether an archive or a link may have a node's databases, by its path.
 pub(super) fn may_have_databases(path: &Path) -> bool {
-    has_word(
+    name_contains(
         path,
         &[
             "ovn",
@@ -102,7 +100,7 @@ pub(super) fn may_have_databases(path: &Path) -> bool {
 
 /// Whether the name of an archive says that it has something else than a node's files.
 pub(super) fn is_named_like_attachment(path: &Path) -> bool {
-    has_word(
+    name_contains(
         path,
         &[
             "screenshot",
@@ -117,7 +115,7 @@ pub(super) fn is_named_like_attachment(path: &Path) -> bool {
     )
 }
 
-/// Whether `path` is what the central databases have left on a node that now has its own, `current`.
+/// Whether `path` is a leftover central database on a node that now has the interconnect database `current`.
 pub(super) fn is_replaced_by(path: &Path, current: &Path) -> bool {
     current.ancestors().any(|folder| {
         folder.ends_with("var/lib/ovn-ic") && path.starts_with(folder.with_file_name("ovn"))
@@ -130,7 +128,7 @@ fn has_whole_word(path: &Path, words: &[&str]) -> bool {
         .any(|word| words.contains(&word))
 }
 
-fn has_word(path: &Path, words: &[&str]) -> bool {
+fn name_contains(path: &Path, words: &[&str]) -> bool {
     let name = name(path);
     words.iter().any(|word| name.contains(word))
 }
@@ -148,9 +146,11 @@ pub(super) fn report_of(database: &Path) -> Option<&Path> {
 
 /// The node whose object a must-gather has in this file.
 pub(super) fn listed_node(path: &Path) -> Option<&str> {
-    let name = path.file_name()?.to_str()?.strip_suffix(".yaml");
-    name.filter(|_| {
-        path.parent()
-            .is_some_and(|folder| folder.ends_with("cluster-scoped-resources/core/nodes"))
-    })
+    if !path
+        .parent()?
+        .ends_with("cluster-scoped-resources/core/nodes")
+    {
+        return None;
+    }
+    path.file_name()?.to_str()?.strip_suffix(".yaml")
 }

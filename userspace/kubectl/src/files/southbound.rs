@@ -26,7 +26,7 @@ const MAX_AGREED: usize = 256;
 /// The MAC bindings of one node.
 #[derive(Default)]
 pub(crate) struct Bindings {
-    /// The addresses with several MACs. Those with the most rows come first, as next hops have.
+    /// The addresses with several MACs. Sorted by descending number of rows, which puts next hops first.
     pub(crate) disputes: Vec<(IpAddr, Vec<Binding>)>,
     /// How many more addresses have several MACs.
     pub(crate) left_out: usize,
@@ -64,9 +64,8 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
     let mut nodes = BTreeMap::<String, Bindings>::new();
     for router in rows("Datapath_Binding").filter_map(|row| value(row, "external_ids", "name")) {
         let port = format!("rtoe-{router}");
-        if let Some((stem, node)) = is_external_port(&port)
-            .then(|| names.split(&port))
-            .flatten()
+        if is_external_port(&port)
+            && let Some((stem, node)) = names.split(&port)
         {
             let network = names.share(stem.strip_prefix("rtoe-GR_").unwrap_or("default"));
             let routers = &mut nodes.entry(node.to_owned()).or_default().routers;
@@ -79,17 +78,19 @@ pub(super) fn by_node(snapshot: &Snapshot, names: &mut Names) -> BTreeMap<String
             });
         }
     }
+
     let mappings = rows("Chassis").filter_map(|row| {
         row.string("name")
             .ok()
             .zip(value(row, "other_config", "ovn-bridge-mappings"))
     });
-    let mappings = Arc::new(mappings.into_iter().collect::<BTreeMap<_, _>>());
+    let mappings = Arc::new(mappings.collect::<BTreeMap<_, _>>());
     let mut addresses = addresses(snapshot, names);
     for node in addresses.keys() {
         // A bundle has no datapaths of routers with a name.
         nodes.entry(node.clone()).or_default();
     }
+
     let mut meters = Meters::default();
     meters.are_assumed = true;
     for (node, bindings) in &mut nodes {
@@ -126,8 +127,11 @@ fn addresses(
             .zip(row.string("ip").ok()?.parse().ok())
     };
     let overrides = |row: &&Row| row.boolean("override_dynamic_mac") == Ok(true);
-    let overridden = rows("Static_MAC_Binding").filter(overrides).filter_map(key);
-    let overridden: BTreeSet<_> = overridden.into_iter().collect();
+    let overridden: BTreeSet<_> = rows("Static_MAC_Binding")
+        .filter(overrides)
+        .filter_map(key)
+        .collect();
+
     let mut addresses = BTreeMap::<_, Vec<_>>::new();
     for row in rows("MAC_Binding") {
         let key = key(row).filter(|key| key.0.contains("rtoe-GR_") && !overridden.contains(key));

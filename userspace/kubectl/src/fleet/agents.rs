@@ -35,7 +35,7 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    fn of(pod: &Pod, namespace: &str) -> Self {
+    fn from_pod(pod: &Pod, namespace: &str) -> Self {
         let name = &pod.metadata.name;
         let status = &pod.status;
         let containers = &pod.spec.containers;
@@ -87,7 +87,7 @@ impl Agent {
         }
     }
 
-    /// Running, not terminating, ready. Of the pods that a node has during an update, the highest rank is queried.
+    /// Ranks the pod by: running, not terminating, ready. Of the pods that a node has during an update, the highest rank is queried.
     const fn rank(&self) -> [bool; 3] {
         [self.obstacle.is_none(), !self.is_terminating, self.is_ready]
     }
@@ -134,7 +134,7 @@ pub(crate) async fn find(
             ..Query::default()
         };
         let listed = api.list(query, |pod: Pod| {
-            let agent = Agent::of(&pod, namespace);
+            let agent = Agent::from_pod(&pod, namespace);
             if agents
                 .get(&agent.node)
                 .is_none_or(|known| known.rank() < agent.rank())
@@ -152,8 +152,9 @@ pub(crate) async fn find(
     match forbidden {
         Some(error) => Err(error.into()),
         None => bail!(
-            "no pod has the labels {} in {}: install the chart, or name the agents' namespace with --agent-namespace; \
-             to check a cluster without agents, see https://github.com/neighsteer/neighsteer/blob/main/docs/install.md#do-i-have-this-problem",
+            "no pod has the labels {} in {}: install the chart, or name the agents' namespace \
+             with --agent-namespace; to check a cluster without agents, see \
+             https://github.com/neighsteer/neighsteer/blob/main/docs/install.md#do-i-have-this-problem",
             selection.selector,
             namespaces.join(", ")
         ),
@@ -190,7 +191,7 @@ pub(super) async fn selected(
     let missing = names(named.iter().filter(|node| !has_agent(node)), false);
     ensure!(missing.is_empty(), "no agent's pod is on {missing}");
     let Some(selector) = &selection.node_selector else {
-        return Ok((!named.is_empty()).then_some(named));
+        return Ok(if named.is_empty() { None } else { Some(named) });
     };
     let nodes = nodes(api, Some(selector)).await;
     let mut nodes = nodes.context("cannot apply --node-selector")?;

@@ -46,12 +46,13 @@ impl Fleet {
         arguments: &[&str],
         max_mib: usize,
     ) -> Result<(T, u8), Error> {
-        let unread = |error: io::Error| Error::other(format!("cannot read the answer: {error}"));
-        let (reader, mut writer) = io::pipe().map_err(unread)?;
+        let read_error =
+            |error: io::Error| Error::other(format!("cannot read the answer: {error}"));
+        let (reader, mut writer) = io::pipe().map_err(read_error)?;
         let parsed = spawn_blocking(move || {
             let mut reader = BufReader::new(reader);
             let parsed = serde_json::from_reader::<_, T>(&mut reader);
-            // The exit code says more than invalid JSON, and comes after it.
+            // Drain the output even if the JSON is invalid: the exit code follows it and explains the failure.
             io::copy(&mut reader, &mut io::sink()).map(|_| parsed)
         });
         let arguments = [arguments, &JSON].concat();
@@ -61,8 +62,8 @@ impl Fleet {
         let exit = exit.await?;
         drop(writer);
         self.add_caveats(agent, exit.caveats());
-        let parsed = parsed.await.map_err(|error| unread(error.into()))?;
-        exit.answer(parsed.map_err(unread)?)
+        let parsed = parsed.await.map_err(|error| read_error(error.into()))?;
+        exit.answer(parsed.map_err(read_error)?)
     }
 
     /// Fetches the JSON of a route of the agent's HTTP port, by port-forward.
@@ -94,16 +95,16 @@ impl Fleet {
 
 /// Tries `by_port`, which needs only the right to port-forward, and runs `by_exec` if that fails for any reason.
 /// If exec is forbidden, the error is that of `by_port`, unless the agent has no HTTP port.
-pub(crate) async fn least_right<T>(
+pub(crate) async fn port_forward_or_exec<T>(
     by_port: impl Future<Output = Result<T, Error>>,
     by_exec: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let of_port = match by_port.await {
+    let port_error = match by_port.await {
         Ok(answer) => return Ok(answer),
         Err(error) => error,
     };
     match by_exec.await {
-        Err(Error::Forbidden { .. }) if of_port != Error::NoPort => Err(of_port),
+        Err(Error::Forbidden { .. }) if port_error != Error::NoPort => Err(port_error),
         answer => answer,
     }
 }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::{agents::Agent, calls::least_right};
+pub(crate) use self::{agents::Agent, calls::port_forward_or_exec};
 use crate::{
     api::{Api, Error},
     args::Selection,
@@ -112,15 +112,15 @@ impl Fleet {
         let now = Instant::now();
         let deadline = self.deadline;
         let end = deadline.min(now + self.node_timeout);
-        let late = if end == deadline {
+        let timeout_error = if end == deadline {
             Error::other("no answer before the deadline: raise --timeout or --parallel")
         } else {
             Error::Timeout(self.node_timeout)
         };
         if now >= end {
-            return Err(late);
+            return Err(timeout_error);
         }
-        timeout_at(end, query).await.unwrap_or(Err(late))
+        timeout_at(end, query).await.unwrap_or(Err(timeout_error))
     }
 
     /// Runs `query` for each agent, and passes each answer to `merge` as it arrives. Fails, at once, only on refused
@@ -141,6 +141,7 @@ impl Fleet {
             bar.set_style(style);
         }
         bar.enable_steady_tick(Duration::from_millis(200));
+
         let query = &query;
         let answers = stream::iter(agents)
             .map(|agent| async move { (agent, self.one(agent, query(agent)).await) });

@@ -83,6 +83,7 @@ impl Report for AuditReport {
             ]
         });
         let mut lines = table(&header, header.len(), rows);
+
         let mut verdicts = Vec::new();
         for (node, _, Bridge { bridge, need, .. }) in self.bridges() {
             if let Some(need) = need.as_ref().filter(|need| need.answer != Answer::Steered) {
@@ -91,6 +92,7 @@ impl Report for AuditReport {
         }
         let verdicts = verdicts.iter().map(|(node, text)| (*node, text));
         lines.extend(section("verdicts:", grouped(verdicts, is_wide)));
+
         for (heading, has_fault, is_steered) in [
             ("findings:", true, None),
             (
@@ -106,12 +108,14 @@ impl Report for AuditReport {
         ] {
             let mut texts = Vec::new();
             for (node, audit, bridge) in self.bridges() {
-                let findings = bridge.findings.iter();
-                let findings = findings.filter(|_| {
-                    audit.has_fault == has_fault && is_steered.is_none_or(|is| is == bridge.steered)
-                });
-                let named = |finding| Text::new(format!("{}: {finding}", bridge.bridge));
-                texts.extend(findings.map(|finding| (node, named(finding))));
+                if audit.has_fault != has_fault
+                    || is_steered.is_some_and(|steered| steered != bridge.steered)
+                {
+                    continue;
+                }
+                for finding in &bridge.findings {
+                    texts.push((node, Text::new(format!("{}: {finding}", bridge.bridge))));
+                }
             }
             texts.sort();
             texts.dedup();

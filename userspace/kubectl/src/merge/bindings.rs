@@ -63,12 +63,18 @@ impl Report for BindingsReport {
             })
         });
         let mut lines = table(&header, if is_wide { header.len() } else { 9 }, rows);
-        let faulty = self.nodes.iter().filter(|(_, answer)| answer.has_fault);
-        let faulty: Vec<_> = faulty.map(|(node, _)| node).collect();
-        let faulty = (!faulty.is_empty()).then(|| names(faulty, is_wide));
-        let heading =
-            "nodes whose rows differ; `neighsteer bindings` in the agent's pod lists the rows:";
-        lines.extend(section(heading, faulty.into_iter()));
+
+        let faulty: Vec<_> = self
+            .nodes
+            .iter()
+            .filter(|(_, answer)| answer.has_fault)
+            .map(|(node, _)| node)
+            .collect();
+        if !faulty.is_empty() {
+            let heading =
+                "nodes whose rows differ; `neighsteer bindings` in the agent's pod lists the rows:";
+            lines.extend(section(heading, std::iter::once(names(faulty, is_wide))));
+        }
         lines
     }
 

@@ -82,7 +82,9 @@ pub(crate) fn inspect(archive: impl Read) -> io::Result<()> {
         {
             return refuse(format!("its path {path} leads out of its folder"));
         }
-        (entries, bytes) = (entries + 1, bytes.saturating_add(entry.size()));
+
+        entries += 1;
+        bytes = bytes.saturating_add(entry.size());
         if entries > MAX_ENTRIES {
             return refuse(format!("it has more than {MAX_ENTRIES} entries"));
         }

@@ -14,7 +14,8 @@ use crate::text::{Text, count};
 pub(crate) fn of_status(status: &Status) -> Vec<Text> {
     let mut caveats = Vec::new();
     if status.problems.is_none() {
-        let older = "its problems are unknown: such an old agent lists them only in `neighsteer status` on the node";
+        let older = "its problems are unknown: such an old agent lists them only in `neighsteer status` \
+             on the node";
         caveats.push(older.to_owned());
     }
     for group in status.groups.iter() {

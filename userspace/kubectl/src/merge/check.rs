@@ -20,7 +20,7 @@ use crate::text::{Text, count};
 
 const LIMIT: u64 = RESUBMIT_LIMIT as u64;
 /// The percentage of the resubmit limit from which a bridge counts as near the limit.
-const NEAR: u64 = 80;
+const NEAR_PERCENT: u64 = 80;
 /// The most errors, and the most warnings, that are kept of a node.
 const MAX_FINDINGS: usize = 50;
 
@@ -38,9 +38,9 @@ pub(crate) struct NodeCheck {
     writes: Option<Writes>,
     errors: Vec<Text>,
     warnings: Vec<Text>,
-    /// Those of `warnings` that repeat the verdict.
+    /// The entries of `warnings` that repeat the verdict.
     #[serde(skip)]
-    of_verdict: Vec<Text>,
+    verdict_warnings: Vec<Text>,
 }
 
 #[derive(Debug, Serialize)]
@@ -87,7 +87,7 @@ impl Bridge {
         }
     }
 
-    /// For agents up to 0.2.0, whose audit has no verdict.
+    /// Estimates the limit and the room for agents up to 0.2.0, whose audit has no verdict.
     fn estimated(audit: &Audit, networks: Option<usize>) -> Self {
         let frames = audit.lookups.iter();
         let resubmits = frames.clone().map(|frame| frame.lookups).max();
@@ -105,7 +105,9 @@ impl Bridge {
             _ if frames.clone().any(|frame| frame.over_limit) => (Limit::Over, Some(0)),
             None if audit.steered && resubmits.is_some() => (Limit::Steered, None),
             None => (Limit::Unknown, None),
-            room if u64::from(resubmits.unwrap_or(0)) * 100 >= LIMIT * NEAR => (Limit::Near, room),
+            room if u64::from(resubmits.unwrap_or(0)) * 100 >= LIMIT * NEAR_PERCENT => {
+                (Limit::Near, room)
+            }
             room => (Limit::Below, room),
         };
         Self {
@@ -121,13 +123,15 @@ impl Bridge {
 
 impl NodeCheck {
     pub(crate) fn error(&mut self, text: impl AsRef<str>) {
-        let text = (self.errors.len() < MAX_FINDINGS).then(|| Text::new(text));
-        self.errors.extend(text);
+        if self.errors.len() < MAX_FINDINGS {
+            self.errors.push(Text::new(text));
+        }
     }
 
     fn warn(&mut self, text: impl AsRef<str>) {
-        let text = (self.warnings.len() < MAX_FINDINGS).then(|| Text::new(text));
-        self.warnings.extend(text);
+        if self.warnings.len() < MAX_FINDINGS {
+            self.warnings.push(Text::new(text));
+        }
     }
 
     pub(crate) fn add_doctor(&mut self, checks: &[Check]) {
@@ -140,7 +144,7 @@ impl NodeCheck {
                         .iter()
                         .any(|name| check.check.starts_with(name))
                     {
-                        self.of_verdict.push(Text::new(&text));
+                        self.verdict_warnings.push(Text::new(&text));
                     }
                     self.warn(text);
                 }
@@ -185,11 +189,9 @@ impl NodeCheck {
                     "{neighbours} would not be mirrored: see --mirror-neighbours"
                 ));
             }
-            bridge
-                .mirror
-                .iter()
-                .flat_map(|mode| &mode.warning)
-                .for_each(|warning| warn(warning));
+            for warning in bridge.mirror.iter().flat_map(|mode| &mode.warning) {
+                warn(warning);
+            }
         }
         if run.left_out.0 > 0 {
             let objects = count(run.left_out.0, "object");
@@ -197,10 +199,9 @@ impl NodeCheck {
                 "{objects} would be left out: see `neighsteer topology`"
             ));
         }
-        run.nodes
-            .iter()
-            .flat_map(|nodes| &nodes.warnings.kept)
-            .for_each(|warning| warn(warning));
+        for warning in run.nodes.iter().flat_map(|nodes| &nodes.warnings.kept) {
+            warn(warning);
+        }
     }
 
     /// The warnings that the table and the verdicts do not already give.
@@ -211,7 +212,7 @@ impl NodeCheck {
             .any(|bridge| matches!(bridge.answer(), Some(Answer::Yes | Answer::Soon)));
         self.warnings
             .iter()
-            .filter(move |warning| !has_verdict || !self.of_verdict.contains(warning))
+            .filter(move |warning| !has_verdict || !self.verdict_warnings.contains(warning))
     }
 
     fn has_bridge(&self, limit: Limit) -> bool {
@@ -251,13 +252,14 @@ impl NodeCheck {
 impl CheckReport {
     /// How many of `all` nodes need steering.
     fn need_line(&self, all: &str) -> String {
-        let number = |answer| {
-            let has = |check: &&NodeCheck| check.bridges.iter().any(|it| it.answer() == answer);
-            self.nodes.values().filter(has).count()
+        let count_nodes = |answer| {
+            let has_answer =
+                |check: &&NodeCheck| check.bridges.iter().any(|bridge| bridge.answer() == answer);
+            self.nodes.values().filter(has_answer).count()
         };
-        let yes = number(Some(Answer::Yes));
-        let soon = number(Some(Answer::Soon));
-        let older = match number(None) {
+        let yes = count_nodes(Some(Answer::Yes));
+        let soon = count_nodes(Some(Answer::Soon));
+        let older = match count_nodes(None) {
             0 => String::new(),
             older => format!("; {older} not judged, with an agent that does not know OVN's meter"),
         };
@@ -268,20 +270,25 @@ impl CheckReport {
 impl Report for CheckReport {
     fn lines(&self, coverage: &Coverage, is_wide: bool) -> Vec<String> {
         let header = [&COLUMNS[..], &["FLOWS", "ROWS"]].concat();
-        let rows = self.nodes.iter().flat_map(|(node, check)| {
-            let none = check.bridges.is_empty().then_some(None);
-            let bridges = check.bridges.iter().map(Some).chain(none);
-            bridges.map(move |bridge| check.row(node, bridge))
-        });
-        let mut lines = table(&header, header.len(), rows);
-        let number = |limit| {
+        let mut rows = Vec::new();
+        for (node, check) in &self.nodes {
+            if check.bridges.is_empty() {
+                rows.push(check.row(node, None));
+            }
+            for bridge in &check.bridges {
+                rows.push(check.row(node, Some(bridge)));
+            }
+        }
+        let mut lines = table(&header, header.len(), rows.into_iter());
+
+        let count_nodes = |limit| {
             self.nodes
                 .values()
                 .filter(|check| check.has_bridge(limit))
                 .count()
         };
-        let over = number(Limit::Over);
-        let near = number(Limit::Near);
+        let over = count_nodes(Limit::Over);
+        let near = count_nodes(Limit::Near);
         let all = count(coverage.answered, "node");
         lines.push(format!("\n{}", self.need_line(&all)));
         lines.push(format!(
@@ -294,6 +301,7 @@ impl Report for CheckReport {
                 .filter_map(move |bridge| Some((node, &bridge.bridge, bridge.need.as_ref()?)))
         });
         lines.extend(verdicts::lines(bridges, is_wide));
+
         let errors = self
             .nodes
             .iter()

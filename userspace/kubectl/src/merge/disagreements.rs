@@ -108,19 +108,19 @@ pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> 
         };
         for &(address, mac) in &bindings.agreed {
             let is_next_hop = routers.next_hops.contains(&address);
-            let own = routers
+            let containing_subnet = routers
                 .subnets
                 .iter()
                 .find(|(subnet, _)| subnet.contains(address));
             // A next hop may be link-local.
-            let of_family = || {
+            let link_local_subnet = || {
                 routers.subnets.iter().find(|(subnet, _)| {
                     is_next_hop
                         && subnet.address.is_ipv6()
                         && matches!(address, IpAddr::V6(ip) if ip.is_unicast_link_local())
                 })
             };
-            if let Some(subnet) = own.or_else(of_family) {
+            if let Some(subnet) = containing_subnet.or_else(link_local_subnet) {
                 let macs = addresses
                     .entry((Reverse(is_next_hop), address, subnet))
                     .or_default();
@@ -128,6 +128,7 @@ pub(super) fn between_nodes(nodes: &BTreeMap<Text, Node>) -> Vec<(&Text, Text)> 
             }
         }
     }
+
     addresses.retain(|_, macs| macs.len() > 1);
     let mut warnings = Vec::new();
     for ((Reverse(is_next_hop), address, _), macs) in addresses.into_iter().take(MAX_ADDRESSES) {

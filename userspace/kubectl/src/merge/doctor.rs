@@ -18,11 +18,14 @@ pub(crate) struct DoctorReport {
 
 impl DoctorReport {
     fn texts(&self, verdict: Verdict, is_wide: bool) -> Vec<String> {
-        let texts = self.nodes.iter().flat_map(|(node, checks)| {
-            let checks = checks.iter().filter(|check| check.verdict == verdict);
-            checks.map(move |check| (node, Text::new(check.to_string())))
-        });
-        let texts: Vec<_> = texts.into_iter().collect();
+        let texts: Vec<_> = self
+            .nodes
+            .iter()
+            .flat_map(|(node, checks)| {
+                let checks = checks.iter().filter(|check| check.verdict == verdict);
+                checks.map(move |check| (node, Text::new(check.to_string())))
+            })
+            .collect();
         grouped(texts.iter().map(|(node, text)| (*node, text)), is_wide).collect()
     }
 }

@@ -97,6 +97,7 @@ impl NodeReport {
             report.add_logs(logs);
             return report;
         };
+
         let mappings = bindings.and_then(|bindings| match &node.routers {
             Some(_) => bindings.mappings.get(&routers.chassis),
             None => bindings.mappings.values().next(),
@@ -123,6 +124,7 @@ impl NodeReport {
                 }
             }
         }
+
         for (name, ports) in bridges {
             let bridge = Text::new(name);
             let is_steered = node.steered.get(name).copied();
@@ -131,6 +133,7 @@ impl NodeReport {
                     "whether {bridge} is steered already: there is no dump of its flows"
                 ));
             }
+
             // The same address may be another host's on another VLAN.
             let mut vlans = BTreeMap::<_, BTreeMap<_, _>>::new();
             for port in ports {
@@ -150,6 +153,8 @@ impl NodeReport {
                     macs,
                 }));
             }
+
+            // The number of routers and of localnet ports on each VLAN.
             let mut sizes: BTreeMap<_, _> = vlans
                 .iter()
                 .map(|(vlan, ports)| (*vlan, (ports.len(), 0)))
@@ -170,6 +175,7 @@ impl NodeReport {
             load.observed.resubmit_limit |= logs.iter().any(|(_, logged)| logged.neighbour > 0);
             report.bridges.push(Bridge::new(bridge, &load));
         }
+
         report
             .disagreements
             .sort_by_key(|found| (!found.is_next_hop, found.address));
@@ -209,22 +215,26 @@ impl NodeReport {
             ));
         }
         if !self.disagreements.is_empty() {
-            self.cannot_show("which MAC is right, because OVN renews wrong rows too: ask the neighbour with arping or ndisc6");
+            self.cannot_show(
+                "which MAC is right, because OVN renews wrong rows too: ask the neighbour with \
+                 arping or ndisc6",
+            );
         }
         if node.routers.is_none() {
             self.cannot_show(
-                "next hops, networks' names and further bridges: no northbound database was read, so all routers count \
-                 for one bridge",
+                "next hops, networks' names and further bridges: no northbound database was \
+                 read, so all routers count for one bridge",
             );
         }
         if self.bridges.iter().any(|bridge| bridge.resubmits.is_some()) {
             self.cannot_show(
-                "the real resubmits, which depend on OVN's version and on the flows: ~ marks an estimate, and \
-                 `neighsteer audit` counts them",
+                "the real resubmits, which depend on OVN's version and on the flows: ~ marks an \
+                 estimate, and `neighsteer audit` counts them",
             );
         }
         self.cannot_show(
-            "whether pods have lost packets, what has changed since the files were copied, and nodes whose files are missing",
+            "whether pods have lost packets, what has changed since the files were copied, and \
+             nodes whose files are missing",
         );
     }
 
@@ -234,24 +244,29 @@ impl NodeReport {
         }
         if logs.is_empty() {
             self.cannot_show(
-                "whether ovs-vswitchd has logged \"over 4096\": no such line was found, but its log may be missing. A \
-                 must-gather has only those of the control plane",
+                "whether ovs-vswitchd has logged \"over 4096\": no such line was found, but its \
+                 log may be missing. A must-gather has only those of the control plane",
             );
         }
     }
 
     fn add_log(&mut self, path: &Path, logged: &Logged) {
-        let is_expected =
-            self.has(Answer::Yes) || self.has(Answer::Soon) || self.has(Answer::NoCure);
+        let is_expected = self.has_answer(Answer::Yes)
+            || self.has_answer(Answer::Soon)
+            || self.has_answer(Answer::NoCure);
         let [neighbour, other] = log_sentences(path, logged);
-        self.errors.extend(neighbour.map(|sentence| if is_expected { sentence } else { Text::new(format!(
-                "{sentence}; the estimate does not explain that: the lines may be older than the verdict, or \
-                 about requests for the node's address"
-            )) }));
+        match neighbour {
+            Some(sentence) if is_expected => self.errors.push(sentence),
+            Some(sentence) => self.errors.push(Text::new(format!(
+                "{sentence}; the estimate does not explain that: the lines may be older than \
+                 the verdict, or about requests for the node's address"
+            ))),
+            None => {}
+        }
         self.warnings.extend(other);
     }
 
-    fn has(&self, answer: Answer) -> bool {
+    fn has_answer(&self, answer: Answer) -> bool {
         self.bridges
             .iter()
             .any(|bridge| bridge.need.answer == answer)
@@ -262,18 +277,19 @@ impl NodeReport {
 fn log_sentences(path: &Path, logged: &Logged) -> [Option<Text>; 2] {
     let path = path.display();
     let last = &logged.last;
+    let sentence = |lines: usize, kind: &str| {
+        if lines == 0 {
+            return None;
+        }
+        let lines = count(lines, "line");
+        Some(Text::new(format!(
+            "{lines} \"over 4096 resubmit actions\" for {kind} in {path}, up to {last}"
+        )))
+    };
     [
-        (logged.neighbour, "ARP or NDP"),
-        (logged.other, "other frames"),
+        sentence(logged.neighbour, "ARP or NDP"),
+        sentence(logged.other, "other frames"),
     ]
-    .map(|(lines, kind)| {
-        (lines > 0).then(|| {
-            let lines = count(lines, "line");
-            Text::new(format!(
-                "{lines} \"over 4096 resubmit actions\" for {kind} in {path}, up to {last}"
-            ))
-        })
-    })
 }
 
 impl FilesReport {
@@ -301,6 +317,7 @@ impl FilesReport {
                     None => sentence,
                 }));
         }
+
         for (name, node) in &found.nodes {
             coverage.add_caveats(name, node.notes.keys().cloned());
             for source in node.sources().filter(|source| source.is_cut_off) {
@@ -399,11 +416,17 @@ impl FilesReport {
 impl Report for FilesReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
         let mut lines = table(&COLUMNS, COLUMNS.len(), self.rows().into_iter());
-        let number = |answer| self.nodes.values().filter(|node| node.has(answer)).count();
-        let now = number(Answer::Yes);
-        let soon = number(Answer::Soon);
+        let count_nodes = |answer| {
+            self.nodes
+                .values()
+                .filter(|node| node.has_answer(answer))
+                .count()
+        };
+        let now = count_nodes(Answer::Yes);
+        let soon = count_nodes(Answer::Soon);
         let all = count(self.nodes.len(), "node");
-        let is_unknown = |node: &&NodeReport| node.bridges.is_empty() || node.has(Answer::Unknown);
+        let is_unknown =
+            |node: &&NodeReport| node.bridges.is_empty() || node.has_answer(Answer::Unknown);
         let unknown = match self.nodes.values().filter(is_unknown).count() {
             0 => String::new(),
             nodes => format!("; {nodes} not judged"),
@@ -421,6 +444,7 @@ impl Report for FilesReport {
                 .map(move |bridge| (name, &bridge.bridge, &bridge.need))
         });
         lines.extend(verdicts::lines(bridges, is_wide));
+
         let disagreeing = self
             .nodes
             .values()
@@ -454,8 +478,8 @@ impl Report for FilesReport {
 
     fn has_findings(&self) -> bool {
         let needs_care = |node: &NodeReport| {
-            node.has(Answer::Yes)
-                || node.has(Answer::Soon)
+            node.has_answer(Answer::Yes)
+                || node.has_answer(Answer::Soon)
                 || node
                     .bridges
                     .iter()

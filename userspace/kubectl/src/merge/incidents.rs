@@ -54,7 +54,7 @@ struct Merged {
 
 impl Merged {
     fn absorb(&mut self, mut other: Self) {
-        // An older agent has no link, and says less.
+        // Prefer the most specific cause, then a newer agent's texts, which have a runbook link and more detail.
         let rank = |incident: &Self| {
             let cause = DUPLICATE
                 .iter()
@@ -154,7 +154,11 @@ impl Incidents {
                 runbook: Some(incident.runbook).filter(|url| !url.is_empty()),
                 reported_by: node.clone(),
                 since_ms: incident.since_ms,
-                last_ms: are_over.then_some(incident.last_ms),
+                last_ms: if are_over {
+                    Some(incident.last_ms)
+                } else {
+                    None
+                },
                 nodes: BTreeSet::from([node.clone()]),
             };
             self.insert(key, merged);
@@ -164,7 +168,9 @@ impl Incidents {
     fn insert(&mut self, key: Key, merged: Merged) {
         match self.0.entry(key) {
             Entry::Occupied(mut entry) => entry.get_mut().absorb(merged),
-            Entry::Vacant(entry) => drop(entry.insert(merged)),
+            Entry::Vacant(entry) => {
+                entry.insert(merged);
+            }
         }
     }
 
@@ -210,7 +216,9 @@ impl Report for IncidentsReport {
         // With one node there is nothing to compare.
         let has_others = coverage.answered > 1;
         if has_others && !single.is_empty() {
-            lines.extend((!lines.is_empty()).then(String::new));
+            if !lines.is_empty() {
+                lines.push(String::new());
+            }
             lines.push(format!("reported by only 1 of {all}:"));
         }
         for incident in single {
@@ -221,7 +229,9 @@ impl Report for IncidentsReport {
             lines.push(format!("no incident is open on {all}"));
         }
         for (position, over) in self.over.iter().flatten().enumerate() {
-            lines.extend((position == 0).then(|| "\nover:".to_owned()));
+            if position == 0 {
+                lines.push("\nover:".to_owned());
+            }
             let scope = match over.nodes.len() {
                 1 => format!("on {}", over.reported_by),
                 nodes => format!("on {nodes} of {all}"),

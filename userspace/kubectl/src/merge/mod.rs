@@ -60,7 +60,9 @@ impl Coverage {
     pub(crate) fn add_caveats(&mut self, node: &Text, caveats: impl IntoIterator<Item = Text>) {
         for caveat in caveats {
             let kept = self.caveats.entry(node.clone()).or_default();
-            kept.extend((kept.len() < MAX_CAVEATS).then_some(caveat));
+            if kept.len() < MAX_CAVEATS {
+                kept.insert(caveat);
+            }
         }
     }
 

@@ -97,11 +97,11 @@ struct Difference {
 impl Difference {
     /// How a node's view differs from `mac`; `None` if it agrees. The MACs in `shared_by` count as agreeing.
     fn of(view: &Neighbor, mac: Mac, shared_by: &BTreeSet<Mac>) -> Option<Self> {
-        let other =
+        let if_different =
             |found: Option<Mac>| found.filter(|found| *found != mac && !shared_by.contains(found));
         let seen = view.claims.first().map(|claim| claim.mac);
         let routers = |mac| format!("gateway routers have {mac}");
-        let of_routers = match (other(view.source), other(seen)) {
+        let router_difference = match (if_different(view.source), if_different(seen)) {
             (Some(source), _) => Some(routers(source)),
             (None, Some(seen)) if view.routers > 0 => Some(routers(seen)),
             // `others` counts against the last frame, so if that frame had another MAC, these routers may have the right one.
@@ -110,11 +110,11 @@ impl Difference {
             }
             (None, _) => None,
         };
-        let affects_routers = of_routers.is_some();
+        let affects_routers = router_difference.is_some();
         let parts = [
-            of_routers,
-            other(view.host).map(|mac| format!("the host's kernel has {mac}")),
-            other(seen).map(|mac| format!("the last frame came from {mac}")),
+            router_difference,
+            if_different(view.host).map(|mac| format!("the host's kernel has {mac}")),
+            if_different(seen).map(|mac| format!("the last frame came from {mac}")),
         ];
         let what = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
         (!what.is_empty()).then(|| Self {
@@ -127,8 +127,9 @@ impl Difference {
 impl Merged {
     fn new(place: Place, views: &BTreeMap<Text, Neighbor>, owners: &Owners, now_ms: i64) -> Self {
         let (address, bridge, vlan) = place;
-        let claims = views.iter();
-        let claims = claims.filter_map(|(node, view)| Some((node, view.claims.first()?)));
+        let claims = views
+            .iter()
+            .filter_map(|(node, view)| Some((node, view.claims.first()?)));
         let latest = claims
             .clone()
             .filter(|(_, claim)| claim.last_ms <= now_ms.saturating_add(MAX_SKEW_MS))
@@ -154,14 +155,17 @@ impl Merged {
         for (node, view) in views {
             let has_mac = !view.claims.is_empty() || view.source.or(view.host).is_some();
             match mac.and_then(|mac| Difference::of(view, mac, &shared_by)) {
-                Some(difference) => drop(differing.insert(node.clone(), difference)),
+                Some(difference) => {
+                    differing.insert(node.clone(), difference);
+                }
                 None if has_mac => agreeing.push(node.clone()),
                 None => {}
             }
         }
         let disputes = views.values().filter(|view| view.is_disputed);
-        let claimants = disputes.flat_map(|view| view.claims.iter().map(|claim| claim.mac));
-        let claimants = claimants.into_iter().collect::<BTreeSet<_>>().into_iter();
+        let claimants: BTreeSet<_> = disputes
+            .flat_map(|view| view.claims.iter().map(|claim| claim.mac))
+            .collect();
         let owners_of = |mac| owners.get(Wanted::Mac(mac));
         Self {
             address,
@@ -174,6 +178,7 @@ impl Merged {
             belongs_to: owners.get(Wanted::Address(address)),
             mac_belongs_to: mac.map(owners_of).unwrap_or_default(),
             claimed_by: claimants
+                .into_iter()
                 .map(|mac| Claimant {
                     mac,
                     belongs_to: owners_of(mac),
@@ -207,6 +212,7 @@ impl Merged {
                 (None, _) => format!("{place} has no known MAC"),
             },
         ];
+
         let mut add = |label: &str, text: String| lines.push(format!("  {label:<12}{text}"));
         if self.is_next_hop {
             add("role:", "a next hop of the gateway routers".to_owned());
@@ -235,7 +241,9 @@ impl Merged {
             .differing
             .iter()
             .map(|(node, difference)| (node, &difference.what));
-        grouped(differences, is_wide).for_each(|line| add("other MAC:", line));
+        for line in grouped(differences, is_wide) {
+            add("other MAC:", line);
+        }
         lines
     }
 }

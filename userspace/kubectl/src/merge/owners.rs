@@ -29,9 +29,10 @@ pub(crate) struct Owner {
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.name)?;
-        self.detail
-            .iter()
-            .try_for_each(|detail| write!(f, " ({detail})"))
+        if let Some(detail) = &self.detail {
+            write!(f, " ({detail})")?;
+        }
+        Ok(())
     }
 }
 
@@ -67,8 +68,8 @@ impl Owners {
             serde_json::from_str(&annotations.gateway).unwrap_or_default();
         let cidrs: Vec<String> = serde_json::from_str(&annotations.host_cidrs).unwrap_or_default();
         let addresses = node.status.addresses.iter().map(|entry| &entry.address);
-        let of_gateways = gateways.values().flat_map(|gateway| &gateway.ip_addresses);
-        let addresses = addresses.chain(&cidrs).chain(of_gateways);
+        let gateway_addresses = gateways.values().flat_map(|gateway| &gateway.ip_addresses);
+        let addresses = addresses.chain(&cidrs).chain(gateway_addresses);
         let macs = gateways.values().filter_map(|gateway| gateway.mac_address);
         let macs = macs.map(Wanted::Mac);
         for wanted in addresses.filter_map(|text| address(text)).chain(macs) {

@@ -28,16 +28,16 @@ fn describe(answer: &Pause) -> String {
     }
     let bindings = count(answer.static_bindings_left, "static binding");
     let limits = count(answer.scan_limits_left, "scan limit");
-    let cause = answer.northbound_error.as_ref();
-    let cause = cause.map(|error| format!("; the northbound database fails: {error}"));
-    let cause = cause.unwrap_or_default();
+    let cause = match &answer.northbound_error {
+        Some(error) => format!("; the northbound database fails: {error}"),
+        None => String::new(),
+    };
     format!("{state}, but {bindings} and {limits} are not deleted yet{cause}")
 }
 
 impl Report for PauseReport {
     fn lines(&self, _: &Coverage, is_wide: bool) -> Vec<String> {
-        let texts = self.nodes.values().map(describe).map(Text::new);
-        let texts: Vec<_> = texts.into_iter().collect();
+        let texts: Vec<_> = self.nodes.values().map(describe).map(Text::new).collect();
         grouped(self.nodes.keys().zip(&texts), is_wide).collect()
     }
 

@@ -98,6 +98,11 @@ impl Report for StatusReport {
             "IMAGE",
         ];
         let rows = self.nodes.iter().map(|(node, status)| {
+            let problems = if status.are_problems_known {
+                Some(status.problems.len())
+            } else {
+                None
+            };
             vec![
                 node.to_string(),
                 status.version.to_string(),
@@ -105,7 +110,7 @@ impl Report for StatusReport {
                 status.networks.to_string(),
                 status.state.to_owned(),
                 status.incidents.to_string(),
-                cell(status.are_problems_known.then_some(status.problems.len())),
+                cell(problems),
                 status.mode.to_string(),
                 cell(
                     Some(names(&status.bridges, false).replace(", ", ","))

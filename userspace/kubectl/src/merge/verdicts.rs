@@ -51,22 +51,28 @@ fn sentences<T>(need: &Need<T>) -> Vec<&'static str> {
             "steer: gateway routers miss ARP or NDP frames"
         }
         Answer::Yes => {
-            "steer: gateway routers miss ARP or NDP frames, so pods lose paths in a failover, and first connections can wait 1 to 2 s"
+            "steer: gateway routers miss ARP or NDP frames, so pods lose paths in a failover, \
+             and first connections can wait 1 to 2 s"
         }
         Answer::Soon => {
             "steer soon: OVN's meter or the resubmit limit leaves little ROOM for more networks"
         }
         Answer::No if need.step == Step::Heal => {
-            "heal: gateway routers keep an old MAC if they miss an announcement, as when more than AT-ONCE addresses move"
+            "heal: gateway routers keep an old MAC if they miss an announcement, as when more \
+             than AT-ONCE addresses move"
         }
         Answer::NoCure => {
-            "localnet ports exceed the resubmit limit, which steering does not cure: spread them over nodes or VLANs"
+            "localnet ports exceed the resubmit limit, which steering does not cure: spread \
+             them over nodes or VLANs"
         }
         Answer::Unknown => "cannot be judged; `-o wide` says why",
         Answer::No | Answer::Steered => return Vec::new(),
     }];
     if need.is_local_gateway {
-        sentences.push("in local gateway mode, only traffic of an EgressIP or to an external gateway needs the routers' MAC bindings");
+        sentences.push(
+            "in local gateway mode, only traffic of an EgressIP or to an external gateway needs \
+             the routers' MAC bindings",
+        );
     }
     sentences
 }

@@ -137,7 +137,8 @@ fn conclusion(node: &Text, path: &Path, others: &BTreeMap<Text, Path>) -> Option
             // All other checks are about one network's router.
             _ if other.network.is_none() || other.network != path.network => None,
             _ if other.failed_part() == Some(part) => Some(false),
-            _ => (other.verdict == Outcome::Ok).then_some(true),
+            _ if other.verdict == Outcome::Ok => Some(true),
+            _ => None,
         };
         passed += usize::from(is_passed == Some(true));
         failed += usize::from(is_passed == Some(false));
@@ -200,15 +201,19 @@ impl Report for WhyReport {
             )),
             Outcome::Note | Outcome::Wrong => {}
         }
-        let others = self.others.iter().map(|(node, path)| {
-            let found = path
-                .decisive()
-                .map_or("nothing was checked", |step| &step.found);
-            let network = path.network.as_deref().unwrap_or("default");
-            let text = format!("{} from the network {network}: {found}", mark(path.verdict));
-            (node, Text::new(text))
-        });
-        let others: Vec<_> = others.into_iter().collect();
+
+        let others: Vec<_> = self
+            .others
+            .iter()
+            .map(|(node, path)| {
+                let found = path
+                    .decisive()
+                    .map_or("nothing was checked", |step| &step.found);
+                let network = path.network.as_deref().unwrap_or("default");
+                let text = format!("{} from the network {network}: {found}", mark(path.verdict));
+                (node, Text::new(text))
+            })
+            .collect();
         let others = grouped(others.iter().map(|(node, text)| (*node, text)), is_wide);
         lines.extend(section("other nodes:", others));
         lines.extend(self.conclusion.clone());

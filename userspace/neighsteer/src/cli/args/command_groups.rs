@@ -56,7 +56,9 @@ mod tests {
             .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
             .collect();
         assert_eq!(listed[..3], ["status", "incidents", "why"]);
-        let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let visible = command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set());
         let visible: BTreeSet<_> = visible.map(Command::get_name).collect();
         assert_eq!(listed.len(), visible.len());
         assert_eq!(listed.into_iter().collect::<BTreeSet<_>>(), visible);

@@ -23,7 +23,7 @@ pub(crate) struct ConfigFile {
     /// Each flag's values as command-line text, by the flag's long name.
     values: BTreeMap<String, Vec<String>>,
     /// The names in `values` that are the running agent's.
-    of_agent: BTreeSet<String>,
+    from_running_agent: BTreeSet<String>,
 }
 
 impl ConfigFile {
@@ -51,12 +51,13 @@ impl ConfigFile {
 
     /// The file's path or "the running agent", if either has this setting.
     pub(crate) fn source_of(&self, setting: &str) -> Option<String> {
-        if self.of_agent.contains(setting) {
+        if self.from_running_agent.contains(setting) {
             return Some("the running agent".to_owned());
         }
-        self.values
-            .contains_key(setting)
-            .then(|| self.path.display().to_string())
+        if self.values.contains_key(setting) {
+            return Some(self.path.display().to_string());
+        }
+        None
     }
 
     pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
@@ -69,7 +70,7 @@ impl ConfigFile {
         for (key, texts) in values {
             if let Ok((name, texts)) = setting(&key, &texts.into(), &agent) {
                 self.values.insert(name.to_owned(), texts);
-                self.of_agent.insert(name.to_owned());
+                self.from_running_agent.insert(name.to_owned());
             }
         }
     }
@@ -157,6 +158,7 @@ fn setting<'a>(
             spelling::suggestion(&written, names.iter().copied())
         ),
     })?;
+
     let text = |value: &toml::Value| match value {
         toml::Value::String(text) => Ok(text.clone()),
         toml::Value::Integer(number) => Ok(number.to_string()),
@@ -171,6 +173,7 @@ fn setting<'a>(
         toml::Value::Array(values) => values.iter().map(text).collect::<Result<Vec<_>, _>>()?,
         value => vec![text(value)?],
     };
+
     let given = texts.iter().map(|text| format!("--{name}={text}"));
     let line = ["agent".to_owned()].into_iter().chain(given);
     match agent.clone().try_get_matches_from(line) {
@@ -213,8 +216,8 @@ mod tests {
         let schema: serde_json::Value = serde_json::from_str(schema).unwrap();
         let settings = <AgentSettings as clap::Args>::augment_args(clap::Command::new("agent"));
         let names = settings.get_arguments().filter_map(clap::Arg::get_long);
-        let both = |name: &str| [name.to_owned()].into_iter().chain(spelling::other(name));
-        let mut names: Vec<_> = names.flat_map(both).collect();
+        let spellings = |name: &str| [name.to_owned()].into_iter().chain(spelling::other(name));
+        let mut names: Vec<_> = names.flat_map(spellings).collect();
         names.sort_unstable();
         let named = &schema["definitions"]["settings"]["propertyNames"]["enum"];
         assert_eq!(*named, serde_json::json!(names));
@@ -226,7 +229,7 @@ mod tests {
                     node-address = [\"172.18.0.7\", \"172.18.0.8\"]\n";
         let file = ConfigFile {
             path: PathBuf::new(),
-            of_agent: BTreeSet::new(),
+            from_running_agent: BTreeSet::new(),
             values: parsed(text).unwrap(),
         };
         let command = file.as_defaults(Cli::command());
@@ -244,7 +247,7 @@ mod tests {
     fn a_flag_turns_a_gate_off_that_the_file_turns_on() {
         let file = ConfigFile {
             path: PathBuf::new(),
-            of_agent: BTreeSet::new(),
+            from_running_agent: BTreeSet::new(),
             values: parsed("disable-udn-arp-ndp-flood = true\n").unwrap(),
         };
         for (value, is_on) in [
@@ -266,7 +269,7 @@ mod tests {
     fn cleanup_deletes_the_rows_that_an_agent_is_to_keep() {
         let file = ConfigFile {
             path: PathBuf::new(),
-            of_agent: BTreeSet::new(),
+            from_running_agent: BTreeSet::new(),
             values: parsed("keep-rows = true\nstate-dir = \"/x\"\n").unwrap(),
         };
         let command = file.as_defaults(Cli::command());
@@ -316,7 +319,7 @@ mod tests {
         ] {
             let file = ConfigFile {
                 path: PathBuf::new(),
-                of_agent: BTreeSet::new(),
+                from_running_agent: BTreeSet::new(),
                 values: parsed(text).unwrap(),
             };
             let line = format!("neighsteer agent {flags}");

@@ -18,27 +18,27 @@ struct IgnoredFlag {
 }
 
 /// The commands that have the agent's settings. `show` is `config show`.
-const AGENT: &[&str] = &["agent", "doctor", "show"];
-const STEERING: &[&str] = &["agent", "doctor", "show", "flows"];
+const AGENT_COMMANDS: &[&str] = &["agent", "doctor", "show"];
+const STEERING_COMMANDS: &[&str] = &["agent", "doctor", "show", "flows"];
 const BY_HEADERS: &str = "frames are always steered by their headers";
 
 const IGNORED: [IgnoredFlag; 3] = [
     IgnoredFlag {
         long: "match",
         variable: "NEIGHSTEER_MATCH",
-        commands: STEERING,
+        commands: STEERING_COMMANDS,
         instead: BY_HEADERS,
     },
     IgnoredFlag {
         long: "steering-mark",
         variable: "NEIGHSTEER_STEERING_MARK",
-        commands: STEERING,
+        commands: STEERING_COMMANDS,
         instead: BY_HEADERS,
     },
     IgnoredFlag {
         long: "mirror-first-rows",
         variable: "NEIGHSTEER_MIRROR_FIRST_ROWS",
-        commands: AGENT,
+        commands: AGENT_COMMANDS,
         instead: "--mirror-rows sets the size of all transactions",
     },
 ];
@@ -49,16 +49,16 @@ const NODE_BINDINGS: [(&str, Strategy); 2] =
 
 /// Adds the ignored flags, hidden, to the commands that had them.
 pub(super) fn add_flags(command: Command) -> Command {
-    let flags = IGNORED
+    let flags: Vec<Arg> = IGNORED
         .iter()
-        .filter(|flag| flag.commands.contains(&command.get_name()));
-    let flags = flags.map(|flag| {
-        Arg::new(flag.long)
-            .long(flag.long)
-            .env(flag.variable)
-            .hide(true)
-    });
-    let flags: Vec<Arg> = flags.collect();
+        .filter(|flag| flag.commands.contains(&command.get_name()))
+        .map(|flag| {
+            Arg::new(flag.long)
+                .long(flag.long)
+                .env(flag.variable)
+                .hide(true)
+        })
+        .collect();
     command.args(flags).mut_subcommands(add_flags)
 }
 
@@ -95,7 +95,8 @@ pub(super) fn warnings(matches: &ArgMatches) -> Vec<String> {
     let replaced = NODE_BINDINGS
         .iter()
         .filter(|(name, _)| value("node_bindings").is_some_and(|given| given == *name));
-    let replaced = replaced
-        .map(|(name, now)| format!("--node-bindings {name} is deprecated and is taken as {now}"));
+    let replaced = replaced.map(|(name, strategy)| {
+        format!("--node-bindings {name} is deprecated and is taken as {strategy}")
+    });
     ignored.chain(replaced).collect()
 }

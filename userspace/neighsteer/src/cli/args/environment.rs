@@ -27,7 +27,7 @@ pub(super) fn apply(command: Command) -> Command {
     let is_set = |name: &String| env::var_os(name).is_some_and(|value| !value.is_empty());
     let flag = |flag: Arg| {
         let Some(name) = name(&flag) else { return flag };
-        match names(name).find(is_set) {
+        match spellings(name).find(is_set) {
             Some(name) => flag.env(name),
             None if env::var_os(name).is_some() => flag.env(None),
             None => flag,
@@ -40,19 +40,22 @@ fn name(flag: &Arg) -> Option<&str> {
     flag.get_env()?.to_str()
 }
 
-fn names(name: &str) -> impl Iterator<Item = String> + use<> {
+fn spellings(name: &str) -> impl Iterator<Item = String> + use<> {
     [name.to_owned()].into_iter().chain(spelling::other(name))
 }
 
 fn flags(command: &Command) -> Vec<&Arg> {
-    let below = command.get_subcommands().flat_map(flags);
-    command.get_arguments().chain(below).collect()
+    let subcommand_flags = command.get_subcommands().flat_map(flags);
+    command.get_arguments().chain(subcommand_flags).collect()
 }
 
 /// A warning for each `NEIGHSTEER_` variable that no command reads, or whose value ends with a carriage return. No
 /// warning contains a value.
 pub(super) fn unknown(command: &Command) -> Vec<String> {
-    let known = flags(command).into_iter().filter_map(name).flat_map(names);
+    let known = flags(command)
+        .into_iter()
+        .filter_map(name)
+        .flat_map(spellings);
     let known: BTreeSet<String> = known.collect();
     let set = env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     let set: BTreeSet<String> = set
@@ -63,21 +66,7 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
         .iter()
         .filter_map(|name| name.strip_suffix("SERVICE_HOST"))
         .collect();
-    let is_foreign = |name: &str| {
-        let has = |prefix: &str, rests: &[&str]| {
-            name.strip_prefix(prefix)
-                .is_some_and(|rest| rests.iter().any(|start| rest.starts_with(start)))
-        };
-        let rest = name.strip_prefix(PREFIX).unwrap_or_default();
-        let is_named = |known: &str| {
-            rest.strip_prefix(known)
-                .is_some_and(|end| known.ends_with('_') || end.is_empty() || end.starts_with('_'))
-        };
-        DEVELOPMENT_VARIABLES.into_iter().any(is_named)
-            || services
-                .iter()
-                .any(|service| has(service, &["SERVICE_", "PORT"]))
-    };
+
     let warning = |name: &String| {
         let suggestion =
             spelling::suggestion(&name.to_ascii_uppercase(), known.iter().map(String::as_str));
@@ -88,14 +77,33 @@ pub(super) fn unknown(command: &Command) -> Vec<String> {
         .intersection(&known)
         .filter(has_cr)
         .map(|name| carriage_return(name));
-    let unknown = set.difference(&known).filter(|name| !is_foreign(name));
+    let unknown = set
+        .difference(&known)
+        .filter(|name| !is_development_variable(name) && !is_service_variable(name, &services));
     unknown.map(warning).chain(with_cr).collect()
+}
+
+fn is_development_variable(name: &str) -> bool {
+    let name = name.strip_prefix(PREFIX).unwrap_or_default();
+    DEVELOPMENT_VARIABLES.into_iter().any(|known| {
+        name.strip_prefix(known)
+            .is_some_and(|end| known.ends_with('_') || end.is_empty() || end.starts_with('_'))
+    })
+}
+
+/// Checks whether Kubernetes has set the variable for a Service with one of these prefixes.
+fn is_service_variable(name: &str, prefixes: &[&str]) -> bool {
+    prefixes
+        .iter()
+        .filter_map(|prefix| name.strip_prefix(prefix))
+        .any(|rest| rest.starts_with("SERVICE_") || rest.starts_with("PORT"))
 }
 
 /// The message for a variable from a file with Windows line ends.
 pub(super) fn carriage_return(name: &str) -> String {
     format!(
-        "the environment variable {name} ends with a carriage return; save the file that sets it with LF line ends"
+        "the environment variable {name} ends with a carriage return; save the file that sets \
+         it with LF line ends"
     )
 }
 
@@ -113,7 +121,7 @@ pub(super) fn refused<'a>(
         let mut arguments = arguments.iter().map(|argument| argument.to_string_lossy());
         arguments.any(|argument| argument.split('=').next() == Some(&long))
     };
-    if names(long).any(is_given) {
+    if spellings(long).any(is_given) {
         return None;
     }
     let flags = flags(command)

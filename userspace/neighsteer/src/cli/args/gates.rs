@@ -83,8 +83,8 @@ impl clap::Args for GateArgs {
         command.args([
             flag(
                 STEER,
-                "Steer ARP and NDP to one gateway router and mirror its bindings to the others. This sets both \
-                 feature gates [default: observe]",
+                "Steer ARP and NDP to one gateway router and mirror its bindings to the others. \
+                 This sets both feature gates [default: observe]",
             )
             .default_value(Resettable::Reset),
             flag(

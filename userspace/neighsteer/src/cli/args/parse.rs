@@ -35,12 +35,21 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
     let mut warnings = environment::unknown(&command);
     let command = environment::apply(command);
 
-    let early = command.clone().ignore_errors(true);
-    let early = early.try_get_matches_from(&arguments).unwrap_or_default();
-    let path = early.try_get_one::<PathBuf>("config").unwrap_or_default();
+    let first_pass = command.clone().ignore_errors(true);
+    let first_pass = first_pass
+        .try_get_matches_from(&arguments)
+        .unwrap_or_default();
+    let path = first_pass
+        .try_get_one::<PathBuf>("config")
+        .unwrap_or_default();
     let mut file = match ConfigFile::read(path.map(PathBuf::as_path), &command) {
         Ok(file) => file,
-        Err(error) if matches!(early.subcommand_name(), Some("agent" | "config" | "doctor")) => {
+        Err(error)
+            if matches!(
+                first_pass.subcommand_name(),
+                Some("agent" | "config" | "doctor")
+            ) =>
+        {
             return Err(error);
         }
         Err(error) => {
@@ -52,8 +61,8 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
         }
     };
 
-    let plain = command;
-    let mut command = file.as_defaults(plain.clone());
+    let without_defaults = command;
+    let mut command = file.as_defaults(without_defaults.clone());
     let matches = short_help::apply(command.clone(), &arguments).try_get_matches_from(&arguments);
     let mut matches =
         matches.map_err(
@@ -71,8 +80,9 @@ pub(crate) fn parse(command: Command) -> anyhow::Result<Parsed> {
             },
         )?;
     warnings.extend(deprecated::warnings(&matches));
-    if let Some(running) = running_agent::over(&file, &command, &matches) {
-        (command, file) = (running.as_defaults(plain), running);
+    if let Some(running) = running_agent::merge_settings(&file, &command, &matches) {
+        command = running.as_defaults(without_defaults);
+        file = running;
         matches = command.clone().try_get_matches_from(&arguments)?;
     }
     Ok(Parsed {

@@ -54,7 +54,7 @@ pub(crate) fn given(
         let name = flag.get_long()?;
         let raw = matches.try_get_raw(id).ok()??;
         let values = match id {
-            // These override each other by their sources, which are lost on the way.
+            // The precedence of these flags depends on their sources, which are not sent, so send the resolved values.
             gates::STEER | gates::STEERING => vec![gate(gates::STEERING).to_string()],
             gates::SEGMENTATION => vec![gate(gates::SEGMENTATION).to_string()],
             _ if is_given(matches, id) || file.source_of(name).is_some() => raw
@@ -76,33 +76,42 @@ fn is_given(matches: &ArgMatches, id: &str) -> bool {
         && matches.value_source(id) > Some(ValueSource::DefaultValue)
 }
 
-/// `file` with the running agent's settings; `None` if no agent answers, or the command does not take them. `command`
+/// Returns `file` with the running agent's settings; `None` if no agent answers, or the command does not take them. `command`
 /// has the file's values as defaults.
-pub(super) fn over(
+pub(super) fn merge_settings(
     file: &ConfigFile,
     command: &Command,
     matches: &ArgMatches,
 ) -> Option<ConfigFile> {
-    let (name, own) = matches.subcommand()?;
+    let (name, sub_matches) = matches.subcommand()?;
     let names_file = matches.value_source("config") == Some(ValueSource::CommandLine);
-    if !COMMANDS.contains(&name) || names_file || is_given(own, "bundle") {
+    if !COMMANDS.contains(&name) || names_file || is_given(sub_matches, "bundle") {
         return None;
     }
+
     let agent = command.find_subcommand("agent")?;
-    let (settings, is_complete) = query(&state_directory(agent, own)?)?;
+    let (settings, is_complete) = query(&state_directory(agent, sub_matches)?)?;
     let mut file = file.clone();
     let mut values = BTreeMap::new();
     let is_in_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     // `attach` changes the node, so it takes only the settings that describe the machine.
-    let is_taken = |setting: &str| {
+    let is_inherited = |setting: &str| {
         setting != "state-dir"
             && (name != "attach" || ["bpffs", "host-representor", "sysfs"].contains(&setting))
     };
+
     for (setting, texts) in &settings.values {
         let is_overridden = DEPENDENT.iter().any(|(dependent, needed)| {
-            let raw = own.try_get_raw(needed).ok().flatten().into_iter().flatten();
-            let agents = settings.values.get(*needed).into_iter().flatten();
-            dependent == setting && is_given(own, needed) && !raw.eq(agents.map(String::as_str))
+            let raw = sub_matches
+                .try_get_raw(needed)
+                .ok()
+                .flatten()
+                .into_iter()
+                .flatten();
+            let agent_values = settings.values.get(*needed).into_iter().flatten();
+            dependent == setting
+                && is_given(sub_matches, needed)
+                && !raw.eq(agent_values.map(String::as_str))
         });
         let lacks_account = setting == "nodes"
             && *texts == ["kubernetes"]
@@ -111,7 +120,7 @@ pub(super) fn over(
         let texts = texts
             .iter()
             .map(|text| usable_here(setting, text, &settings.directory));
-        if is_taken(setting)
+        if is_inherited(setting)
             && !is_overridden
             && !lacks_account
             && let Some(texts) = texts.collect::<Option<Vec<_>>>()
@@ -119,25 +128,28 @@ pub(super) fn over(
             values.insert(setting.clone(), texts);
         }
     }
+
     if is_complete {
         // The file may have changed since the agent has read it.
-        file.retain(|setting| !is_taken(setting) || settings.values.contains_key(setting));
+        file.retain(|setting| !is_inherited(setting) || settings.values.contains_key(setting));
     }
     file.add_running(values, agent);
     Some(file)
 }
 
 /// The value of `--state-dir`. For a command without that flag, its variable and the file count.
-fn state_directory(agent: &Command, own: &ArgMatches) -> Option<PathBuf> {
-    let of = |matches: &ArgMatches| matches.try_get_one("state_dir").ok()?.cloned();
+fn state_directory(agent: &Command, sub_matches: &ArgMatches) -> Option<PathBuf> {
+    let state_dir_in = |matches: &ArgMatches| matches.try_get_one("state_dir").ok()?.cloned();
     let flag = agent
         .get_arguments()
         .filter(|flag| flag.get_id() == "state_dir");
-    of(own).or_else(|| {
-        of(&Command::new("")
-            .args(flag)
-            .try_get_matches_from([""])
-            .ok()?)
+    state_dir_in(sub_matches).or_else(|| {
+        state_dir_in(
+            &Command::new("")
+                .args(flag)
+                .try_get_matches_from([""])
+                .ok()?,
+        )
     })
 }
 
@@ -172,16 +184,20 @@ fn query(directory: &Path) -> Option<(Settings, bool)> {
 fn usable_here(setting: &str, text: &str, directory: &Path) -> Option<String> {
     if PATHS.contains(&setting) && (setting, text) != ("nodes", "kubernetes") {
         let path = directory.join(text);
-        return path.exists().then(|| path.display().to_string());
+        if !path.exists() {
+            return None;
+        }
+        return Some(path.display().to_string());
     }
     let parts = text.split(',').map(|part| {
         let Some(path) = part.strip_prefix("unix:").map(|path| directory.join(path)) else {
             return Some(part.to_owned());
         };
-        // The socket of a stopped server is missing.
-        path.parent()?
-            .exists()
-            .then(|| format!("unix:{}", path.display()))
+        // Check only the directory: a stopped server has no socket.
+        if !path.parent()?.exists() {
+            return None;
+        }
+        Some(format!("unix:{}", path.display()))
     });
     Some(parts.collect::<Option<Vec<_>>>()?.join(","))
 }

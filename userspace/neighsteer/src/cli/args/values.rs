@@ -52,9 +52,10 @@ fn duration(
         let duration = Duration::try_from(text.parse::<SignedDuration>().ok()?).ok()?;
         let nanos = duration.as_nanos();
         let unit = unit.as_nanos();
-        u64::try_from(nanos / unit)
-            .ok()
-            .filter(|_| nanos % unit == 0)
+        if nanos % unit != 0 {
+            return None;
+        }
+        u64::try_from(nanos / unit).ok()
     });
     match count {
         Some(count) if range.contains(&count) => Ok(count),

@@ -45,13 +45,16 @@ impl Bundle {
         let mut model = Model::default();
         for database in DATABASES {
             let chassis = databases::id(&model, SYSTEM_ID_KEY).ok();
-            let is_elsewhere = |row: &Row| {
+            let is_on_other_chassis = |row: &Row| {
                 let options = row.string_map("options").unwrap_or_default();
                 options.get("chassis") != chassis.as_ref()
             };
             self.rows(parts::database(database), |change| {
                 let is_router = &*change.table == Table::LogicalRouter.name();
-                if every_chassis || !is_router || !change.new.as_ref().is_some_and(is_elsewhere) {
+                if every_chassis
+                    || !is_router
+                    || !change.new.as_ref().is_some_and(is_on_other_chassis)
+                {
                     model.apply(&[change]);
                 }
             })?;
@@ -93,7 +96,8 @@ impl Bundle {
     ) -> anyhow::Result<Vec<BindingRow>> {
         if let Some(port) = self.manifest.bindings_left_out.intersection(ports).next() {
             bail!(
-                "the node had too many MAC_Binding rows, and the bundle lacks those of {port}: run this command on the node"
+                "the node had too many MAC_Binding rows, and the bundle lacks those of {port}: \
+                 run this command on the node"
             );
         }
         let ipv4_only = self.host()?.mode == NodeMode::Dpu;
@@ -116,7 +120,8 @@ impl Bundle {
             .next()
         {
             bail!(
-                "the node had too many Static_MAC_Binding rows, and the bundle lacks those of {port}: run this command on the node"
+                "the node had too many Static_MAC_Binding rows, and the bundle lacks those of \
+                 {port}: run this command on the node"
             );
         }
         let mut rows = Vec::new();
@@ -168,9 +173,11 @@ fn dpu(host: Host) -> anyhow::Result<Option<Dpu>> {
     if host.mode != NodeMode::Dpu {
         return Ok(None);
     }
-    let configured = host.representors.iter().map(|flag| flag.parse());
-    let configured = configured.collect::<Result<_, String>>();
-    let configured = configured
+    let configured = host
+        .representors
+        .iter()
+        .map(|flag| flag.parse())
+        .collect::<Result<_, String>>()
         .map_err(|error| anyhow!("the bundle's part {} is damaged: {error}", parts::HOST))?;
     let mut representors = Representors::new(configured);
     for (interface, reading) in host.switch_ports {

@@ -63,7 +63,9 @@ impl Bundle {
                 self.manifest.parts.insert(name.to_owned(), at_ms);
                 self.files.insert(name.to_owned(), bytes);
             }
-            Err(reason) => drop(self.manifest.missing.insert(name.to_owned(), reason)),
+            Err(reason) => {
+                self.manifest.missing.insert(name.to_owned(), reason);
+            }
         }
     }
 
@@ -91,11 +93,11 @@ impl Bundle {
     /// Reads the one bundle in a folder, an archive or a pipe, or in standard input if the path is `-`.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let input = Input::open(path).map_err(anyhow::Error::from);
-        let bundle = input.and_then(|input| Self::only_one(&input));
+        let bundle = input.and_then(|input| Self::read_single(&input));
         bundle.with_context(|| format!("cannot read the bundle {}", path.display()))
     }
 
-    fn only_one(input: &Input) -> anyhow::Result<Self> {
+    fn read_single(input: &Input) -> anyhow::Result<Self> {
         let search = input.search()?;
         for failure in &search.failures {
             say(&format!("warning: not searched for bundles: {failure}"));
@@ -123,12 +125,14 @@ impl Bundle {
             let bundles = search.bundles.len();
             bail!("it has {bundles} bundles: choose one by its path above");
         };
+
         // The other fields of a newer format may have other types.
         let format = found.format;
         ensure!(
             format <= FORMAT,
             "it has format {format}, and this release reads up to format {FORMAT}: use a newer neighsteer"
         );
+
         let mut files = input.read(found)?;
         let manifest = files.remove(MANIFEST).unwrap_or_default();
         let damaged = |name: &str| format!("its part {name} is damaged");
@@ -138,7 +142,7 @@ impl Bundle {
             let bytes = files.get(name);
             let bytes =
                 bytes.with_context(|| format!("it lacks {name}, which its manifest lists"))?;
-            // Commands go on without an answer of the agent, so they would not notice.
+            // Check the agent's JSON here: commands treat an unreadable part as an absent agent.
             if name.starts_with(parts::AGENT_FOLDER) && name.ends_with(".json") {
                 serde_json::from_slice::<IgnoredAny>(bytes).with_context(|| damaged(name))?;
             }

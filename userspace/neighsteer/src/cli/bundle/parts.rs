@@ -136,7 +136,7 @@ pub(crate) fn encode_ports(ports: Vec<PortDescription>) -> io::Result<Vec<u8>> {
         name: port.name,
         no_flood: port.no_flood,
     });
-    json(&ports.into_iter().collect::<Vec<_>>())
+    json(&ports.collect::<Vec<_>>())
 }
 
 pub(super) fn decode_ports(text: &str) -> anyhow::Result<Vec<PortDescription>> {

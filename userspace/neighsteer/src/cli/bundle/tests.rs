@@ -17,10 +17,10 @@ fn bundle() -> Bundle {
 }
 
 fn unpack(packed: &[u8]) -> anyhow::Result<Bundle> {
-    Bundle::only_one(&Input::from_bytes(packed.to_vec()))
+    Bundle::read_single(&Input::from_bytes(packed.to_vec()))
 }
 
-fn refusal(packed: &[u8]) -> String {
+fn unpack_error(packed: &[u8]) -> String {
     chain(&*unpack(packed).unwrap_err())
 }
 
@@ -51,10 +51,10 @@ fn a_bundle_reads_back_and_says_why_it_lacks_a_part() {
 fn an_archive_that_is_cut_anywhere_or_has_a_wrong_byte_is_refused() {
     let whole = bundle().pack().unwrap();
     for length in 2..whole.len() {
-        let refusal = refusal(&whole[..length]);
+        let unpack_error = unpack_error(&whole[..length]);
         assert!(
-            refusal.contains("damaged or cut off"),
-            "{length}: {refusal}"
+            unpack_error.contains("damaged or cut off"),
+            "{length}: {unpack_error}"
         );
     }
     // The header of gzip has fields that nothing checks.
@@ -67,9 +67,12 @@ fn an_archive_that_is_cut_anywhere_or_has_a_wrong_byte_is_refused() {
 
 #[test]
 fn what_is_no_bundle_of_this_release_is_refused_with_the_reason() {
-    let lists = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
+    let manifest_with_status = r#"{"format":1,"parts":{"agent/status.json":1}}"#;
     let other = r#"{"format":1,"node":"b"}"#;
-    let nested = [("a/manifest.json", lists), ("b/manifest.json", other)];
+    let nested = [
+        ("a/manifest.json", manifest_with_status),
+        ("b/manifest.json", other),
+    ];
     for (packed, expected) in [
         (Vec::new(), "no tar or zip archive"),
         (gzip(&[b'x'; 600]), "no tar or zip archive"),
@@ -81,18 +84,24 @@ fn what_is_no_bundle_of_this_release_is_refused_with_the_reason() {
             packed(&[(MANIFEST, r#"{"format":2,"node":[]}"#)]),
             "it has format 2, and this release reads up to format 1",
         ),
-        (packed(&[(MANIFEST, lists)]), "it lacks agent/status.json"),
         (
-            packed(&[(MANIFEST, lists), (parts::STATUS, "{")]),
+            packed(&[(MANIFEST, manifest_with_status)]),
+            "it lacks agent/status.json",
+        ),
+        (
+            packed(&[(MANIFEST, manifest_with_status), (parts::STATUS, "{")]),
             "agent/status.json is damaged",
         ),
         (
-            packed(&[(MANIFEST, lists), (MANIFEST, lists)]),
+            packed(&[
+                (MANIFEST, manifest_with_status),
+                (MANIFEST, manifest_with_status),
+            ]),
             "a second entry",
         ),
     ] {
-        let refusal = refusal(&packed);
-        assert!(refusal.contains(expected), "{refusal}");
+        let unpack_error = unpack_error(&packed);
+        assert!(unpack_error.contains(expected), "{unpack_error}");
     }
 }
 

@@ -44,7 +44,8 @@ impl<W: Write> Pcapng<W> {
     ) -> io::Result<()> {
         // Microseconds, the upper half first.
         let [h0, h1, h2, h3, low @ ..] = (at_ms * 1_000).to_be_bytes();
-        let [high, low] = [[h0, h1, h2, h3], low].map(u32::from_be_bytes);
+        let high = u32::from_be_bytes([h0, h1, h2, h3]);
+        let low = u32::from_be_bytes(low);
         let captured = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let length = u32::try_from(length).unwrap_or(u32::MAX).max(captured);
         let mut body = Vec::with_capacity(bytes.len() + comment.len() + 48);

@@ -44,22 +44,22 @@ pub(crate) async fn model_up_to(last: Database, connection: &Connection) -> anyh
 
 /// Like [`model`], but also reads the routers of other chassis, which the topology then lists as left out.
 pub(crate) async fn model_of_every_chassis(connection: &Connection) -> anyhow::Result<Model> {
-    let model = read(Database::Southbound, connection, every_router).await;
+    let model = read(Database::Southbound, connection, include_all_routers).await;
     model.context(ADDRESS_FLAGS)
 }
 
 /// The rows of one database for [`model_of_every_chassis`]. `model` must have the rows of the earlier [`DATABASES`].
-pub(crate) async fn of_every_chassis(
+pub(crate) async fn fetch_all_chassis(
     connection: &Connection,
     model: &Model,
     database: Database,
 ) -> anyhow::Result<Vec<Change>> {
-    let mut request = of_chassis(model, database)?;
-    every_router(&mut request);
+    let mut request = chassis_request(model, database)?;
+    include_all_routers(&mut request);
     fetch(connection, model, database, request).await
 }
 
-fn every_router(request: &mut MonitorRequest) {
+fn include_all_routers(request: &mut MonitorRequest) {
     for table in &mut request.tables {
         if &*table.table == Table::LogicalRouter.name() {
             table.condition = MonitorCondition::Every;
@@ -67,7 +67,7 @@ fn every_router(request: &mut MonitorRequest) {
     }
 }
 
-fn of_chassis(model: &Model, database: Database) -> anyhow::Result<MonitorRequest> {
+fn chassis_request(model: &Model, database: Database) -> anyhow::Result<MonitorRequest> {
     let chassis = match database {
         Database::OpenVSwitch => "".into(),
         _ => id(model, SYSTEM_ID_KEY)?,
@@ -82,7 +82,7 @@ async fn read(
 ) -> anyhow::Result<Model> {
     let mut model = Model::default();
     for database in DATABASES {
-        let mut request = of_chassis(&model, database)?;
+        let mut request = chassis_request(&model, database)?;
         adjust(&mut request);
         model.apply(&fetch(connection, &model, database, request).await?);
         if database == last {
@@ -115,7 +115,8 @@ pub(crate) async fn fetch(
         (Database::Northbound, _) => connection.northbound.clone(),
         (Database::Southbound, Some(remotes)) => remotes.clone(),
         (Database::Southbound, None) => {
-            let advice = "external_ids:ovn-remote does not say where the southbound database is: use --ovn-sb";
+            let advice = "external_ids:ovn-remote does not say where the southbound database is: use \
+                 --ovn-sb";
             let remotes = Remote::parse_list(&id(model, "ovn-remote").context(advice)?);
             in_both_folders(remotes.context(advice)?, &connection.ovs_run_directory)
         }
@@ -138,7 +139,7 @@ pub(crate) async fn fetch(
 }
 
 /// A request for the rows of `table` whose `logical_port` is one of `ports`.
-pub(crate) fn of_ports<'a>(
+pub(crate) fn request_for_ports<'a>(
     table: &str,
     columns: impl IntoIterator<Item = &'a str>,
     ports: impl Iterator<Item = &'a Arc<str>>,
@@ -154,14 +155,14 @@ pub(crate) async fn northbound(
     model: &Model,
 ) -> anyhow::Result<Northbound> {
     let mut northbound = Northbound::default();
-    for change in fetch(
+    let changes = fetch(
         connection,
         model,
         Database::Northbound,
         Northbound::request(),
     )
-    .await?
-    {
+    .await?;
+    for change in changes {
         if let Some(row) = &change.new {
             northbound.insert(&change.table, change.uuid, row);
         }
@@ -193,7 +194,7 @@ pub(crate) async fn static_rows<'a>(
     model: &Model,
     ports: impl Iterator<Item = &'a Arc<str>>,
 ) -> anyhow::Result<Vec<StaticRow>> {
-    let request = of_ports(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS, ports);
+    let request = request_for_ports(STATIC_MAC_BINDING, STATIC_MAC_BINDING_COLUMNS, ports);
     let changes = fetch(connection, model, Database::Northbound, request).await?;
     let rows = changes
         .iter()
@@ -210,7 +211,7 @@ pub(crate) async fn binding_rows<'a>(
     let members = groups.into_iter();
     let members = members.flat_map(|group| group.source.iter().chain(&group.followers));
     let ports = members.map(|member| &member.port);
-    let request = of_ports(MAC_BINDING, MAC_BINDING_COLUMNS, ports);
+    let request = request_for_ports(MAC_BINDING, MAC_BINDING_COLUMNS, ports);
     let changes = fetch(connection, model, Database::Southbound, request).await?;
     // The mirror ignores rows without an address, and on a DPU rows of IPv6.
     let ipv4_only = connection.host.mode == NodeMode::Dpu;

@@ -24,13 +24,13 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A daemon's `--monitor` process restarts it within this time.
-const RESTART: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn controller_state(connection: &Connection) -> DaemonState {
     let mut client = DaemonClient::new(Daemon::Controller, connection, TIMEOUT);
     match client.state().await {
         DaemonState::Gone | DaemonState::Disconnected => {
-            sleep(RESTART).await;
+            sleep(RESTART_DELAY).await;
             client.state().await
         }
         state => state,
@@ -66,7 +66,7 @@ pub(crate) async fn open_faults(source: &Source, cause: Cause) -> Vec<Fault> {
     open.filter(|fault| fault.is(cause)).collect()
 }
 
-/// A bridge to check. Only a live node has the ports' flags.
+/// Collects the data needed to check a bridge. Only a live node has the ports' flags.
 pub(crate) async fn subject_of(source: &Source, group: &BridgeGroup, rows: &Rows) -> Subject {
     match source {
         Source::Live { connection, .. } => live_subject(connection, group, rows).await,

@@ -50,7 +50,7 @@ pub(crate) fn show(
 ) -> anyhow::Result<()> {
     let Verb::Show(settings) = &args.verb;
     settings.config()?;
-    let shown = all(parsed, &parsed.matches)?;
+    let shown = all_settings(parsed, &parsed.matches)?;
     output.report(&shown, |output| {
         let rows = shown.iter().map(|setting| {
             let value = setting.value.as_deref().unwrap_or("-");
@@ -65,13 +65,13 @@ pub(crate) fn show(
 /// agent or the configuration file.
 pub(super) fn settings(parsed: &Parsed) -> anyhow::Result<Vec<Setting>> {
     let arguments = ["neighsteer", "config", "show"];
-    all(
+    all_settings(
         parsed,
         &parsed.command.clone().try_get_matches_from(arguments)?,
     )
 }
 
-fn all(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Setting>> {
+fn all_settings(parsed: &Parsed, matches: &ArgMatches) -> anyhow::Result<Vec<Setting>> {
     let given = matches.subcommand_matches("config");
     let given = given.and_then(|matches| matches.subcommand_matches("show"));
     let given = given.context("there is nothing to show")?;
@@ -103,9 +103,9 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
             .join(",")
     });
     // Values with several spellings are shown as parsed.
-    let value = typed::<bool>(given, id)
-        .or_else(|| typed::<u64>(given, id))
-        .or_else(|| typed::<Strategy>(given, id))
+    let value = parsed_value::<bool>(given, id)
+        .or_else(|| parsed_value::<u64>(given, id))
+        .or_else(|| parsed_value::<Strategy>(given, id))
         .or(values)
         .or_else(|| match id {
             "node_bindings" => Some(gates::default_node_bindings(given).to_string()),
@@ -127,7 +127,7 @@ fn shown(arg: &clap::Arg, given: &ArgMatches, file: &ConfigFile) -> Option<Setti
     })
 }
 
-fn typed<T: ToString + Clone + Send + Sync + 'static>(
+fn parsed_value<T: ToString + Clone + Send + Sync + 'static>(
     given: &ArgMatches,
     id: &str,
 ) -> Option<String> {

@@ -22,7 +22,8 @@ use crate::{
 };
 
 /// The eBPF program runs before the kernel hands a frame to a VLAN interface or to the bridge.
-const DECISION_NOTE: &str = "note: a decision is what the steering flows would do; frames for the host's own VLAN interfaces count too, but bypass the bridge";
+const DECISION_NOTE: &str = "note: a decision is what the steering flows would do; frames for the host's own VLAN \
+     interfaces count too, but bypass the bridge";
 
 /// The flags of `neighsteer attach`.
 #[derive(Clone, Debug, clap::Args)]
@@ -176,7 +177,7 @@ struct Stats {
 pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     let bpffs = &args.bpffs.bpffs;
     let mut attachments = datapath::attachments(bpffs)?;
-    for (interface, pins) in of_other_versions(bpffs)? {
+    for (interface, pins) in other_version_pins(bpffs)? {
         tracing::warn!(
             %interface,
             %pins,
@@ -190,6 +191,7 @@ pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Re
             "nothing is attached to {interface}"
         );
     }
+
     let mut readable = Vec::new();
     let mut failed = None;
     for attachment in attachments {
@@ -205,11 +207,14 @@ pub(crate) fn run_stats(args: &StatsArgs, output: &mut Output<'_>) -> anyhow::Re
         if readable.is_empty() && failed.is_none() {
             writeln!(
                 output,
-                "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches the eBPF program, and so does an agent unless it has --datapath none"
+                "nothing is attached to any interface; `neighsteer attach INTERFACE` attaches \
+                 the eBPF program, and so does an agent unless it has --datapath none"
             )?;
         }
-        let mut readable = readable.iter();
-        readable.try_for_each(|stats| print_stats(stats, read::now_ns(), output))
+        for stats in &readable {
+            print_stats(stats, read::now_ns(), output)?;
+        }
+        Ok(())
     })?;
     output.writer.flush()?;
     failed.map_or(Ok(Finding::Clean), |error| Err(error.into()))
@@ -225,7 +230,7 @@ fn read_stats(attachment: Attachment, bpffs: &Path) -> Result<Stats, datapath::D
 
 /// Each interface whose eBPF program another version of neighsteer attached, with the path of its pins. This version
 /// cannot read these maps.
-pub(crate) fn of_other_versions(bpffs: &Path) -> anyhow::Result<Vec<(String, String)>> {
+pub(crate) fn other_version_pins(bpffs: &Path) -> anyhow::Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     for interface in pins::interfaces_of_every_version(bpffs)? {
         if let Some(pins) = pins::other_version(bpffs, &interface)? {
@@ -242,11 +247,13 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
         (State::Attached, Some(mode), _) => writeln!(output, "{interface}: {mode}")?,
         (_, _, Some(renamed)) => writeln!(
             output,
-            "{interface}: the interface was renamed to {renamed}; `neighsteer detach {renamed}` detaches the program"
+            "{interface}: the interface was renamed to {renamed}; `neighsteer detach {renamed}` \
+             detaches the program"
         )?,
         _ => writeln!(
             output,
-            "{interface}: not attached in this network namespace; `neighsteer detach {interface}` removes the pins"
+            "{interface}: not attached in this network namespace; `neighsteer detach \
+             {interface}` removes the pins"
         )?,
     }
     if stats.counters.is_empty() {
@@ -276,6 +283,7 @@ fn print_stats(stats: &Stats, now_ns: u64, output: &mut Output<'_>) -> io::Resul
             writeln!(output, "{DECISION_NOTE}")?;
         }
     }
+
     let Checks { failed, dropped } = &stats.checks;
     if failed.is_empty() {
         return Ok(());
@@ -387,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_frames_are_counted_unless_something_else_is_said() {
+    fn invalid_frames_are_counted_by_default() {
         let validate = |arguments: &[&str]| parse(arguments).unwrap().validate;
         assert_eq!(validate(&[]), Validate::Count);
         for wanted in Validate::ALL {

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How often the agent is polled. The agent collects new frames every two seconds.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The flags of `neighsteer events`.
 #[derive(Debug, clap::Args)]
@@ -53,12 +53,12 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
     };
     let mut file = args.write.as_ref().map(create).transpose()?;
     let mut stop = pin!(signals::ended_or_stdout_closed()?);
-    let mut last = 0;
+    let mut last_number = 0;
     loop {
         let events: Vec<Answer<LoggedEvent>> =
-            request_as(&args.state.state_dir, Command::Events(last)).await?;
+            request_as(&args.state.state_dir, Command::Events(last_number)).await?;
         for event in &events {
-            last = event.number;
+            last_number = event.number;
             let (_, text) = describe(event);
             output.record(event, |output| writeln!(output, "{text}"))?;
             if let Some(file) = &mut file {
@@ -69,10 +69,10 @@ pub(crate) async fn run(args: &EventsArgs, output: &mut Output<'_>) -> anyhow::R
         if let Some(file) = &mut file {
             file.flush().context("cannot write the frames")?;
         }
-        if args.recent && last == 0 {
+        if args.recent && last_number == 0 {
             say("the agent has seen no ARP/NDP event yet");
         }
-        if args.recent || timeout(POLL, &mut stop).await.is_ok() {
+        if args.recent || timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
     }
@@ -97,9 +97,9 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     let digits = event.frame.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Vec<u8> = digits.map_while(byte).collect();
-    let at = Timestamp::from_millisecond(event.at_ms);
-    let at = at.map(|at| at.strftime("%H:%M:%S%.3f").to_string());
-    let at = at.unwrap_or_default();
+    let at = Timestamp::from_millisecond(event.at_ms)
+        .map(|at| at.strftime("%H:%M:%S%.3f").to_string())
+        .unwrap_or_default();
     if let Some(redirect) = &event.redirect {
         return (
             bytes,
@@ -128,11 +128,10 @@ fn describe(event: &LoggedEvent) -> (Vec<u8>, String) {
     if !event.notes.is_empty() {
         line += &format!(" ({})", event.notes.join(", "));
     }
-    if let lost @ 1.. = event.lost {
-        line += &match lost {
-            1 => "; 1 frame before it was lost".to_owned(),
-            _ => format!("; {lost} frames before it were lost"),
-        };
+    match event.lost {
+        0 => {}
+        1 => line += "; 1 frame before it was lost",
+        lost => line += &format!("; {lost} frames before it were lost"),
     }
     (bytes, line)
 }
@@ -152,7 +151,8 @@ mod tests {
         assert_eq!(bytes.len(), 42);
         assert_eq!(
             line,
-            "01:02:03.004 in by eth1 arp-reply: 172.18.0.1 is at 52:54:00:12:34:56; steer-arp (odd-sender); 2 frames before it were lost"
+            "01:02:03.004 in by eth1 arp-reply: 172.18.0.1 is at 52:54:00:12:34:56; steer-arp \
+             (odd-sender); 2 frames before it were lost"
         );
     }
 }

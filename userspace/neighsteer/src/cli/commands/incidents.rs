@@ -51,9 +51,13 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
     }
     let is_any_open = !report.open.is_empty();
     output.report(&report, |output| {
-        let over = report.over.iter().filter(|_| args.all);
-        for incident in report.open.iter().chain(over) {
+        for incident in report.open.iter() {
             print(incident, now_ms, output)?;
+        }
+        if args.all {
+            for incident in report.over.iter() {
+                print(incident, now_ms, output)?;
+            }
         }
         if !is_any_open {
             writeln!(output, "no incident is open")?;
@@ -61,7 +65,8 @@ pub(crate) async fn run(args: &IncidentsArgs, output: &mut Output<'_>) -> anyhow
         for (bridge, reason) in &report.not_seen {
             writeln!(output, "note: {bridge}: {reason}")?;
         }
-        if let more @ 1.. = report.left_out {
+        let more = report.left_out;
+        if more > 0 {
             writeln!(
                 output,
                 "{more} more are not tracked: there are too many incidents at a time"

@@ -16,12 +16,13 @@ pub(crate) struct ManualArgs {
 /// Writes a man page for each command, and a completion script for each shell, into `args.directory`.
 pub(crate) fn write(args: &ManualArgs, command: &clap::Command) -> anyhow::Result<()> {
     let directory = &args.directory;
-    let what = || format!("cannot write to {}", directory.display());
-    clap_mangen::generate_to(command.clone().max_term_width(100), directory).with_context(what)?;
+    let error_context = || format!("cannot write to {}", directory.display());
+    clap_mangen::generate_to(command.clone().max_term_width(100), directory)
+        .with_context(error_context)?;
     for shell in Shell::value_variants() {
         let mut command = command.clone();
         let name = command.get_name().to_owned();
-        let file = File::create(directory.join(shell.to_string())).with_context(what)?;
+        let file = File::create(directory.join(shell.to_string())).with_context(error_context)?;
         clap_complete::generate(*shell, &mut command, name, &mut &file);
     }
     Ok(())

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How often `--watch` polls the agent.
-const PERIOD: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The flags of `neighsteer neighbors`.
 #[derive(Debug, clap::Args)]
@@ -115,9 +115,9 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
         let neighbours = fetch(args).await?;
         if let Some(known) = &known {
             for neighbour in &neighbours {
-                let (place, seen) = Seen::of(neighbour);
-                if let Some(text) = seen.change(known.get(&place)) {
-                    let [bridge, _, address] = place;
+                let (key, seen) = Seen::of(neighbour);
+                if let Some(text) = seen.change(known.get(&key)) {
+                    let [bridge, _, address] = key;
                     output.record(neighbour, |output| {
                         writeln!(output, "{bridge} {address} {text}")
                     })?;
@@ -131,7 +131,7 @@ async fn watch(args: &NeighborsArgs, output: &mut Output<'_>) -> anyhow::Result<
                 .map(|neighbour| Seen::of(neighbour))
                 .collect(),
         );
-        if timeout(PERIOD, &mut stop).await.is_ok() {
+        if timeout(POLL_INTERVAL, &mut stop).await.is_ok() {
             return Ok(Finding::Clean);
         }
     }
@@ -158,17 +158,19 @@ impl Seen {
             .collect();
         let is_shared = last.is_some_and(|mac| neighbour.record.shared_by.contains(&mac));
         let seen = Self {
-            mac: is_shared
-                .then(|| shared.join(" and "))
-                .or_else(|| Some(last?.to_string())),
+            mac: if is_shared {
+                Some(shared.join(" and "))
+            } else {
+                last.map(|mac| mac.to_string())
+            },
             is_disputed: neighbour.is_disputed,
         };
-        let place = [
+        let key = [
             neighbour.bridge.to_string(),
             neighbour.vlan.to_string(),
             neighbour.address.to_string(),
         ];
-        (place, seen)
+        (key, seen)
     }
 
     /// The line that `--watch` prints for the change from `before`. `None` if nothing changed, no MAC claims the
@@ -190,33 +192,37 @@ impl Seen {
 
 /// The table rows of a neighbour: one for each MAC that claims the address, or a single one if only routers know it.
 fn rows(neighbour: &Neighbor, now_ms: i64) -> Vec<[String; 12]> {
-    let role = neighbour.role.map(|role| role_name(role).to_owned());
-    let disputed = neighbour.is_disputed.then(|| "disputed".to_owned());
-    let shared = (!neighbour.record.shared_by.is_empty()).then(|| "shared".to_owned());
+    let mut notes = Vec::new();
+    if let Some(role) = neighbour.role {
+        notes.push(role_name(role).to_owned());
+    }
+    if neighbour.is_disputed {
+        notes.push("disputed".to_owned());
+    }
+    if !neighbour.record.shared_by.is_empty() {
+        notes.push("shared".to_owned());
+    }
     let networks = neighbour.asked_by.len();
-    let asked = (networks > 0).then(|| format!("requested by {networks}"));
-    let notes: Vec<_> = role
-        .into_iter()
-        .chain(disputed)
-        .chain(shared)
-        .chain(asked)
-        .collect();
+    if networks > 0 {
+        notes.push(format!("requested by {networks}"));
+    }
+
     let row = |(position, claim): (usize, Option<&Claim<Arc<str>>>)| {
-        let once = |text| if position == 0 { text } else { String::new() };
+        let first_row_only = |text| if position == 0 { text } else { String::new() };
         let port = claim.map_or("-", |claim| claim.port.as_deref().unwrap_or("this node"));
         [
-            once(neighbour.bridge.to_string()),
-            once(neighbour.vlan.to_string()),
-            once(neighbour.address.to_string()),
+            first_row_only(neighbour.bridge.to_string()),
+            first_row_only(neighbour.vlan.to_string()),
+            first_row_only(neighbour.address.to_string()),
             or_dash(claim.map(|claim| claim.mac).or(neighbour.source)),
             port.to_owned(),
             or_dash(claim.map(|claim| claim.asked)),
             or_dash(claim.map(|claim| claim.answered)),
             or_dash(claim.map(|claim| claim.announced)),
             last_seen(claim, now_ms),
-            once(neighbour.routers.to_string()),
-            once(neighbour.others.to_string()),
-            once(notes.join(", ")),
+            first_row_only(neighbour.routers.to_string()),
+            first_row_only(neighbour.others.to_string()),
+            first_row_only(notes.join(", ")),
         ]
     };
     match neighbour.claims.as_slice() {
@@ -264,7 +270,8 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "br-ex|0|172.18.0.9|52:00:00:00:00:0a|eth1|1|2|0|4 s ago|3|1|next hop, disputed, requested by 1",
+                "br-ex|0|172.18.0.9|52:00:00:00:00:0a|eth1|1|2|0|4 s ago|3|1|next hop, \
+                 disputed, requested by 1",
                 "|||52:00:00:00:00:0b|eth1|1|2|0|4 s ago|||",
             ]
         );

@@ -22,7 +22,7 @@ use crate::{
 /// How long the command waits for the bridges to converge.
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the agent's status is polled during the wait.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The flags of `neighsteer pause` and `neighsteer resume`.
 #[derive(Debug, clap::Args)]
@@ -78,7 +78,7 @@ pub(crate) async fn run(
         if report.is_final() || Instant::now() > deadline {
             break report;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     };
     output.report(&report.pause, |output| {
         writeln!(output, "{}", report.describe())
@@ -143,8 +143,9 @@ impl Report {
             (self.pause.static_bindings_left, "static binding"),
             (self.pause.scan_limits_left, "scan limit"),
         ];
-        let left = left.into_iter().filter(|(number, _)| *number > 0);
         let left = left
+            .into_iter()
+            .filter(|(number, _)| *number > 0)
             .map(|(number, noun)| count(number, noun))
             .collect::<Vec<_>>()
             .join(" and ");
@@ -157,7 +158,8 @@ impl Report {
         if !left.is_empty() {
             return match &self.pause.northbound_error {
                 Some(error) => format!(
-                    "{state}, but the agent cannot delete {left} until the northbound database is back: {error}"
+                    "{state}, but the agent cannot delete {left} until the northbound database \
+                     is back: {error}"
                 ),
                 None => format!(
                     "{state}, but the agent has not deleted {left} yet; see `neighsteer status`"
@@ -188,15 +190,15 @@ mod tests {
             changed: true,
             warning: None,
         };
-        let of = |limited: &[&str], pending: bool| {
+        let report_with = |limited: &[&str], pending: bool| {
             let status = json!({"settled": true, "limited_routers": limited, "scan_limits_pending": pending});
             report(&paused, &serde_json::from_value(status).unwrap())
         };
-        for waiting in [of(&["GR_blue"], false), of(&[], true)] {
+        for waiting in [report_with(&["GR_blue"], false), report_with(&[], true)] {
             assert!(!waiting.is_final() && !waiting.is_done());
             assert!(waiting.describe().contains("not deleted 1 scan limit yet"));
         }
-        assert!(of(&[], false).is_done());
+        assert!(report_with(&[], false).is_done());
     }
 
     #[test]

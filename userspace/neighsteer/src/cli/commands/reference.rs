@@ -185,9 +185,12 @@ fn row(arg: &Arg) -> String {
             help.push_str(&format!("<br>`{}`: {meaning}", value.get_name()));
         }
     }
-    let defaults = arg.get_default_values().iter();
-    let defaults = defaults.map(|value| value.to_string_lossy());
-    let defaults: Vec<_> = defaults.filter(|value| value != "false").collect();
+    let defaults: Vec<_> = arg
+        .get_default_values()
+        .iter()
+        .map(|value| value.to_string_lossy())
+        .filter(|value| value != "false")
+        .collect();
     let flag = code(&arg.to_string()).replace('|', "\\|");
     let default = code(&defaults.join(" "));
     let env = code(&arg.get_env().unwrap_or_default().to_string_lossy());

@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// How often the agent is polled.
-const PERIOD: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The number of samples over which the rate of sent frames is averaged.
 const SAMPLES: usize = 4;
@@ -74,19 +74,20 @@ struct View {
 pub(crate) async fn run(args: &TopArgs, output: &Output<'_>) -> anyhow::Result<Finding> {
     ensure!(
         std::io::stdout().is_terminal() && !output.is_json(),
-        "`top` needs a terminal (in a pod: `kubectl exec -it`); `status`, `neighbors` and `incidents` print the same"
+        "`top` needs a terminal (in a pod: `kubectl exec -it`); `status`, `neighbors` and \
+         `incidents` print the same"
     );
     let mut view = View::default();
     view.update(&args.state.state_dir).await?;
     let mut terminal = ratatui::init();
     let result = async {
-        let mut due = Instant::now() + PERIOD;
+        let mut due = Instant::now() + POLL_INTERVAL;
         loop {
             terminal.draw(|frame| view.draw(frame))?;
             // Nothing else runs in this process, so waiting for a key may block.
             if !event::poll(due.saturating_duration_since(Instant::now()))? {
                 view.update(&args.state.state_dir).await?;
-                due = Instant::now() + PERIOD;
+                due = Instant::now() + POLL_INTERVAL;
             } else if let Event::Key(key) = event::read()? {
                 match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
                     (KeyCode::Char('q'), _) | (KeyCode::Char('c'), true) => {
@@ -125,7 +126,7 @@ fn widths(longest_address: u16, room: u16) -> [Option<u16>; 6] {
 }
 
 /// The cells of a row whose columns fit on the screen.
-fn shown<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> {
+fn visible_cells<T>(cells: [T; 6], widths: [Option<u16>; 6]) -> impl Iterator<Item = T> {
     let cells = cells.into_iter().zip(widths);
     cells.filter_map(|(cell, width)| width.map(|_| cell))
 }
@@ -153,11 +154,11 @@ fn paragraph(lines: Vec<String>) -> Paragraph<'static> {
 }
 
 fn has_incident(neighbour: &Neighbor, open: &[Incident]) -> bool {
-    let mut here = open
+    let mut on_bridge = open
         .iter()
         .filter(|incident| incident.issue.bridge.as_ref() == Some(&neighbour.bridge));
     neighbour.is_disputed
-        || here.any(|incident| incident.issue.subject.address() == Some(neighbour.address))
+        || on_bridge.any(|incident| incident.issue.subject.address() == Some(neighbour.address))
 }
 
 impl View {
@@ -179,11 +180,11 @@ impl View {
 
     fn sample_sent(&mut self) {
         for bridge in self.rates.keys() {
-            let here = self
+            let on_bridge = self
                 .neighbours
                 .iter()
                 .filter(|neighbour| *neighbour.bridge == **bridge);
-            let own = here
+            let own = on_bridge
                 .flat_map(|neighbour| neighbour.claims.iter())
                 .filter(|claim| claim.port.is_none());
             let total = own
@@ -202,10 +203,11 @@ impl View {
         let samples = self.sent.get(bridge)?;
         let (from, before) = samples.front()?;
         let (to, total) = samples.back()?;
+        if *total == 0 {
+            return None;
+        }
         let ms = to.abs_diff(*from);
-        (total.saturating_sub(*before) * 1_000 + ms / 2)
-            .checked_div(ms)
-            .filter(|_| *total > 0)
+        (total.saturating_sub(*before) * 1_000 + ms / 2).checked_div(ms)
     }
 
     fn incident_lines(&self, width: usize) -> Vec<String> {
@@ -267,13 +269,15 @@ impl View {
         let longest = rows.iter().map(|[address, ..]| address.len()).max();
         let longest = u16::try_from(longest.unwrap_or_default()).unwrap_or(u16::MAX);
         let widths = widths(longest, table_area.width.saturating_sub(2));
-        let rows = rows.into_iter().map(|cells| Row::new(shown(cells, widths)));
+        let rows = rows
+            .into_iter()
+            .map(|cells| Row::new(visible_cells(cells, widths)));
         let hidden = if widths.contains(&None) {
             " (a wider terminal shows more columns)"
         } else {
             ""
         };
-        let header = Row::new(shown(HEADER, widths));
+        let header = Row::new(visible_cells(HEADER, widths));
         let widths = widths.into_iter().flatten().map(Constraint::Length);
         let bold = Style::new().bold();
         let table = Table::new(rows, widths)
@@ -287,7 +291,7 @@ impl View {
 
     fn head(&self) -> String {
         let status = &self.status;
-        let doing = super::status::activity(status);
+        let current_activity = super::status::activity(status);
         let lag = status
             .mirror
             .values()
@@ -296,7 +300,7 @@ impl View {
         let lag = lag.map_or_else(String::new, |ms| format!(", mirror {ms} ms behind"));
         let on = if status.node.is_empty() { "" } else { " on " };
         format!(
-            "neighsteer{on}{}: {doing}{lag}; q ends",
+            "neighsteer{on}{}: {current_activity}{lag}; q ends",
             on_one_line(&status.node)
         )
     }
@@ -378,8 +382,8 @@ mod tests {
                 "is_disputed": false, "routers": 0, "others": 0,
                 "claims": [{ "mac": "52:00:00:00:00:0a", "asked": asked, "answered": 0, "announced": 0, "first_ms": 0, "last_ms": 0 }],
             });
-            (view.now_ms, view.neighbours) =
-                (now_ms, vec![serde_json::from_value(neighbour).unwrap()]);
+            view.now_ms = now_ms;
+            view.neighbours = vec![serde_json::from_value(neighbour).unwrap()];
             view.sample_sent();
         }
         let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();

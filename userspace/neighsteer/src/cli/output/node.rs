@@ -26,13 +26,17 @@ impl NodeName {
     /// Reads `--node-name` and `--state-dir`. For a command without these flags, their variables and the configuration
     /// file count.
     pub(in crate::cli) fn of(parsed: &Parsed) -> Self {
-        fn value<T: Clone + Send + Sync + 'static>(of: [&ArgMatches; 2], id: &str) -> Option<T> {
-            of.iter()
+        fn value<T: Clone + Send + Sync + 'static>(
+            sources: [&ArgMatches; 2],
+            id: &str,
+        ) -> Option<T> {
+            sources
+                .iter()
                 .find_map(|matches| matches.try_get_one(id).ok()?.cloned())
         }
         let mut given = &parsed.matches;
-        while let Some((_, below)) = given.subcommand() {
-            given = below;
+        while let Some((_, subcommand_matches)) = given.subcommand() {
+            given = subcommand_matches;
         }
         let agent = parsed.command.find_subcommand("agent");
         let flags = agent.into_iter().flat_map(clap::Command::get_arguments);
@@ -51,7 +55,7 @@ impl NodeName {
 
     /// The given name, else the running agent's node (a blocking query), else the host name.
     pub(super) fn get(&self) -> &str {
-        let query = || self.state_dir.clone().and_then(of_agent);
+        let query = || self.state_dir.clone().and_then(query_agent);
         match &self.given {
             Some(name) => name,
             None => self
@@ -61,7 +65,7 @@ impl NodeName {
     }
 }
 
-fn of_agent(state_dir: PathBuf) -> Option<String> {
+fn query_agent(state_dir: PathBuf) -> Option<String> {
     #[derive(Deserialize)]
     struct Status {
         node: String,

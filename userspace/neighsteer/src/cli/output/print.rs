@@ -95,8 +95,10 @@ impl<'a> Output<'a> {
         prefix: &str,
         items: impl IntoIterator<Item = impl fmt::Display>,
     ) -> io::Result<()> {
-        let mut items = items.into_iter();
-        items.try_for_each(|item| writeln!(self, "{prefix}{item}"))
+        for item in items {
+            writeln!(self, "{prefix}{item}")?;
+        }
+        Ok(())
     }
 
     /// Prints a table. `header` has the column titles, separated by `|`. The columns whose indices are in `numbers` are

@@ -59,7 +59,7 @@ impl<W: Write> Terminal<W> {
         self.reader_left
     }
 
-    fn note<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
+    fn record_broken_pipe<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
         let is_broken = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
         self.reader_left |= result.as_ref().is_err_and(is_broken);
         result
@@ -76,12 +76,12 @@ impl<W: Write> Write for Terminal<W> {
             escape(&text, is_escaped)
         };
         let result = self.inner.write_all(text.as_bytes());
-        self.note(result).map(|()| bytes.len())
+        self.record_broken_pipe(result).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         let result = self.inner.flush();
-        self.note(result)
+        self.record_broken_pipe(result)
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_reader_of_ours_that_left_counts_as_one() {
+    fn a_broken_pipe_is_recorded() {
         struct Closed;
         impl Write for Closed {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {

@@ -28,7 +28,7 @@ pub(super) struct HexText<'a> {
     start: String,
     line: u64,
     /// Whether no line so far was hex, so that the input may be some other text.
-    is_foreign: bool,
+    may_be_other_format: bool,
     /// An error for each of the latest lines that are not hex. If a dump follows, these lines describe it, and the
     /// errors are dropped.
     description: Vec<String>,
@@ -74,7 +74,7 @@ impl<'a> HexText<'a> {
             lines: Lines::new(input, encoding, MAX_LINE),
             start: hex(start),
             line: 0,
-            is_foreign: true,
+            may_be_other_format: true,
             description: Vec::new(),
             is_cut: false,
             is_about_option: false,
@@ -90,7 +90,7 @@ impl<'a> HexText<'a> {
             self.line += 1;
             match self.lines.next_line() {
                 Ok(Some(Line::Text(text))) => self.take(&without_formatting(text)),
-                Ok(Some(Line::TooLong)) => self.take_plain(Err(too_long())),
+                Ok(Some(Line::TooLong)) => self.add_plain_line(Err(too_long())),
                 Ok(None) => {
                     self.close();
                     self.reject_description();
@@ -140,40 +140,47 @@ impl<'a> HexText<'a> {
             && text.trim_end().ends_with(',')
             && text.matches(',').count() == 12
         {
-            self.is_foreign = false;
+            self.may_be_other_format = false;
             self.reject_description();
             self.begin(Layout::BareArray, line, text);
         } else if let Some(shape) = Wrapped::of_full(text) {
-            self.is_foreign = false;
+            self.may_be_other_format = false;
             self.reject_description();
             self.begin(Layout::Wrapped(shape), line, text);
         } else if !is_summary(text.trim()) {
             self.is_about_option = line.starts_with([' ', '\t']) && line.contains(" option ");
-            // A typo in a frame is not another format.
-            let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
+            // A line with over 80% hex digits is a frame with a typo, not another format.
+            let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
             let digits = count(u8::is_ascii_hexdigit);
             let all = count(u8::is_ascii_alphanumeric);
-            self.is_foreign &= 10 * digits <= 8 * all;
+            self.may_be_other_format &= 10 * digits <= 8 * all;
             self.is_cut |= line.contains("[|");
-            self.take_plain(plain(text));
-            // A frame with a typo is an error, not the description of the dump that follows.
+            self.add_plain_line(plain(text));
+            // A frame with a typo (over 95% hex digits) is an error, not the description of the dump that follows.
             if digits >= HEADER_DIGITS && 20 * digits > 19 * all && !line.starts_with([' ', '\t']) {
                 self.reject_description();
             }
         }
     }
 
-    fn take_plain(&mut self, bytes: Result<Vec<u8>, String>) {
+    fn add_plain_line(&mut self, bytes: Result<Vec<u8>, String>) {
         self.close();
         match bytes {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) if bytes.len() <= MAX_FRAME => {
-                self.is_foreign = false;
+                self.may_be_other_format = false;
                 self.reject_description();
                 if let Some(line) = self.short_line.filter(|line| line + 1 == self.line) {
-                    self.warn(format_args!("line {line} is too short for ARP or NDP, and is read as a frame of its own; if one frame is wrapped over several lines, join them"));
+                    self.warn(format_args!(
+                        "line {line} is too short for ARP or NDP, and is read as a frame of its \
+                         own; if one frame is wrapped over several lines, join them"
+                    ));
                 }
-                self.short_line = (bytes.len() < *ARP_BYTES.start()).then_some(self.line);
+                self.short_line = if bytes.len() < *ARP_BYTES.start() {
+                    Some(self.line)
+                } else {
+                    None
+                };
                 let frame = Link::Ethernet.frame(&bytes, 0);
                 self.ready.push_back(frame.map_err(CaptureError::Frame));
             }
@@ -190,7 +197,7 @@ impl<'a> HexText<'a> {
     }
 
     fn begin(&mut self, layout: Layout, line: &str, text: &str) {
-        self.is_foreign = false;
+        self.may_be_other_format = false;
         let mut dump = Dump {
             layout,
             first_line: self.line,
@@ -210,7 +217,10 @@ impl<'a> HexText<'a> {
             && bytes.len() > *ARP_BYTES.end()
         {
             let line = dump.first_line;
-            self.warn(format_args!("the lines from {line} on are read as one ARP frame, but are too long for one; put a blank line between frames"));
+            self.warn(format_args!(
+                "the lines from {line} on are read as one ARP frame, but are too long for one; \
+                 put a blank line between frames"
+            ));
         }
         self.ready.push_back(dump.into_frame());
     }
@@ -226,7 +236,7 @@ impl<'a> HexText<'a> {
     fn reject_description(&mut self) {
         self.is_cut = false;
         let mut errors = self.description.drain(..);
-        if !self.is_foreign {
+        if !self.may_be_other_format {
             self.ready.extend(errors.map(CaptureError::Frame).map(Err));
         } else if let Some(first) = errors.next() {
             let problem = format!("{first}. tcpdump prints hex with -xx, tshark with -x");
@@ -235,7 +245,7 @@ impl<'a> HexText<'a> {
     }
 
     fn unreadable(&self, error: &io::Error) -> CaptureError {
-        if self.is_foreign && error.kind() == io::ErrorKind::InvalidData {
+        if self.may_be_other_format && error.kind() == io::ErrorKind::InvalidData {
             unknown_format(&format!("it starts with the bytes {}", self.start))
         } else {
             CaptureError::File(format!("cannot read line {}: {error}", self.line))
@@ -293,7 +303,8 @@ impl Dump {
     /// appends copies of the last row up to `offset`.
     fn row(&mut self, row: Row<'_>, offset: Option<usize>) -> Result<Vec<u8>, String> {
         if row.has_words() {
-            let problem = "it has words of several bytes, whose order is unknown: use `hexdump -C` or `od -Ax -tx1`";
+            let problem = "it has words of several bytes, whose order is unknown: use `hexdump -C` or `od \
+                 -Ax -tx1`";
             return Err(problem.to_owned());
         }
         if let Ok(all) = &mut self.bytes {

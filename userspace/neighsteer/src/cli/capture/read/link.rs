@@ -41,7 +41,8 @@ impl Link {
             113 => Ok(Self::Sll),
             276 => Ok(Self::Sll2),
             other => Err(format!(
-                "has link type {other}, which is not supported: capture on an Ethernet interface or on `any`"
+                "has link type {other}, which is not supported: capture on an Ethernet \
+                 interface or on `any`"
             )),
         }
     }
@@ -109,7 +110,11 @@ impl Link {
             .get(protocol..protocol + 2)
             .zip(captured.get(header..));
         let (protocol, payload) = parts.ok_or("ends inside its link-layer header")?;
-        let source = mac(address_length + 1).filter(|_| captured.get(address_length) == Some(&6));
+        let source = if captured.get(address_length) == Some(&6) {
+            mac(address_length + 1)
+        } else {
+            None
+        };
         let bytes = [
             &[0; 6],
             &source.map_or([0; 6], |mac| mac.0),

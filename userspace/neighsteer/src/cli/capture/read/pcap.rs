@@ -273,7 +273,11 @@ impl<'a> Pcapng<'a> {
                 self.interfaces.push(Interface {
                     link_type: block.linktype,
                     snapshot_length: block.snaplen,
-                    ticks_per_second: block.ts_resolution().filter(|_| !is_swapped).unwrap_or(0),
+                    ticks_per_second: if is_swapped {
+                        0
+                    } else {
+                        block.ts_resolution().unwrap_or(0)
+                    },
                     time_offset: block.ts_offset(),
                 });
                 Ok(None)

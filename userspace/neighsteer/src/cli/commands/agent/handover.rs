@@ -142,9 +142,9 @@ impl Handover {
     /// Whether another agent has an exclusive lock on the request file. Also releases this agent's own lock on it.
     pub(super) fn is_requested(&self) -> bool {
         self.requests.as_ref().is_some_and(|requests| {
-            let looked = requests.try_lock_shared();
+            let lock_attempt = requests.try_lock_shared();
             drop(requests.unlock());
-            matches!(looked, Err(TryLockError::WouldBlock))
+            matches!(lock_attempt, Err(TryLockError::WouldBlock))
         })
     }
 
@@ -187,7 +187,11 @@ async fn wait_while(condition: impl Fn() -> bool) {
 /// them or waits.
 fn is_locked(config: &Config) -> bool {
     let has_switch = config.connection.host.mode != NodeMode::DpuHost;
-    let switch = has_switch.then_some(&*config.connection.ovs_run_directory);
+    let switch = if has_switch {
+        Some(&*config.connection.ovs_run_directory)
+    } else {
+        None
+    };
     let lock = NodeLock::acquire(&config.state_directory, switch);
     matches!(lock, Err(LockError::Held { .. }))
 }
@@ -197,7 +201,7 @@ async fn check(config: &Config) -> anyhow::Result<()> {
     let Some(hook) = config.hook else {
         return Ok(());
     };
-    // An agent works without its program. A node that refuses the running agent's too must not stop each upgrade.
+    // An agent works without its eBPF program. If the kernel rejected the running agent's program too, do not block the upgrade.
     let running = request_as::<AgentStatus>(&config.state_directory, Command::Status).await;
     let lacks_program = |status: AgentStatus| {
         let mut interfaces = status.datapath.iter();

@@ -49,7 +49,9 @@ pub(super) async fn run(
         signal_hook::flag::register(signal as i32, Arc::clone(&is_ending))
             .context("cannot catch SIGTERM and SIGINT")?;
     }
-    caught().thread_unblock().context("cannot catch signals")?;
+    handled_signals()
+        .thread_unblock()
+        .context("cannot catch signals")?;
 
     let former = config.clone();
     let restarts = Cell::new(false);
@@ -71,6 +73,7 @@ pub(super) async fn run(
             never = log::report_losses() => match never {},
         }
     };
+
     watchdog::start().context("cannot start the watchdog's thread")?;
     let stands_by = Cell::new(false);
     let request = Cell::new(None);
@@ -114,6 +117,7 @@ pub(super) async fn run(
         }
     };
     watchdog::task("running the main loop", running).await?;
+
     if restarts.get() || stands_by.get() {
         // A standby needs a new process too: no thread of this one may go on writing.
         let mut command = this_command();
@@ -131,7 +135,7 @@ pub(super) async fn run(
 }
 
 /// The signals that the agent acts on.
-fn caught() -> SigSet {
+fn handled_signals() -> SigSet {
     [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM]
         .into_iter()
         .collect()
@@ -151,7 +155,7 @@ fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         signal_hook::flag::register_conditional_shutdown(signal as i32, 0, Arc::new(true.into()))?;
     }
-    caught().thread_block()?;
+    handled_signals().thread_block()?;
     if is_ending.load(Ordering::SeqCst) {
         Ok(())
     } else {
@@ -161,19 +165,19 @@ fn restart(command: &mut Command, is_ending: &AtomicBool) -> io::Result<()> {
 
 /// Fails if an agent with the current settings could not replace the running one, whose settings are `former`.
 async fn check_settings(former: &Config, command: &clap::Command) -> anyhow::Result<()> {
-    let now = settings_now(command)?;
+    let current = read_settings(command)?;
     anyhow::ensure!(
-        now.state_directory == former.state_directory
-            && now.connection.ovs_run_directory == former.connection.ovs_run_directory,
+        current.state_directory == former.state_directory
+            && current.connection.ovs_run_directory == former.connection.ovs_run_directory,
         "state-dir and ovs-rundir change only with a restart"
     );
-    dry_run::check(&now).await?;
+    dry_run::check(&current).await?;
     // The check may have taken seconds, and the new agent reads the configuration file again.
-    settings_now(command).map(drop)
+    read_settings(command).map(drop)
 }
 
 /// Parses the command line, the environment and the configuration file again.
-fn settings_now(command: &clap::Command) -> anyhow::Result<Config> {
+fn read_settings(command: &clap::Command) -> anyhow::Result<Config> {
     let matches = parse(command.clone())?.matches;
     let agent = matches
         .subcommand_matches("agent")

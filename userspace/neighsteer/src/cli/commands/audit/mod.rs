@@ -37,8 +37,9 @@ use crate::{
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const MAX_REPEATS: usize = 3;
 
-const OF_FIRST_RELEASE: &str = "the agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out is no fault of the node, and an upgrade ends it";
-const ONLY_OBSERVED: &str =
+const FIRST_RELEASE_NOTE: &str = "the agent is of version 0.1.0, which does not steer the host's ARP replies: this fan-out \
+     is no fault of the node, and an upgrade ends it";
+const OBSERVING_NOTE: &str =
     "the agent does not steer, so the fan-out is expected, and the exit code is 0";
 
 /// The flags of `neighsteer audit`.
@@ -122,28 +123,27 @@ impl Report {
     /// The findings as text. The usual flows of a bridge that is not steered share one line.
     fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        let mut usual = Vec::new();
+        let mut fan_out_sizes = Vec::new();
         let findings = self.findings();
         let not_steered = AnyFinding::Released(&audit::Finding::NotSteered);
         for finding in findings.iter().filter(|finding| **finding != not_steered) {
             match finding {
                 AnyFinding::Released(audit::Finding::FanOut(fan_out))
-                    if !self.audit.steered && is_usual(&fan_out.flow) =>
+                    if !self.audit.steered && is_ovnkube_flow(&fan_out.flow) =>
                 {
-                    usual.push(fan_out.routers);
+                    fan_out_sizes.push(fan_out.routers);
                 }
                 _ => lines.push(finding.to_string()),
             }
         }
-        let first = match usual.iter().max() {
+        let first = match fan_out_sizes.iter().max() {
             Some(routers) => Some(format!(
-                "not steered: the usual fan-out of OVN-Kubernetes copies ARP and NDP to up to {routers} gateway routers; \
-                 `--output json` lists its {}",
-                count(usual.len(), "flow")
+                "not steered: the usual fan-out of OVN-Kubernetes copies ARP and NDP to up to \
+                 {routers} gateway routers; `--output json` lists its {}",
+                count(fan_out_sizes.len(), "flow")
             )),
-            None => findings
-                .contains(&not_steered)
-                .then(|| not_steered.to_string()),
+            None if findings.contains(&not_steered) => Some(not_steered.to_string()),
+            None => None,
         };
         first.into_iter().chain(lines).collect()
     }
@@ -190,48 +190,48 @@ pub(crate) async fn run(args: &AuditArgs, output: &mut Output<'_>) -> anyhow::Re
             break;
         }
     }
+
     if let Some(fault) = controller_fault(&source).await {
         for report in &mut audits {
             report.node_faults.insert(0, fault.clone());
             report.has_only_bypasses = false;
         }
     }
-    let is_expected = has_faults(&audits) && audits.iter().all(is_as_without_steering) && {
+
+    let is_expected = has_faults(&audits) && audits.iter().all(has_only_expected_findings) && {
         let status = source.agent::<AgentStatus>(Command::Status).await;
         status.is_ok_and(|status| !status.steering_gate)
     };
-    let is_of_first_release =
-        has_faults(&audits) && audits.iter().all(lacks_only_inner_steering) && {
-            let status = source.agent::<serde_json::Value>(Command::Status).await;
-            status.is_ok_and(|status| {
-                status
-                    .get("version")
-                    .is_some_and(|version| version == "0.1.0")
-            })
-        };
-    output.report(
-        &audits.iter().map(Report::json).collect::<Vec<_>>(),
-        |output| {
-            print_verdicts(&audits, output)?;
-            print(&audits, output)?;
-            if is_of_first_release {
-                writeln!(output)?;
-                writeln!(output, "{OF_FIRST_RELEASE}")?;
-            }
-            if is_expected {
-                writeln!(output)?;
-                writeln!(output, "{ONLY_OBSERVED}")?;
-            }
-            Ok(())
-        },
-    )?;
+    let is_first_release = has_faults(&audits) && audits.iter().all(lacks_only_inner_steering) && {
+        let status = source.agent::<serde_json::Value>(Command::Status).await;
+        status.is_ok_and(|status| {
+            status
+                .get("version")
+                .is_some_and(|version| version == "0.1.0")
+        })
+    };
+
+    let json: Vec<_> = audits.iter().map(Report::json).collect();
+    output.report(&json, |output| {
+        print_verdicts(&audits, output)?;
+        print(&audits, output)?;
+        if is_first_release {
+            writeln!(output)?;
+            writeln!(output, "{FIRST_RELEASE_NOTE}")?;
+        }
+        if is_expected {
+            writeln!(output)?;
+            writeln!(output, "{OBSERVING_NOTE}")?;
+        }
+        Ok(())
+    })?;
     Ok(Finding::if_any(
-        has_faults(&audits) && !is_expected && !is_of_first_release,
+        has_faults(&audits) && !is_expected && !is_first_release,
     ))
 }
 
 /// Whether a bridge has no fault, or is not steered and has only `NotSteered` and `FanOut` findings.
-fn is_as_without_steering(report: &Report) -> bool {
+fn has_only_expected_findings(report: &Report) -> bool {
     let audit = &report.audit;
     report.has_only_bypasses
         || report.no_flood.is_none()
@@ -283,12 +283,14 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
             Err(error) if error.is::<NotTraced>() => {
                 let bridge = &group.bridge;
                 say(&format!(
-                    "warning: the bundle lacks a trace on bridge {bridge}, so resubmits are not checked there"
+                    "warning: the bundle lacks a trace on bridge {bridge}, so resubmits are not \
+                     checked there"
                 ));
                 Vec::new()
             }
             lookups => lookups?,
         };
+
         // The complete set: the design has the same rules beside a manager, which installs all but the
         // steering flows.
         let plan = plan(group, gates, Install::Complete);
@@ -322,6 +324,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
                 });
             }
         }
+
         let no_flood = FollowerNoFlood::find(group, &observed.flows, &observed.ports);
         let mut subject = subject_of(source, group, model.rows()).await;
         subject.setup = meters.of(group);
@@ -337,6 +340,7 @@ async fn audit_once(source: &Source, named: Option<&str>) -> anyhow::Result<Vec<
         if audit.steered && !audit.findings.is_empty() && !has_only_bypasses {
             node_faults.retain(|fault| !fault.is(Cause::FramesDropped));
         }
+
         let is_flooded = |cost: &audit::Lookups| cost.frame.is_multicast() && cost.routers > 1;
         let keeps_floods =
             audit.steered && audit::needs_floods(&observed) && audit.lookups.iter().any(is_flooded);
@@ -379,7 +383,7 @@ pub(crate) fn chosen<'a>(
 }
 
 /// Whether OVN-Kubernetes has written a flow. Its flows for services, and its last one, have other cookies.
-fn is_usual(flow: &Flow) -> bool {
+fn is_ovnkube_flow(flow: &Flow) -> bool {
     flow.cookie == MANAGER_COOKIE || [0, BYPASS_PRIORITY].contains(&flow.priority)
 }
 
@@ -412,29 +416,31 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
         if findings.iter().any(|finding| finding.contains(&fallback)) {
             writeln!(
                 output,
-                "  note: the flows with {fallback} are neighsteer's fallback flows; to do: start the agent, or run \
-                 `neighsteer cleanup`; do not delete them by hand"
+                "  note: the flows with {fallback} are neighsteer's fallback flows; to do: \
+                 start the agent, or run `neighsteer cleanup`; do not delete them by hand"
             )?;
         }
         if report.has_only_bypasses {
             writeln!(
                 output,
-                "  note: another program steers, and keeps the ARP bypass of services; no request exceeds the limit, so \
-                 this fan-out is no fault yet"
+                "  note: another program steers, and keeps the ARP bypass of services; no \
+                 request exceeds the limit, so this fan-out is no fault yet"
             )?;
         }
         if report.keeps_floods {
             writeln!(
                 output,
-                "  note: broadcasts still reach the followers, as with --no-lasting-flows; do not set no-flood by hand, \
-                 because this ovnkube-node needs floods whenever the steering flows are absent"
+                "  note: broadcasts still reach the followers, as with --no-lasting-flows; do \
+                 not set no-flood by hand, because this ovnkube-node needs floods whenever the \
+                 steering flows are absent"
             )?;
         }
         if report.lacks_lease() {
             writeln!(
                 output,
-                "  note: the bridge has flows of ours, but no agent holds the resolver's lease, so each follower sends its own \
-                 requests; to do: see `neighsteer status`, and start the agent if none runs"
+                "  note: the bridge has flows of ours, but no agent holds the resolver's lease, \
+                 so each follower sends its own requests; to do: see `neighsteer status`, and \
+                 start the agent if none runs"
             )?;
         }
         if audit.lookups.is_empty() {
@@ -446,7 +452,8 @@ fn print(audits: &[Report], output: &mut Output<'_>) -> io::Result<()> {
             } else {
                 ""
             };
-            let [lookups, routers] = [cost.lookups, cost.routers].map(|count| count.to_string());
+            let lookups = cost.lookups.to_string();
+            let routers = cost.routers.to_string();
             [cost.frame.to_string(), lookups, routers, over.to_owned()]
         });
         let header = format!("frame by the uplink|resubmits of {RESUBMIT_LIMIT}|routers|");

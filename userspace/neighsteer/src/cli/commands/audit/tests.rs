@@ -109,14 +109,14 @@ fn a_recorded_fan_out_counts_each_router_once_includes_the_hosts_arp_and_is_no_f
                 assert!(fan_out.routers <= group.routers().count(), "{fan_out}");
                 assert_ne!(fan_out.flow.priority, 50, "{fan_out}");
             }
-            let is_of_host = |fan_out: &&FanOut| {
+            let is_from_host = |fan_out: &&FanOut| {
                 fan_out.traffic.contains(&TrafficKind::UnicastArp)
                     && fan_out.in_ports.contains(&group.bridge)
             };
             // On a VLAN the fan-out takes only tagged frames, and the host's port is an access port.
             let is_untagged = group.gateway_vlan.is_none();
             assert_eq!(
-                fan_outs.iter().any(is_of_host),
+                fan_outs.iter().any(is_from_host),
                 is_untagged,
                 "{findings:#?}"
             );

@@ -49,6 +49,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
     let mut source = Source::open(&args.from, (&args.connection, &args.state), limit, output)?;
     let bridge = args.bridge.as_deref();
     let node_addresses = &*args.node_address;
+
     let mut reports = read(&source, bridge, node_addresses).await?;
     let is_unmirrored = is_unmirrored(&source, &reports).await;
     let mut lasting = faults(&reports, is_unmirrored);
@@ -62,6 +63,7 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
         reports = read(&source, bridge, node_addresses).await?;
         lasting = &lasting & &differences(&reports);
     }
+
     let shared = shared_rows(&source, &reports, is_unmirrored).await;
     lasting.retain(|fault| !shared.contains(fault));
     let controller = controller_fault(&source).await;
@@ -76,19 +78,19 @@ pub(crate) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow:
                 "several MACs answer for {ip}: a row with any of them is no fault"
             )?;
         }
-        match (
-            lasting.is_empty() && !differences(&reports).is_subset(&shared),
-            is_unmirrored,
-        ) {
-            (true, true) => writeln!(
+        if !lasting.is_empty() || differences(&reports).is_subset(&shared) {
+            return Ok(());
+        }
+        if is_unmirrored {
+            writeln!(
                 output,
                 "the agent only observes, so nothing mirrors: missing and stale rows are no fault"
-            ),
-            (true, false) => writeln!(
+            )
+        } else {
+            writeln!(
                 output,
                 "the rows that differ are in flight: every earlier difference has gone"
-            ),
-            (false, _) => Ok(()),
+            )
         }
     })?;
     Ok(Finding::if_any(!lasting.is_empty()))
@@ -128,12 +130,9 @@ async fn shared_rows(
             .filter(|entry| *entry.bridge == *report.bridge)
         {
             let macs = &entry.record.current;
-            current.extend(
-                entry
-                    .record
-                    .shared_lookup
-                    .map(|mac| (entry.address, Some(mac))),
-            );
+            if let Some(mac) = entry.record.shared_lookup {
+                current.insert((entry.address, Some(mac)));
+            }
             if is_unmirrored && entry.source.is_some_and(|mac| macs.contains(&mac)) {
                 current.extend(macs.iter().map(|mac| (entry.address, Some(*mac))));
             }

@@ -76,7 +76,7 @@ impl NotMirrored {
             .get(bridge)
             .is_some_and(|mirror| mirror.queued.refresh > 0);
         mirror::Settings {
-            cooldown_ms: is_refreshing.then_some(u64::MAX),
+            cooldown_ms: if is_refreshing { Some(u64::MAX) } else { None },
             ..mirror::Settings::default()
         }
     }

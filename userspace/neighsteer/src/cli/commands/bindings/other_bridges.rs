@@ -47,7 +47,7 @@ impl<'a> OtherSources<'a> {
     /// The other bridge on which a follower's row was learned: that bridge's source has the same address and MAC, in a
     /// row that is newer than `row`, or at most 5 s older.
     pub(super) fn learned(&self, row: &BindingRow) -> Option<&'a str> {
-        self.newest(row, |later| later <= WRITTEN_WITHIN_MS)
+        self.newest(row, |delay_ms| delay_ms <= WRITTEN_WITHIN_MS)
     }
 
     /// The other bridge from which a source's row was copied: `row` is up to 5 s newer than that bridge's source's row
@@ -55,10 +55,12 @@ impl<'a> OtherSources<'a> {
     ///
     /// Always `None` for the default network's router.
     pub(super) fn copied(&self, row: &BindingRow) -> Option<&'a str> {
+        if self.is_default_router {
+            return None;
+        }
         let is_copy =
-            |later| later < -WRITTEN_WITHIN_MS || (0..=WRITTEN_WITHIN_MS).contains(&later);
+            |delay_ms| delay_ms < -WRITTEN_WITHIN_MS || (0..=WRITTEN_WITHIN_MS).contains(&delay_ms);
         self.newest(row, is_copy)
-            .filter(|_| !self.is_default_router)
     }
 
     /// The bridge whose source has the newest row with the address and MAC of `row`. A row counts only if

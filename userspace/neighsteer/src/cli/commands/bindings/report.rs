@@ -166,6 +166,7 @@ pub fn report(
         let follower = followers.entry(&member.port).or_default();
         follower.port = member.port.to_string();
     }
+
     for row in rows {
         if let Some(follower) = followers.get_mut(&*row.port) {
             let own = bindings.get(&row.ip);
@@ -181,6 +182,7 @@ pub fn report(
             }
         }
     }
+
     for compared in compare_rows(rows, members, settings, now) {
         total.count(compared.state);
         if let Some(binding) = bindings.get_mut(&compared.ip) {
@@ -194,10 +196,11 @@ pub fn report(
     for follower in followers.values_mut() {
         follower.learned_elsewhere.sort_by_key(|row| row.ip);
     }
-    let of_source = bindings
+
+    let source_rows_elsewhere = bindings
         .values()
         .filter(|binding| binding.learned_on.is_some());
-    let of_followers = followers
+    let follower_rows_elsewhere = followers
         .values()
         .map(|follower| follower.learned_elsewhere.len());
     BindingsReport {
@@ -206,7 +209,7 @@ pub fn report(
             .source
             .as_ref()
             .map(|source| source.port.to_string()),
-        learned_elsewhere: of_source.count() + of_followers.sum::<usize>(),
+        learned_elsewhere: source_rows_elsewhere.count() + follower_rows_elsewhere.sum::<usize>(),
         bindings: bindings.into_values().collect(),
         followers: followers.into_values().collect(),
         total,
@@ -233,10 +236,11 @@ fn source_bindings(
         node: members.node_ips.contains(&row.ip),
         origin: "source",
         refused: row.mac.and_then(|mac| members.refuse(row.ip, mac)),
-        learned_on: others
-            .copied(row)
-            .filter(|_| !members.node_ips.contains(&row.ip))
-            .map(str::to_owned),
+        learned_on: if members.node_ips.contains(&row.ip) {
+            None
+        } else {
+            others.copied(row).map(str::to_owned)
+        },
         followers: Tally::default(),
     });
     bindings.map(|binding| (binding.ip, binding)).collect()
@@ -255,5 +259,8 @@ fn difference(compared: &Compared<'_>, now: Now) -> Option<Difference> {
 }
 
 fn age(row: &BindingRow, now: Now) -> Option<i64> {
-    (row.timestamp > 0).then(|| now.wall_ms.saturating_sub(row.timestamp))
+    if row.timestamp <= 0 {
+        return None;
+    }
+    Some(now.wall_ms.saturating_sub(row.timestamp))
 }

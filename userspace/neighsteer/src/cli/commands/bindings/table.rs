@@ -49,7 +49,8 @@ fn print_one(report: &BindingsReport, all: bool, output: &mut Output<'_>) -> io:
         let left_out = report.left_out;
         writeln!(
             output,
-            "bridge {bridge}: {left_out} neighbours are beyond the mirror's limit, so routers resolve them on demand (--mirror-neighbours)"
+            "bridge {bridge}: {left_out} neighbours are beyond the mirror's limit, so routers \
+             resolve them on demand (--mirror-neighbours)"
         )?;
     }
     if !report.bindings.is_empty() {

@@ -10,7 +10,7 @@ use crate::{
     topology::AgeThreshold,
 };
 
-const WALL: i64 = 1_700_000_000_000;
+const WALL_MS: i64 = 1_700_000_000_000;
 
 fn uuid(number: u128) -> Uuid {
     Uuid(uuid::Uuid::from_u128(number))
@@ -46,7 +46,7 @@ fn row(port: &str, datapath: u128, ip: &str, mac: &str, age: i64) -> BindingRow 
         ip: ip.parse().unwrap(),
         ip_text: ip.into(),
         mac: mac.parse().ok(),
-        timestamp: WALL - age,
+        timestamp: WALL_MS - age,
     }
 }
 
@@ -75,10 +75,10 @@ fn rows() -> Vec<BindingRow> {
 }
 
 fn reported(members: &GroupMembers) -> BindingsReport {
-    reported_of(members, &rows(), &[])
+    report_for_rows(members, &rows(), &[])
 }
 
-fn reported_of(
+fn report_for_rows(
     members: &GroupMembers,
     rows: &[BindingRow],
     others: &[(&str, &Member)],
@@ -86,7 +86,7 @@ fn reported_of(
     let rows: Vec<&BindingRow> = rows.iter().collect();
     let now = Now {
         at: Millis(0),
-        wall_ms: WALL,
+        wall_ms: WALL_MS,
     };
     let others = OtherSources::of(others, &rows);
     report(
@@ -183,8 +183,8 @@ const BLUE: &str = "rtoe-GR_blue_node";
 const OTHER: &str = "rtoe-GR_up_node";
 
 /// The addresses that the source and blue are reported to have learned on breth1, whose source is [`OTHER`].
-fn flagged(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
-    let report = reported_of(&members(), rows, &[("breth1", &member(OTHER, 8))]);
+fn learned_elsewhere_ips(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
+    let report = report_for_rows(&members(), rows, &[("breth1", &member(OTHER, 8))]);
     let source: Vec<IpAddr> = report
         .bindings
         .iter()
@@ -214,13 +214,13 @@ fn flagged(rows: &[BindingRow]) -> (Vec<IpAddr>, Vec<IpAddr>) {
 #[test]
 fn a_followers_row_that_only_another_bridges_source_knows_is_learned_elsewhere() {
     let neighbour: IpAddr = "172.18.7.7".parse().unwrap();
-    let (_, blue) = flagged(&[
+    let (_, blue) = learned_elsewhere_ips(&[
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 8_000),
     ]);
     assert_eq!(blue, [neighbour]);
     // The mirror has stamped it a little later than its source.
-    let (_, blue) = flagged(&[
+    let (_, blue) = learned_elsewhere_ips(&[
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 9_020),
     ]);
@@ -230,7 +230,7 @@ fn a_followers_row_that_only_another_bridges_source_knows_is_learned_elsewhere()
 #[test]
 fn a_row_is_not_learned_elsewhere_if_the_other_source_has_another_mac_or_an_older_row() {
     for (mac, age) in [("02:42:ac:12:00:99", 8_000), (GATEWAY, 15_000)] {
-        let (source, blue) = flagged(&[
+        let (source, blue) = learned_elsewhere_ips(&[
             row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
             row(OTHER, 8, "172.18.7.7", mac, age),
         ]);
@@ -240,7 +240,7 @@ fn a_row_is_not_learned_elsewhere_if_the_other_source_has_another_mac_or_an_olde
 
 #[test]
 fn a_followers_row_of_its_own_sources_learning_is_not_learned_elsewhere() {
-    let (source, blue) = flagged(&[
+    let (source, blue) = learned_elsewhere_ips(&[
         row(SOURCE, 1, "172.18.7.7", GATEWAY, 1_000),
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_000),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 8_000),
@@ -274,7 +274,7 @@ fn of_two_sources_with_the_same_neighbour_one_has_learned_it() {
         (9_000, 1_000, true),
         (1_000, 9_000, false),
     ] {
-        let (source, _) = flagged(&[
+        let (source, _) = learned_elsewhere_ips(&[
             row(SOURCE, 1, "172.18.7.7", GATEWAY, own),
             row(OTHER, 8, "172.18.7.7", GATEWAY, other),
         ]);
@@ -291,15 +291,21 @@ fn a_source_that_came_from_another_bridge_has_its_rows_and_its_followers_flagged
         row(BLUE, 2, "172.18.7.7", GATEWAY, 9_001),
         row(OTHER, 8, "172.18.7.7", GATEWAY, 9_010),
     ];
-    assert_eq!(flagged(&rows), (vec![neighbour], vec![neighbour]));
+    assert_eq!(
+        learned_elsewhere_ips(&rows),
+        (vec![neighbour], vec![neighbour])
+    );
     // Later on, the source that has learned it refreshes its own row.
     let mut refreshed = rows.clone();
-    refreshed[2].timestamp = WALL;
-    assert_eq!(flagged(&refreshed), (vec![neighbour], vec![neighbour]));
+    refreshed[2].timestamp = WALL_MS;
+    assert_eq!(
+        learned_elsewhere_ips(&refreshed),
+        (vec![neighbour], vec![neighbour])
+    );
     // A row that a former router with the other source's port has left says nothing.
     let mut rows = rows;
     rows[2].datapath = uuid(99);
-    assert_eq!(flagged(&rows), (vec![], vec![]));
+    assert_eq!(learned_elsewhere_ips(&rows), (vec![], vec![]));
 }
 
 #[test]
@@ -309,7 +315,7 @@ fn the_table_and_the_document_say_where_rows_were_learned() {
         row(OTHER, 8, "fc00::1", GATEWAY, 1_000),
         row(OTHER, 8, "172.18.0.77", GATEWAY, 3),
     ]);
-    let reported = || reported_of(&members(), &rows, &[("breth1", &member(OTHER, 8))]);
+    let reported = || report_for_rows(&members(), &rows, &[("breth1", &member(OTHER, 8))]);
     let (text, _) = printed(reported());
     insta::assert_snapshot!(text);
     let document = serde_json::to_value([reported()]).unwrap();

@@ -33,7 +33,7 @@ use crate::{
 
 /// How long changes are collected before they are printed. A neighbour that is learnt and mirrored within this time is
 /// one line.
-const GATHER: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Prints changes until SIGTERM or SIGINT, or until standard output is closed.
 pub(super) async fn run(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
@@ -60,8 +60,8 @@ async fn watch(args: &BindingsArgs, output: &mut Output<'_>) -> anyhow::Result<F
         agent: NotMirrored::query(&args.state).await,
         groups: BTreeMap::new(),
         covered: CoveredPorts::of(MAC_BINDING),
-        due: None,
-        lost: BTreeSet::new(),
+        print_at: None,
+        disconnected: BTreeSet::new(),
     };
     watcher.watch.shared.clone_from(&watcher.agent.shared);
     for batch in &batches {
@@ -93,9 +93,9 @@ struct Watcher<'a> {
     covered: CoveredPorts,
     /// When to print the collected changes; `None` if there are none, or requested `MAC_Binding` rows have yet to
     /// arrive.
-    due: Option<Instant>,
+    print_at: Option<Instant>,
     /// The names of the databases that are disconnected.
-    lost: BTreeSet<&'static str>,
+    disconnected: BTreeSet<&'static str>,
 }
 
 impl Watcher<'_> {
@@ -103,15 +103,15 @@ impl Watcher<'_> {
         tokio::select! {
             // Printing comes first, so that a flood of changes cannot delay it.
             biased;
-            () = sleep_until(self.due.unwrap_or_else(Instant::now)), if self.due.is_some() => self.print(output)?,
+            () = sleep_until(self.print_at.unwrap_or_else(Instant::now)), if self.print_at.is_some() => self.print(output)?,
             event = self.databases.next() => {
                 let (database, event) = event?;
                 self.event(database, event).await?;
             }
         }
         // After a change of the monitor's conditions, the rows may arrive in several updates.
-        if self.due.is_none() && self.covered.are_known() && self.watch.is_pending() {
-            self.due = Some(Instant::now() + GATHER);
+        if self.print_at.is_none() && self.covered.are_known() && self.watch.is_pending() {
+            self.print_at = Some(Instant::now() + DEBOUNCE);
         }
         Ok(())
     }
@@ -121,7 +121,7 @@ impl Watcher<'_> {
         let is_live = matches!(event, Event::Changes(_));
         let batch = match event {
             Event::Disconnected { error } => {
-                if self.lost.insert(name) {
+                if self.disconnected.insert(name) {
                     let error = agent::chain(&*error);
                     say(&format!("lost {name}: {error}; trying again"));
                 }
@@ -129,7 +129,7 @@ impl Watcher<'_> {
             }
             Event::Synced(batch) | Event::Changes(batch) => batch,
         };
-        if self.lost.remove(name) {
+        if self.disconnected.remove(name) {
             say(&format!("{name} is back"));
         }
         if database == Database::Southbound {
@@ -184,13 +184,13 @@ impl Watcher<'_> {
             let now = self.clock.now();
             self.watch.set_groups(self.groups.clone(), now);
         } else {
-            self.due = None;
+            self.print_at = None;
         }
         Ok(())
     }
 
     fn print(&mut self, output: &mut Output<'_>) -> io::Result<()> {
-        self.due = None;
+        self.print_at = None;
         for record in self.watch.take(self.clock.now()) {
             // A record's `node` is released as a boolean.
             output.record_naming(Some("node_name"), &record, |output| {

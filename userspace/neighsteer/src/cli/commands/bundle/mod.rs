@@ -63,6 +63,7 @@ pub(crate) async fn run(
     let bundle = record::node(&args.state.state_dir, &args.address, &connection, parsed).await?;
     let manifest = &bundle.manifest;
     let packed = bundle.pack()?;
+
     let mut by_reason = std::collections::BTreeMap::<&str, Vec<&str>>::new();
     for (part, reason) in &manifest.missing {
         by_reason.entry(reason).or_default().push(part);
@@ -81,6 +82,7 @@ pub(crate) async fn run(
             log::warn(output.format, &warning);
         }
     }
+
     if is_piped {
         // `output` would escape the bytes for a terminal.
         let mut stdout = io::stdout().lock();
@@ -88,6 +90,7 @@ pub(crate) async fn run(
         written.context("cannot write the bundle to standard output")?;
         return Ok(Finding::Clean);
     }
+
     let default = || format!("{}.tar.gz", bundle.folder()).into();
     let path = args.file.clone().unwrap_or_else(default);
     write_new(&path, &packed)?;

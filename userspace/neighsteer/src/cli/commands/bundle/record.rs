@@ -49,8 +49,8 @@ pub(super) async fn node(
     let mut bundle = Bundle::new(String::new(), Clock::start().now().wall_ms);
     agent(&mut bundle, state_dir).await;
     let status = bundle.answer::<Value>(Command::Status);
-    let of_status = |field| Some(status.as_ref().ok()?.get(field)?.as_str()?.to_owned());
-    let name = of_status("node").or_else(|| NodeName::of(parsed).given);
+    let status_field = |field| Some(status.as_ref().ok()?.get(field)?.as_str()?.to_owned());
+    let name = status_field("node").or_else(|| NodeName::of(parsed).given);
     bundle.manifest.node = name.unwrap_or_else(host_name);
 
     let settings = config::settings(parsed).and_then(|settings| Ok(parts::json(&settings)?));
@@ -74,13 +74,15 @@ pub(super) async fn node(
     let linux = plain_file::read_text(Path::new("/proc/sys/kernel/osrelease"), 256);
     let versions = [
         ("neighsteer", Some(env!("CARGO_PKG_VERSION").to_owned())),
-        ("agent", of_status("version")),
+        ("agent", status_field("version")),
         ("ovn-northd", northd.map(ToString::to_string)),
         ("linux", linux.ok().map(|release| release.trim().to_owned())),
     ];
-    let versions = versions.into_iter();
-    let versions = versions.filter_map(|(program, version)| Some((program.to_owned(), version?)));
-    bundle.manifest.versions.extend(versions);
+    for (program, version) in versions {
+        if let Some(version) = version {
+            bundle.manifest.versions.insert(program.to_owned(), version);
+        }
+    }
 
     switch::record(&mut bundle, connection, &model, addresses).await;
     Ok(rows::record_later(bundle, connection, &model).await)
@@ -128,13 +130,13 @@ fn host(connection: &Connection, model: &Model) -> Host {
     let named = configured.bridges();
     let named =
         named.filter_map(|bridge| Some(format!("{bridge}={}", configured.of(bridge, false)?)));
-    let of_default = configured.of("", true).map(ToString::to_string);
+    let default_representor = configured.of("", true).map(ToString::to_string);
     let readings = model.dpu.iter().flat_map(|dpu| dpu.representors.readings());
     Host {
         mode: connection.host.mode,
         addresses: kernel::addresses(),
         without_carrier: without_carrier(),
-        representors: named.chain(of_default).collect(),
+        representors: named.chain(default_representor).collect(),
         switch_ports: readings
             .map(|(name, reading)| (name.clone(), reading.clone()))
             .collect(),

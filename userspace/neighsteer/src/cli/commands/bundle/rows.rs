@@ -44,15 +44,15 @@ const STATIC: BindingTable = (
 pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Model {
     let mut model = Model::default();
     let encode = |changes: Vec<Change>| parts::encode_rows(&changes).map_err(reason);
-    let failure =
+    let read_result =
         |bundle: &Bundle, database| match bundle.manifest.missing.get(parts::database(database)) {
             Some(reason) => Err(reason.clone()),
             None => Ok(()),
         };
     for database in live::DATABASES {
         // The other two databases need the chassis name from `Open_vSwitch`.
-        let changes = match failure(bundle, Database::OpenVSwitch) {
-            Ok(()) => live::of_every_chassis(connection, &model, database)
+        let changes = match read_result(bundle, Database::OpenVSwitch) {
+            Ok(()) => live::fetch_all_chassis(connection, &model, database)
                 .await
                 .map_err(reason),
             Err(reason) => Err(reason),
@@ -64,8 +64,9 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     if let Err(error) = read_and_rebuild(&mut model, host.as_mut()).await {
         tracing::warn!(%error, "cannot read the representors");
     }
-    let northbound = failure(bundle, Database::Northbound);
-    let of_northbound = async |request| {
+
+    let northbound = read_result(bundle, Database::Northbound);
+    let read_northbound = async |request| {
         northbound.clone()?;
         let changes = live::fetch(connection, &model, Database::Northbound, request).await;
         encode(changes.map_err(reason)?)
@@ -73,24 +74,26 @@ pub(super) async fn record(bundle: &mut Bundle, connection: &Connection) -> Mode
     add(
         bundle,
         parts::ROUTING,
-        of_northbound(Northbound::request()).await,
+        read_northbound(Northbound::request()).await,
     );
     add(
         bundle,
         parts::METERS,
-        of_northbound(Meters::request()).await,
+        read_northbound(Meters::request()).await,
     );
+
     let statics = async {
         northbound.clone()?;
         let left_out = &mut bundle.manifest.static_bindings_left_out;
-        of_routers(connection, &model, STATIC, left_out).await
+        read_router_rows(connection, &model, STATIC, left_out).await
     };
     let statics = statics.await;
     add(bundle, parts::STATIC_BINDINGS, statics);
+
     let learnt = async {
-        northbound.and(failure(bundle, Database::Southbound))?;
+        northbound.and(read_result(bundle, Database::Southbound))?;
         let left_out = &mut bundle.manifest.bindings_left_out;
-        of_routers(connection, &model, LEARNT, left_out).await
+        read_router_rows(connection, &model, LEARNT, left_out).await
     };
     let learnt = learnt.await;
     add(bundle, parts::BINDINGS, learnt);
@@ -106,7 +109,7 @@ pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model:
     if differs {
         sleep(bindings::IN_FLIGHT_TIMEOUT).await;
         let left_out = &mut bundle.manifest.bindings_left_out;
-        let later = of_routers(connection, model, LEARNT, left_out).await;
+        let later = read_router_rows(connection, model, LEARNT, left_out).await;
         add(&mut bundle, parts::LATER_BINDINGS, later);
     }
     bundle
@@ -114,7 +117,7 @@ pub(super) async fn record_later(bundle: Bundle, connection: &Connection, model:
 
 /// Reads and encodes one table's rows of all gateway routers, the sources first. Stops before the total exceeds the
 /// size limit, and adds all remaining external ports to `left_out`.
-async fn of_routers(
+async fn read_router_rows(
     connection: &Connection,
     model: &Model,
     (database, table, columns): BindingTable,
@@ -126,11 +129,12 @@ async fn of_routers(
     let ports: Vec<_> = routers.map(|router| &router.external_port).collect();
     let mut bytes = Vec::new();
     let mut rest = &*ports;
-    let mut count = 2;
-    while let Some((next, later)) = rest.split_at_checked(count.min(rest.len()))
-        && !next.is_empty()
+    let mut batch_size = 2;
+    while let Some((batch, later)) = rest.split_at_checked(batch_size.min(rest.len()))
+        && !batch.is_empty()
     {
-        let request = live::of_ports(table, columns.iter().copied(), next.iter().copied());
+        let request =
+            live::request_for_ports(table, columns.iter().copied(), batch.iter().copied());
         let changes = live::fetch(connection, model, database, request).await;
         let changes = changes.map_err(reason)?;
         let rows = parts::encode_rows(&changes).map_err(reason)?;
@@ -140,8 +144,9 @@ async fn of_routers(
         }
         bytes.extend(rows);
         // The other routers have about as many rows as these.
-        let rows_per_port = changes.len().div_ceil(next.len()).max(1);
-        (rest, count) = (later, (ROWS_PER_REQUEST / rows_per_port).clamp(1, 100));
+        let rows_per_port = changes.len().div_ceil(batch.len()).max(1);
+        rest = later;
+        batch_size = (ROWS_PER_REQUEST / rows_per_port).clamp(1, 100);
     }
     Ok(bytes)
 }

@@ -146,7 +146,7 @@ fn print_all(
 /// Classifies a frame, without the failed checks that only truncation or a cooked header has caused. `policy` is
 /// ignored for a cooked frame (captured on `any`), so it gets no decision.
 pub(super) fn verdict(frame: &CapturedFrame, policy: Option<&Policy>) -> Verdict {
-    let policy = policy.filter(|_| !frame.is_cooked);
+    let policy = if frame.is_cooked { None } else { policy };
     let mut verdict = classify(&Bytes::from(&*frame.bytes), policy);
     if frame.is_cooked && frame.source.is_none() {
         verdict.notes.0 &= !(Notes::ODD_SENDER | Notes::SENDER_MAC_DIFFERS).0;

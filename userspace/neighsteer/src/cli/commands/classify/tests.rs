@@ -94,8 +94,8 @@ fn good_frames_before_and_behind_a_bad_line_are_printed() {
          1  arp-other               flood      truncated  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
          3  not-neighbour           normal     -  02:42:ac:12:00:63 > ff:ff:ff:ff:ff:ff
     ");
-    let unread = "1 of 3 frames cannot be read, the first of them frame 2: line 2 is not a frame in hex: the \
-                  byte that ends at column 3 has one digit";
+    let unread = "1 of 3 frames cannot be read, the first of them frame 2: line 2 is not a frame in hex: \
+         the byte that ends at column 3 has one digit";
     assert_eq!(result.unwrap(), (3, Some(unread.to_owned())));
 }
 

@@ -98,8 +98,9 @@ fn a_dump_gives_the_same_frames_when_it_is_saved_on_windows_or_pasted_from_a_pag
         if !name.contains("evv") {
             let squeezed = text
                 .lines()
-                .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
-            let squeezed = squeezed.into_iter().collect::<Vec<_>>().join("\n");
+                .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
+                .collect::<Vec<_>>()
+                .join("\n");
             assert_eq!(summary(squeezed.as_bytes()), *expected, "{name}");
         }
     }
@@ -144,7 +145,8 @@ fn a_dump_with_a_missing_row_is_an_error_and_the_next_dump_is_read() {
 
 #[test]
 fn plain_hex_that_starts_like_an_offset_is_one_frame() {
-    let vrrp = "0000 5e00 0101 0242 ac12 0003 0806 0001 0800 0604 0001 0242 ac12 0003 ac12 0003 0000 0000 0000 ac12 0001";
+    let vrrp = "0000 5e00 0101 0242 ac12 0003 0806 0001 0800 0604 0001 0242 ac12 0003 ac12 0003 0000 \
+         0000 0000 ac12 0001";
     assert_eq!(summary(vrrp.as_bytes()), [ARP.replace("flood", "normal")]);
 }
 

@@ -35,15 +35,17 @@ use crate::{
 pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::Result<Finding> {
     // The host of a DPU has only eBPF programs to remove.
     let has_switch = args.connection.host.mode != NodeMode::DpuHost;
-    let switch = has_switch.then_some(&*args.connection.ovs_rundir);
-    let lock = || NodeLock::acquire(&args.state.state_dir, switch);
-    let _lock = (!args.dry_run).then(lock).transpose().map_err(|error| match error {
-        LockError::Held { path, holder } => anyhow::anyhow!(
-            "an agent is running (pid {holder}, it holds {}) and would restore everything; stop it first, or use --dry-run",
-            path.display()
-        ),
-        error => error.into(),
-    })?;
+    let switch = if has_switch {
+        Some(&*args.connection.ovs_rundir)
+    } else {
+        None
+    };
+    let _lock = if args.dry_run {
+        None
+    } else {
+        Some(NodeLock::acquire(&args.state.state_dir, switch).map_err(lock_error)?)
+    };
+
     let mut report = Report {
         dry_run: args.dry_run,
         ..Report::default()
@@ -52,12 +54,15 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
         let cleaned = clean_bridges(args, &mut report).await;
         report.step(cleaned);
     }
+
     let bpffs = &args.bpffs.bpffs;
     let interfaces = datapath::pins::interfaces_of_every_version(bpffs)
         .with_context(|| format!("cannot list the pins below {}", bpffs.display()));
     for interface in report.step(interfaces).unwrap_or_default() {
         let detached = args.dry_run || report.step(datapath::detach(&interface, bpffs)).is_some();
-        report.detached.extend(detached.then_some(interface));
+        if detached {
+            report.detached.push(interface);
+        }
     }
     if has_switch {
         static_rows::clean(args, &mut report).await;
@@ -68,6 +73,7 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
             report.limits_deleted = report.step(deleted).unwrap_or_default();
         }
     }
+
     output.report(&report, |output| print(&report, output))?;
     let hint = if has_switch && !args.connection.ovs_rundir.exists() {
         "; if this is the host of a DPU, which has no Open vSwitch, use --mode dpu-host"
@@ -83,17 +89,28 @@ pub(crate) async fn run(args: &CleanupArgs, output: &mut Output<'_>) -> anyhow::
     Ok(Finding::Clean)
 }
 
+fn lock_error(error: LockError) -> anyhow::Error {
+    match error {
+        LockError::Held { path, holder } => anyhow::anyhow!(
+            "an agent is running (pid {holder}, it holds {}) and would restore everything; stop \
+             it first, or use --dry-run",
+            path.display()
+        ),
+        error => error.into(),
+    }
+}
+
 async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Result<()> {
     let connection = args.connection.parse(live::TIMEOUT)?;
     let switch = Switch::new(&connection.ovs_run_directory);
-    let left = "no-flood flags and static FDB entries were left as they are";
-    let state = report.step(StateFile::open(&args.state.state_dir).context(left));
+    let skipped_note = "no-flood flags and static FDB entries were left as they are";
+    let state = report.step(StateFile::open(&args.state.state_dir).context(skipped_note));
     // OVN's rows show which FDB entries ovnkube-node needs too. The rest is cleaned without them.
     let model = match live::model_up_to(Database::Northbound, &connection).await {
         Ok(model) => Ok(model),
         Err(_) => live::model_up_to(Database::OpenVSwitch, &connection).await,
     };
-    let model = report.step(model.context(left));
+    let model = report.step(model.context(skipped_note));
     let damage = if args.dry_run {
         StateFile::damage
     } else {
@@ -107,11 +124,12 @@ async fn clean_bridges(args: &CleanupArgs, report: &mut Report) -> anyhow::Resul
     let Some((state, model)) = state.zip(model) else {
         return clean_flows(&switch, report).await;
     };
+
     let bridges = model.unsteered();
-    for gone in state.state().bridges.keys() {
+    for recorded_bridge in state.state().bridges.keys() {
         // A later bridge of the same name has nothing of ours.
-        if !args.dry_run && !bridges.contains_key(gone.as_str()) {
-            report.step(state.record(gone, BridgeState::default()));
+        if !args.dry_run && !bridges.contains_key(recorded_bridge.as_str()) {
+            report.step(state.record(recorded_bridge, BridgeState::default()));
         }
     }
     for (name, desired) in &bridges {
@@ -192,13 +210,15 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
         };
         if let Some(ours) = report.step(switch.dump_flows(bridge, Some(COOKIE)).await) {
             let ours: Vec<Flow> = ours.into_iter().map(|installed| installed.flow).collect();
-            let deleted = if report.dry_run {
-                Some(())
-            } else {
-                report.step(switch.delete_flows(bridge, &ours).await)
-            };
+            let is_deleted = report.dry_run
+                || report
+                    .step(switch.delete_flows(bridge, &ours).await)
+                    .is_some();
             let meters = report.step(switch.packet_in_meters(bridge, &METERS).await);
-            let mut meters = meters.filter(|_| deleted.is_some()).unwrap_or_default();
+            let mut meters = meters.unwrap_or_default();
+            if !is_deleted {
+                meters.clear();
+            }
             if !report.dry_run
                 && report
                     .step(switch.delete_meters(bridge, &meters).await)
@@ -208,7 +228,10 @@ async fn clean_flows(switch: &Switch, report: &mut Report) -> anyhow::Result<()>
             }
             let lookup = clean_lookup(switch, bridge, report.dry_run).await;
             let lookup = report.step(lookup).unwrap_or_default();
-            let mut flows = deleted.map_or(0, |()| ours.len()) + lookup.flows.len();
+            let mut flows = lookup.flows.len();
+            if is_deleted {
+                flows += ours.len();
+            }
             let mut cookies = vec![redirect::COOKIE, OVERRIDE_COOKIE];
             if lookup.flows.is_empty() {
                 cookies.push(LEASE_COOKIE);

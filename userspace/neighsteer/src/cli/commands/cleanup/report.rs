@@ -117,7 +117,8 @@ pub(super) fn print(report: &Report, output: &mut Output<'_>) -> io::Result<()> 
     if report.bridges.iter().any(|bridge| bridge.flows_deleted > 0) {
         writeln!(
             output,
-            "unlike `status`, this counts fallback, redirect and shared lookup flows too; ovs-ofctl lists a lasting flow twice"
+            "unlike `status`, this counts fallback, redirect and shared lookup flows too; \
+             ovs-ofctl lists a lasting flow twice"
         )?;
     }
     for interface in &report.detached {

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The maximum number of rows that one transaction deletes.
-const CHUNK: usize = 5_000;
+const ROWS_PER_TRANSACTION: usize = 5_000;
 
 /// Deletes our static bindings. A failure is an error only if something suggests that such rows exist: most nodes never
 /// had any.
@@ -31,8 +31,11 @@ pub(super) async fn clean(args: &CleanupArgs, report: &mut Report) {
     report.may_have_rows = report.bridges.iter().any(|bridge| bridge.flows_deleted > 0);
     let recorded = state.as_ref().map(StateFile::static_ports);
     match delete(args, &recorded.clone().unwrap_or_default(), report).await {
-        Ok(ends_record) => {
-            if let Some(state) = state.filter(|_| ends_record && !args.dry_run) {
+        Ok(may_forget_ports) => {
+            if let Some(state) = state
+                && may_forget_ports
+                && !args.dry_run
+            {
                 report.step(state.set_static_ports([].into()));
             }
         }
@@ -63,6 +66,7 @@ async fn delete(
             *gate = Gate::Off;
         }
     }
+
     let masquerade = Masquerade::new(args.masquerade_subnet.iter().copied());
     let survey = Survey::read(
         &connection,
@@ -104,9 +108,10 @@ async fn delete(
             _ => {}
         }
     }
+
     let deletions = deletions(&targets);
     if !args.dry_run {
-        let written = oneshot::write(&connection, deletions.chunks(CHUNK)).await;
+        let written = oneshot::write(&connection, deletions.chunks(ROWS_PER_TRANSACTION)).await;
         written.context("static bindings of node IPs could not be deleted")?;
     }
     report.static_bindings_deleted = deletions.len();

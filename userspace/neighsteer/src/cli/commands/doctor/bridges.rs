@@ -44,13 +44,15 @@ pub(super) async fn check(
                 .find(|skipped| skipped.object == left_out.bridge);
             let advice = match skipped.map(|skipped| &skipped.reason) {
                 Some(SkipReason::NoUplink(_)) => {
-                    "add the uplink to the bridge, or name the right port in the bridge's external_ids:bridge-uplink"
+                    "add the uplink to the bridge, or name the right port in the bridge's \
+                     external_ids:bridge-uplink"
                 }
                 Some(SkipReason::NoRepresentor(_)) => {
                     "add the host's representor to the bridge, or name it with --host-representor"
                 }
                 _ => {
-                    "compare the bridge in `ovs-vsctl show` with that of a working node, and read the log of ovnkube-node, which sets it up"
+                    "compare the bridge in `ovs-vsctl show` with that of a working node, and \
+                     read the log of ovnkube-node, which sets it up"
                 }
             };
             report.error(&check, finding, advice);
@@ -66,6 +68,7 @@ pub(super) async fn check(
         let found = "--host-representor names this bridge, but it does not exist";
         report.error(check, found, "correct --host-representor");
     }
+
     let switch = Switch::new(&connection.ovs_run_directory);
     for group in &topology.groups {
         describe(report, group, connection.host.mode);
@@ -84,6 +87,7 @@ pub(super) async fn check(
             };
             report.error(check, reason, advice);
         }
+
         let check = format!("steering on {}", group.bridge);
         let advice = "check ovs-vswitchd and the bridge's management socket";
         match tokio::try_join!(
@@ -147,7 +151,10 @@ fn describe(report: &mut Report, group: &BridgeGroup, mode: NodeMode) {
         if nix::net::if_::if_nametoindex(&**interface).is_err() {
             report.warn(
                 check,
-                format!("interface {interface} is not in this network namespace: no program can be attached to it"),
+                format!(
+                    "interface {interface} is not in this network namespace: no program can be \
+                     attached to it"
+                ),
                 "restore the interface, or run this in the network namespace of Open vSwitch",
             );
         }
@@ -167,8 +174,12 @@ fn check_qdiscs(report: &mut Report, group: &BridgeGroup) {
         if netlink::is_in_clsact(interface) {
             report.warn(
                 format!("offload on {interface}"),
-                "the eBPF program is in a clsact qdisc, which ovs-vswitchd cannot replace: its probes may have turned off conntrack offload",
-                format!("reboot the node, or run `tc qdisc del dev {interface} clsact` and restart ovs-vswitchd"),
+                "the eBPF program is in a clsact qdisc, which ovs-vswitchd cannot replace: its \
+                 probes may have turned off conntrack offload",
+                format!(
+                    "reboot the node, or run `tc qdisc del dev {interface} clsact` and restart \
+                     ovs-vswitchd"
+                ),
             );
         }
     }
@@ -219,6 +230,7 @@ pub(super) fn check_steering(
         Some(flows) => format!("; OVN-Kubernetes manages the bridge ({flows})"),
         None => String::new(),
     };
+
     // With the complete set and the gate off, our flows do not steer.
     let may_steer = steering || expected.install == Install::Overlay;
     if ours > 0 && may_steer && !expected.is_running {
@@ -232,6 +244,7 @@ pub(super) fn check_steering(
         let advice = "start the agent, or run `neighsteer cleanup`";
         return report.error(check, found, advice);
     }
+
     let fallback = flows
         .iter()
         .filter(|installed| installed.flow.cookie == FALLBACK_COOKIE)
@@ -247,7 +260,8 @@ pub(super) fn check_steering(
     } else if foreign > 0 && steering {
         (
             format!("another program has {foreign_flows} with the same match and priority as ours"),
-            "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
+            "turn steering off in neighsteer (--steer=false) or in that program (ovnkube: \
+             --disable-udn-arp-ndp-flood=false); until then the agent does not steer this bridge",
         )
     } else if ours == 0 && foreign == 0 && steering {
         let advice = if expected.is_running {
@@ -259,7 +273,8 @@ pub(super) fn check_steering(
     } else if ours > 0 && foreign == 0 && !steering && expected.install == Install::Overlay {
         (
             format!("the bridge has {our_flows} of ours, although the agent observes or is paused"),
-            "if the agent has `--flows complete`, run `doctor` with it too; otherwise see `neighsteer status`",
+            "if the agent has `--flows complete`, run `doctor` with it too; otherwise see \
+             `neighsteer status`",
         )
     } else if foreign > 0 {
         let found = format!("another program steers the bridge with {foreign_flows}{manager}");

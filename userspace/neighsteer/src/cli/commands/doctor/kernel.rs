@@ -5,14 +5,14 @@ use std::path::Path;
 use super::report::Report;
 use crate::{
     agent::chain,
-    cli::{args::agent::HookArg, commands::datapath::of_other_versions},
+    cli::{args::agent::HookArg, commands::datapath::other_version_pins},
     datapath::{DatapathError, Hook, bpffs, load},
 };
 
 /// The first Linux version with TCX.
-const TCX: (u32, u32) = (6, 6);
+const FIRST_WITH_TCX: (u32, u32) = (6, 6);
 /// The oldest Linux version that the tests run on.
-const TESTED: (u32, u32) = (6, 1);
+const OLDEST_TESTED: (u32, u32) = (6, 1);
 
 pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
     check_release(report, &load::kernel_release());
@@ -24,7 +24,7 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
             "no eBPF program is attached with --datapath none, so no frame is counted",
         ),
     }
-    for (interface, pins) in of_other_versions(bpffs).unwrap_or_default() {
+    for (interface, pins) in other_version_pins(bpffs).unwrap_or_default() {
         report.warn(
             "datapath",
             format!("{interface} has the program of another version: {pins}"),
@@ -38,7 +38,8 @@ pub(super) fn check(report: &mut Report, bpffs: &Path, datapath: HookArg) {
         report.warn(
             "bpffs",
             format!("no BPF file system is mounted at {path}"),
-            "nothing on a node, where the agent mounts it when it attaches; in a pod, mount the node's bpffs, or the pins are lost with the pod",
+            "nothing on a node, where the agent mounts it when it attaches; in a pod, mount the \
+             node's bpffs, or the pins are lost with the pod",
         )
     }
 }
@@ -52,7 +53,8 @@ fn check_program(report: &mut Report, hook: Hook) {
             "run `doctor` with the privileges of the agent; an agent without them needs --datapath none"
         }
         (_, Hook::Tc) => {
-            "use another kernel, or --datapath none: the agent then steers, but sees no frames and finds few incidents"
+            "use another kernel, or --datapath none: the agent then steers, but sees no frames \
+             and finds few incidents"
         }
         (_, Hook::Xdp) => "use another kernel, or --datapath tc",
     };
@@ -61,8 +63,10 @@ fn check_program(report: &mut Report, hook: Hook) {
 
 pub(super) fn check_release(report: &mut Report, release: &str) {
     match load::kernel_version(release) {
-        Some(version) if version >= TCX => report.ok("kernel", format!("{release}: TCX")),
-        Some(version) if version >= TESTED => {
+        Some(version) if version >= FIRST_WITH_TCX => {
+            report.ok("kernel", format!("{release}: TCX"))
+        }
+        Some(version) if version >= OLDEST_TESTED => {
             report.ok("kernel", format!("{release}: clsact instead of TCX"));
         }
         Some(_) => report.ok(

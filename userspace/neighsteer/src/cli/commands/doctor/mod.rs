@@ -111,8 +111,8 @@ fn check_flags(report: &mut Report, settings: &AgentSettings) -> Option<Config> 
         NodeMode::Full => report.ok("mode", "full: the host is behind the bridge's own port"),
         NodeMode::Dpu => report.warn(
             "mode",
-            "dpu: IPv4 and ARP only. OVN-Kubernetes' gateway on a DPU has no IPv6 address: the agent installs \
-             no flows for NDP and mirrors no IPv6 bindings",
+            "dpu: IPv4 and ARP only. OVN-Kubernetes' gateway on a DPU has no IPv6 address: the \
+             agent installs no flows for NDP and mirrors no IPv6 bindings",
             "nothing, unless followers must reach IPv6 neighbours",
         ),
         NodeMode::DpuHost => report.ok(

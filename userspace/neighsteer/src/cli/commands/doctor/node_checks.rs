@@ -23,17 +23,25 @@ pub(super) async fn check_controller(report: &mut Report, connection: &Connectio
     let check = Daemon::Controller.name();
     let state = controller_state(connection).await;
     match Daemon::Controller.fault(state) {
-        Some(fault) => report.error(check, format!("{}; {}", fault.what, fault.effect), fault.advice),
-        None if state == DaemonState::Works => report.ok(check, "answers, and is connected to the southbound database"),
+        Some(fault) => report.error(
+            check,
+            format!("{}; {}", fault.what, fault.effect),
+            fault.advice,
+        ),
+        None if state == DaemonState::Works => report.ok(
+            check,
+            "answers, and is connected to the southbound database",
+        ),
         None => report.warn(
             check,
-            "its state is not known: its control socket is not accessible beside the sockets of OVN or Open vSwitch",
+            "its state is not known: its control socket is not accessible beside the sockets of \
+             OVN or Open vSwitch",
             "run `ovn-appctl -t ovn-controller connection-status` in its container",
         ),
     }
 }
 
-/// `will_steer`: an agent with these settings is about to replace the paths of ARP and NDP.
+/// Checks a bridge's flows and resubmits, and reports its verdict. `will_steer` means that an agent with these settings is about to replace the paths of ARP and NDP.
 pub(super) async fn check_bridge(
     report: &mut Report,
     connection: &Connection,
@@ -60,6 +68,7 @@ pub(super) async fn check_bridge(
             return report.warn(check, format!("{error:#}"), "read the log of ovs-vswitchd");
         }
     };
+
     for fault in faults.iter().filter(|fault| !fault.is(Cause::LookupLimit)) {
         let found = format!("{}; {}", fault.what, fault.effect);
         if will_steer && (fault.is(Cause::FramesDropped) || awaits_manager(flows)) {
@@ -78,6 +87,7 @@ pub(super) async fn check_bridge(
             None => report.ok(check, resubmits),
         }
     }
+
     let load = Load {
         setup: needs::read(connection).await.of(&subject.group),
         ..load(subject, &traces)

@@ -32,10 +32,8 @@ pub(super) async fn check(
             return None;
         }
     };
-    let nodes = inventory.nodes.len();
-    let uplinks = inventory.uplinks.len();
-    let nodes = count(nodes, "node");
-    let uplinks = count(uplinks, "UplinkState");
+    let nodes = count(inventory.nodes.len(), "node");
+    let uplinks = count(inventory.uplinks.len(), "UplinkState");
     report.ok("nodes", format!("read {nodes} and {uplinks}"));
     for warning in skipped {
         report.warn(
@@ -44,6 +42,7 @@ pub(super) async fn check(
             "correct it, or remove it if it is not needed",
         );
     }
+
     let model = model?;
     let own = OwnNode {
         name: model.node_name(config.name.as_deref()),

@@ -149,12 +149,12 @@ mod tests {
 
     #[test]
     fn a_paused_northd_does_not_work_and_a_standby_does() {
-        let of = |status: &str| from_status(Ok(format!("Status: {status}\n")));
+        let from_reply = |status: &str| from_status(Ok(format!("Status: {status}\n")));
         assert_eq!(
-            of("active"),
+            from_reply("active"),
             Northd::Works("answers: Status: active".to_owned())
         );
-        assert!(matches!(of("standby"), Northd::Works(_)));
-        assert!(matches!(of("paused"), Northd::Fails(_)));
+        assert!(matches!(from_reply("standby"), Northd::Works(_)));
+        assert!(matches!(from_reply("paused"), Northd::Fails(_)));
     }
 }

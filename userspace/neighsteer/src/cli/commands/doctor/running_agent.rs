@@ -30,7 +30,7 @@ pub(super) fn steers(agent: &Answer, directory: &Path, gate: bool) -> bool {
 pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSettings) {
     let directory = &settings.state.state_dir;
     let error = match agent {
-        Ok(status) => return differences(report, status, settings),
+        Ok(status) => return check_status(report, status, settings),
         Err(error) => error,
     };
     let found = chain(error);
@@ -77,7 +77,7 @@ pub(super) fn check(report: &mut Report, agent: &Answer, settings: &AgentSetting
 }
 
 /// Warns if the running agent has problems, is paused, or has another `--mode` or steering feature gate than `doctor`.
-fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
+fn check_status(report: &mut Report, status: &AgentStatus, settings: &AgentSettings) {
     let mode = settings.connection.host.mode;
     let is_on = status.steering_gate;
     let other_mode = Some(status.mode).filter(|running| *running != mode);
@@ -96,7 +96,8 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
             advice,
         );
     } else if other_gate {
-        let advice = "run `doctor` without flags to check the running agent, or restart the agent with --steer";
+        let advice = "run `doctor` without flags to check the running agent, or restart the agent with \
+             --steer";
         report.warn(
             "agent",
             "it observes, and this check is for an agent that steers",
@@ -107,6 +108,7 @@ fn differences(report: &mut Report, status: &AgentStatus, settings: &AgentSettin
         let found = "it is paused, and does not steer";
         report.warn("agent", found, "run `neighsteer resume`");
     }
+
     for problem in problems(status) {
         if !report.lists(&problem.found) {
             let advice = problem

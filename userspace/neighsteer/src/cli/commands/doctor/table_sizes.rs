@@ -40,7 +40,8 @@ pub(super) async fn check_bridges(report: &mut Report, connection: &Connection, 
             let found = format!("{} of {} entries (mac-table-size)", fdb.entries, fdb.most);
             if fdb.is_nearly_full() {
                 let advice = format!(
-                    "raise other_config:mac-table-size of {}; `neighsteer incidents` names the port with most entries",
+                    "raise other_config:mac-table-size of {}; `neighsteer incidents` names the \
+                     port with most entries",
                     group.bridge
                 );
                 report.warn(check, found, advice);

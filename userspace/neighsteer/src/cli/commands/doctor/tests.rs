@@ -29,7 +29,7 @@ fn arguments(flags: impl IntoIterator<Item = String>) -> DoctorArgs {
     *args
 }
 
-fn of(text: &str) -> Report {
+fn flags_report(text: &str) -> Report {
     let mut report = Report::default();
     let arguments = arguments(text.split_whitespace().map(str::to_owned));
     check_flags(&mut report, &arguments.settings);
@@ -39,18 +39,18 @@ fn of(text: &str) -> Report {
 #[test]
 fn a_dpu_gets_a_warning_about_ipv6_and_its_host_an_error_about_steering() {
     let on = "--enable-network-segmentation --disable-udn-arp-ndp-flood";
-    let dpu = of(&format!("--mode dpu {on}"));
+    let dpu = flags_report(&format!("--mode dpu {on}"));
     assert_eq!(
         verdicts(&dpu),
         [("gates", Verdict::Ok), ("mode", Verdict::Warning)]
     );
     assert!(dpu.checks[1].found.contains("has no IPv6 address"));
     assert!(!dpu.has_errors());
-    let host = of(&format!("--mode dpu-host {on}"));
+    let host = flags_report(&format!("--mode dpu-host {on}"));
     assert!(host.has_errors());
     assert!(host.checks[0].found.contains("are on the DPU"));
-    assert!(!of("--mode dpu-host").has_errors());
-    assert!(of("--disable-udn-arp-ndp-flood").has_errors());
+    assert!(!flags_report("--mode dpu-host").has_errors());
+    assert!(flags_report("--disable-udn-arp-ndp-flood").has_errors());
 }
 
 fn group() -> BridgeGroup {
@@ -148,13 +148,14 @@ fn a_line_says_verdict_finding_and_what_to_do_and_json_the_same() {
 #[tokio::test]
 async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
     let directory = tempfile::tempdir().unwrap();
-    let at = |name: &str| format!("unix:{}", directory.path().join(name).display());
+    let socket_in_directory =
+        |name: &str| format!("unix:{}", directory.path().join(name).display());
     let path = directory.path().display().to_string();
     let args = arguments([
         "--ovs-db".to_owned(),
-        at("db.sock"),
+        socket_in_directory("db.sock"),
         "--ovn-nb".to_owned(),
-        at("nb.sock"),
+        socket_in_directory("nb.sock"),
         format!("--ovs-rundir={path}"),
         format!("--state-dir={path}"),
         format!("--bpffs={path}"),
@@ -163,19 +164,19 @@ async fn a_node_without_anything_has_a_line_for_each_part_that_is_missing() {
     let mut output = Output::new(Format::Json, &mut bytes);
     assert_eq!(run(&args, &mut output).await.unwrap(), Finding::Found);
     let checks: Vec<serde_json::Value> = serde_json::from_slice(&bytes).unwrap();
-    let of = |check: &str| -> Option<Arc<str>> {
+    let verdict = |check: &str| -> Option<Arc<str>> {
         let line = checks.iter().find(|line| line["check"] == check)?;
         line["verdict"].as_str().map(Arc::from)
     };
-    assert_eq!(of("ovs-vswitchd").as_deref(), Some("error"));
-    assert_eq!(of("Open_vSwitch").as_deref(), Some("error"));
+    assert_eq!(verdict("ovs-vswitchd").as_deref(), Some("error"));
+    assert_eq!(verdict("Open_vSwitch").as_deref(), Some("error"));
     assert_eq!(
-        of("OVN_Northbound").as_deref(),
+        verdict("OVN_Northbound").as_deref(),
         Some("warning"),
         "not checked"
     );
-    assert_eq!(of("bpffs").as_deref(), Some("warning"));
-    assert_eq!(of("agent").as_deref(), Some("warning"));
+    assert_eq!(verdict("bpffs").as_deref(), Some("warning"));
+    assert_eq!(verdict("agent").as_deref(), Some("warning"));
 }
 
 #[test]

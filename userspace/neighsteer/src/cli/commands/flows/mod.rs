@@ -125,8 +125,10 @@ async fn planned(
 
 fn show(bridges: &[BridgeFlows], output: &mut Output<'_>) -> anyhow::Result<Finding> {
     output.report(&bridges, |output| {
-        let mut bridges = bridges.iter();
-        bridges.try_for_each(|bridge| print(bridge, output))
+        for bridge in bridges {
+            print(bridge, output)?;
+        }
+        Ok(())
     })?;
     let mut changes = bridges.iter().filter_map(|bridge| bridge.changes.as_ref());
     let differs = changes.any(|changes| !changes.is_empty() || !changes.foreign.is_empty());
@@ -157,18 +159,20 @@ fn print(shown: &BridgeFlows, output: &mut Output<'_>) -> io::Result<()> {
     output.lines("-", &changes.delete)?;
     for flow in flows {
         let key = flow.key();
-        let there = shown
+        let existing = shown
             .installed
             .iter()
             .find(|installed| installed.flow.key() == key);
-        match there.map(|installed| &installed.flow) {
+        match existing.map(|installed| &installed.flow) {
             None => writeln!(output, "+{flow}")?,
-            Some(there) if changes.foreign.contains(there) => writeln!(output, "!{there}")?,
+            Some(existing) if changes.foreign.contains(existing) => {
+                writeln!(output, "!{existing}")?
+            }
             // Another program's flow, which the plan accepts in place of ours.
-            Some(there) if there.cookie != COOKIE => {}
-            Some(there) if there == flow => {}
-            Some(there) => {
-                writeln!(output, "-{there}")?;
+            Some(existing) if existing.cookie != COOKIE => {}
+            Some(existing) if existing == flow => {}
+            Some(existing) => {
+                writeln!(output, "-{existing}")?;
                 writeln!(output, "+{flow}")?;
             }
         }

@@ -39,10 +39,10 @@ impl LookupFlows {
     ) -> anyhow::Result<Self> {
         let bridge = integration_bridge(model.rows());
         let planned = plan(switch, model, groups).await?;
-        Ok(Self::of(bridge, planned))
+        Ok(Self::new(bridge, planned))
     }
 
-    fn of(bridge: Arc<str>, parts: Parts) -> Self {
+    fn new(bridge: Arc<str>, parts: Parts) -> Self {
         Self {
             bridge,
             flows: parts.flows,
@@ -64,7 +64,8 @@ impl LookupFlows {
                 let meters = count(self.meters.len(), "meter");
                 writeln!(
                     output,
-                    "# bridge {bridge}, {flows} of the shared lookup, with {meters} of {METER_RATE} packet-ins a second"
+                    "# bridge {bridge}, {flows} of the shared lookup, with {meters} of \
+                     {METER_RATE} packet-ins a second"
                 )?;
                 output.lines(prefix, &self.flows)
             }
@@ -103,7 +104,7 @@ pub(super) async fn show(
     let differs = changes.as_ref().is_some_and(|changes| !changes.is_empty());
     let shown = LookupFlows {
         changes,
-        ..LookupFlows::of(bridge, planned)
+        ..LookupFlows::new(bridge, planned)
     };
     output.report(&[&shown], |output| shown.print("", output))?;
     Ok(Finding::if_any(differs))

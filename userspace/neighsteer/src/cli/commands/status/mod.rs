@@ -199,33 +199,47 @@ fn steering_lines(steering: &BridgeSteering, lasting: Option<&Lasting>) -> Vec<S
     let verdict = match lasting {
         Some(Lasting::Yes) => Some("no other program has removed these flows in the past minute"),
         Some(Lasting::No) => Some(
-            "the flows do not last: some were removed in the past minute, and steering has a short gap each time",
+            "the flows do not last: some were removed in the past minute, and steering has a \
+             short gap each time",
         ),
         Some(Lasting::Off) => Some("lasting flows are off"),
         Some(Lasting::Unknown) | None => None,
     };
     lines.extend(verdict.map(str::to_owned));
-    match (steering.service_addresses, steering.service_addresses_over_max) {
+    match (
+        steering.service_addresses,
+        steering.service_addresses_over_max,
+    ) {
         (0, _) => {}
         (addresses, 0) => lines.push(format!(
             "service addresses whose requests reach no follower: {addresses}"
         )),
         (addresses, others) => lines.push(format!(
-            "service addresses whose requests reach no follower: {addresses}, which is the maximum; requests for {others} more reach every gateway router"
+            "service addresses whose requests reach no follower: {addresses}, which is the \
+             maximum; requests for {others} more reach every gateway router"
         )),
     }
     let added = steering.flows_added;
     let deleted = steering.flows_deleted;
     let lost = steering.flows_lost;
-    if [added, deleted, lost] != [0; 3] {
+    if added > 0 || deleted > 0 || lost > 0 {
         lines.push(format!(
-            "since its start the agent has added {} and deleted {deleted}; other programs have removed {lost}{}",
+            "since its start the agent has added {} and deleted {deleted}; other programs have \
+             removed {lost}{}",
             count(added, "flow"),
-            if lost > 0 && matches!(lasting, Some(Lasting::Off) | None) { " (ovnkube-node regularly replaces all flows)" } else { "" }
+            if lost > 0 && matches!(lasting, Some(Lasting::Off) | None) {
+                " (ovnkube-node regularly replaces all flows)"
+            } else {
+                ""
+            }
         ));
     }
     if steering.flows > 0 && !steering.watched {
-        lines.push("there is no OpenFlow flow monitor now, so a removed flow is restored only at the next check (--check-interval)".to_owned());
+        lines.push(
+            "there is no OpenFlow flow monitor now, so a removed flow is restored only at the \
+             next check (--check-interval)"
+                .to_owned(),
+        );
     }
     lines
 }
@@ -258,7 +272,8 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
         count(mirror.followers, "follower"),
         count(mirror.rows, "MAC_Binding row"),
     ));
-    if let requests @ 1.. = mirror.counters.questions {
+    let requests = mirror.counters.questions;
+    if requests > 0 {
         lines.push(format!(
             "ARP requests and NS of followers: {requests} since the start, {} unanswered now",
             mirror.unanswered
@@ -267,8 +282,8 @@ fn mirror_lines(mirror: &mirror::Status) -> Vec<String> {
     if let Some(lag_ms) = mirror.lag_ms {
         lines.push(format!("the followers' rows lag by {lag_ms} ms"));
     }
-    if let [Some(median), Some(p99)] =
-        [50, 99].map(|percent| mirror.counters.answer.percentile(percent))
+    if let Some(median) = mirror.counters.answer.percentile(50)
+        && let Some(p99) = mirror.counters.answer.percentile(99)
     {
         lines.push(format!(
             "from a request to its row: median at most {median} ms, p99 at most {p99} ms"
@@ -285,7 +300,7 @@ fn redirect_lines(redirects: &redirect::Status) -> Vec<String> {
     let mut lines: Vec<_> = redirects.active.iter().map(ToString::to_string).collect();
     let started = redirects.started;
     let skipped = redirects.skipped;
-    if [started, skipped] != [0; 2] {
+    if started > 0 || skipped > 0 {
         let started = count(started, "redirect");
         lines.push(format!(
             "since its start the agent has made {started} and skipped {skipped}"
@@ -350,42 +365,46 @@ mirror br-ex: GR_a has 1 binding for 1 follower; together they have 2 MAC_Bindin
 
     #[test]
     fn a_pause_is_shown_with_the_gate_off_too() {
-        let of = |steering_gate, paused| {
+        let activity_with = |steering_gate, paused| {
             let groups = json!([{}]);
             activity(&read(json!({
                 "steering_gate": steering_gate, "paused": paused, "groups": groups, "settled": true,
             })))
         };
-        assert!(of(false, true).contains("paused"));
-        assert!(of(true, true).contains("paused"));
-        assert_eq!(of(false, false), "observing");
-        assert_eq!(of(true, false), "steering and mirroring");
+        assert!(activity_with(false, true).contains("paused"));
+        assert!(activity_with(true, true).contains("paused"));
+        assert_eq!(activity_with(false, false), "observing");
+        assert_eq!(activity_with(true, false), "steering and mirroring");
     }
 
     #[test]
     fn a_node_that_should_be_steered_and_is_not_is_a_problem() {
-        let of = |gate, groups: &[Value]| read(json!({ "steering_gate": gate, "groups": groups }));
-        assert_eq!(problems(&of(false, &[])), Vec::<String>::new());
-        assert_eq!(problems(&of(true, &[json!({})])), Vec::<String>::new());
-        assert!(problems(&of(true, &[]))[0].contains("no bridge is steered"));
-        assert_eq!(activity(&of(true, &[])), "idle: there is nothing to steer");
+        let status =
+            |gate, groups: &[Value]| read(json!({ "steering_gate": gate, "groups": groups }));
+        assert_eq!(problems(&status(false, &[])), Vec::<String>::new());
+        assert_eq!(problems(&status(true, &[json!({})])), Vec::<String>::new());
+        assert!(problems(&status(true, &[]))[0].contains("no bridge is steered"));
+        assert_eq!(
+            activity(&status(true, &[])),
+            "idle: there is nothing to steer"
+        );
     }
 
     #[test]
     fn a_bridge_without_packet_ins_is_a_problem() {
-        let of = |mirror: Value| {
+        let problems_with = |mirror: Value| {
             problems(&read(
                 json!({ "settled": true, "mirror": { "br-ex": mirror } }),
             ))
         };
         let fine = json!({ "recipients": "askers" });
-        assert_eq!(of(fine), Vec::<String>::new());
-        assert_eq!(of(json!({ "pinned": 0 })), Vec::<String>::new());
+        assert_eq!(problems_with(fine), Vec::<String>::new());
+        assert_eq!(problems_with(json!({ "pinned": 0 })), Vec::<String>::new());
         for mirror in [
             json!({ "recipients": "all", "most_neighbours": 9 }),
             json!({ "mode": { "packet_ins": false } }),
         ] {
-            assert!(of(mirror)[0].contains("packet-ins"));
+            assert!(problems_with(mirror)[0].contains("packet-ins"));
         }
     }
 

@@ -19,7 +19,7 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
         return Vec::new();
     };
     let rows = &nodes.static_rows;
-    let first = match &nodes.source {
+    let source_line = match &nodes.source {
         Some(source) if !source.synced => {
             format!("nodes: none have been read yet from {}", source.source)
         }
@@ -38,7 +38,7 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             "nodes: --nodes is not set, so static bindings of an earlier run are deleted".to_owned()
         }
     };
-    let second = match (status.should_steer(), nodes.keep_rows) {
+    let strategy_line = match (status.should_steer(), nodes.keep_rows) {
         (false, true) => {
             Some("node IPs: static bindings stay as they are (--keep-rows)".to_owned())
         }
@@ -48,13 +48,13 @@ pub(super) fn lines(status: &AgentStatus) -> Vec<String> {
             .zip(nodes.why.as_ref())
             .map(|(strategy, why)| sentence(strategy, why)),
     };
-    let third = format!(
+    let rows_line = format!(
         "static bindings: neighsteer owns {} of {}; {} since the start",
         rows.ours,
         count(rows.rows, "row"),
         count(rows.counters.transactions, "transaction")
     );
-    let lines = [Some(first), second, Some(third)];
+    let lines = [Some(source_line), strategy_line, Some(rows_line)];
     lines.into_iter().flatten().collect()
 }
 
@@ -109,7 +109,8 @@ mod tests {
         let lines = lines(&status);
         assert_eq!(
             lines[1],
-            "node IPs: each gateway router resolves them by ARP or NDP, because 9000 static bindings are too many"
+            "node IPs: each gateway router resolves them by ARP or NDP, because 9000 static \
+             bindings are too many"
         );
         assert!(lines[2].contains("owns 6 of 10 rows"), "{lines:?}");
         assert!(problems(&status).is_empty());
@@ -123,8 +124,8 @@ mod tests {
             let status = read(json!({"steering_gate": gate, "paused": paused, "nodes": nodes}));
             assert!(lines(&status)[1].starts_with("node IPs: no bindings"));
         }
-        let nobodys = read(json!({"nodes": {"source": null, "withdraws": false,
+        let only_foreign_rows = read(json!({"nodes": {"source": null, "withdraws": false,
             "static_rows": {"ours": 0, "rows": 4}}}));
-        assert!(lines(&nobodys).is_empty());
+        assert!(lines(&only_foreign_rows).is_empty());
     }
 }

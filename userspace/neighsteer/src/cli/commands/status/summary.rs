@@ -16,12 +16,12 @@ use crate::{
 /// The most incidents that are listed without `--details`.
 const MAX_INCIDENTS: usize = 4;
 
-/// `starting` has the faults that are no incident yet, because ovnkube-node is starting.
+/// Formats the summary. `starting` has the faults that are no incident yet, because ovnkube-node is starting.
 pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) -> Vec<String> {
     let faults = faults(status, has_details);
     let mut warnings = warnings(status);
     warnings.extend(starting.iter().map(|fault| format!("warning: {fault}")));
-    let word = if !faults.is_empty() {
+    let health = if !faults.is_empty() {
         "NOT OK"
     } else if !warnings.is_empty() {
         "WARNING"
@@ -29,7 +29,7 @@ pub(super) fn lines(status: &AgentStatus, starting: &[&str], has_details: bool) 
         "OK"
     };
     let mut lines = vec![format!(
-        "{word}: {} is {}",
+        "{health}: {} is {}",
         heading(status),
         activity(status)
     )];
@@ -84,15 +84,17 @@ fn faults(status: &AgentStatus, has_details: bool) -> Vec<String> {
         .filter(|problem| !problem.is_incident)
     {
         lines.push(format!("problem: {}", problem.found));
-        let advice = problem.advice.as_deref();
-        lines.extend(advice.map(|advice| format!("  to do: {advice}")));
-        has_advice |= advice.is_some();
+        if let Some(advice) = &problem.advice {
+            lines.push(format!("  to do: {advice}"));
+            has_advice = true;
+        }
     }
     if !lines.is_empty() && !has_advice {
         lines.push(
             "  to do: run `neighsteer doctor`, which checks each daemon and bridge".to_owned(),
         );
     }
+
     let listed = if has_details {
         usize::MAX
     } else {
@@ -104,7 +106,8 @@ fn faults(status: &AgentStatus, has_details: bool) -> Vec<String> {
         lines.push(format!("  effect: {}", issue.effect));
         lines.push(format!("  to do: {}", issue.advice));
     }
-    if let more @ 1.. = status.incidents.len().saturating_sub(listed) {
+    let more = status.incidents.len().saturating_sub(listed);
+    if more > 0 {
         lines.push(format!(
             "{}: see `neighsteer incidents`",
             count(more, "more incident")
@@ -113,7 +116,7 @@ fn faults(status: &AgentStatus, has_details: bool) -> Vec<String> {
     lines
 }
 
-/// What is no fault yet, and does not change the exit code.
+/// Formats the warnings, which do not change the exit code.
 fn warnings(status: &AgentStatus) -> Vec<String> {
     let mut lines = Vec::new();
     for (bridge, need) in status.need.iter().flatten() {
@@ -124,7 +127,9 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
     }
     for (bridge, cost) in status.resubmits.iter().flatten() {
         // Over the limit, an incident has the advice.
-        if let Some(advice) = cost.advice.as_ref().filter(|_| cost.is_near_limit()) {
+        if let Some(advice) = &cost.advice
+            && cost.is_near_limit()
+        {
             lines.push(format!(
                 "warning: bridge {bridge} is near the resubmit limit; to do: {advice}"
             ));
@@ -156,7 +161,10 @@ fn warnings(status: &AgentStatus) -> Vec<String> {
         }
     }
     for router in &status.limited_routers {
-        lines.push(format!("limited: {router} has sent too many unanswered ARP requests, and may send {RATE} a second"));
+        lines.push(format!(
+            "limited: {router} has sent too many unanswered ARP requests, and may send {RATE} a \
+             second"
+        ));
     }
     lines
 }

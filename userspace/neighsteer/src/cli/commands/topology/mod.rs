@@ -109,14 +109,16 @@ fn print(topology: &Topology, output: &mut Output<'_>) -> io::Result<()> {
 /// another chassis share one row, since a large zone has many.
 fn left_out(skipped: &[Skipped]) -> Vec<[String; 2]> {
     let mut lines = Vec::new();
-    let mut elsewhere: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut routers_by_chassis: BTreeMap<&str, usize> = BTreeMap::new();
     for left_out in skipped {
         match &left_out.reason {
-            SkipReason::OtherChassis(chassis) => *elsewhere.entry(chassis).or_default() += 1,
+            SkipReason::OtherChassis(chassis) => {
+                *routers_by_chassis.entry(chassis).or_default() += 1
+            }
             reason => lines.push([left_out.object.to_string(), reason.to_string()]),
         }
     }
-    lines.extend(elsewhere.into_iter().map(|(chassis, routers)| {
+    lines.extend(routers_by_chassis.into_iter().map(|(chassis, routers)| {
         let why = format!("pinned to chassis {chassis}");
         [count(routers, "router"), why]
     }));

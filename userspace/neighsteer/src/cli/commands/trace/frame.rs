@@ -98,8 +98,10 @@ impl FrameArgs {
             (self.ns, Message::NeighborSolicitation),
             (self.ra, Message::RouterAdvertisement),
         ];
-        let mut messages = messages.into_iter();
-        messages.find_map(|(is_chosen, message)| is_chosen.then_some(message))
+        messages
+            .into_iter()
+            .find(|(is_chosen, _)| *is_chosen)
+            .map(|(_, message)| message)
     }
 
     /// Reads the first frame of the input, or with `--each` every frame; `None` if the frame is to be built from a flag
@@ -128,11 +130,13 @@ impl FrameArgs {
             );
             ensure!(
                 !frame.is_cooked,
-                "frame {index} has no destination MAC, since it was captured on `any`: capture on the uplink instead"
+                "frame {index} has no destination MAC, since it was captured on `any`: capture \
+                 on the uplink instead"
             );
             if frame.is_cut {
                 say(&format!(
-                    "warning: the capture has only the first {length} bytes of frame {index}, and only these are traced"
+                    "warning: the capture has only the first {length} bytes of frame {index}, \
+                     and only these are traced"
                 ));
             }
             frames.push(frame.bytes);
@@ -142,7 +146,8 @@ impl FrameArgs {
         }
         ensure!(
             !frames.is_empty(),
-            "there is no frame: use --hex, --pcap, a message such as --arp-reply, or hex on the standard input"
+            "there is no frame: use --hex, --pcap, a message such as --arp-reply, or hex on the \
+             standard input"
         );
         Ok(Some(frames))
     }

@@ -73,6 +73,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
         Some(frames) => frames,
         None => vec![args.frame.message_to(group)?],
     };
+
     let switch = Switch::new(&connection.ovs_run_directory);
     let mut control = live::control(&connection).await?;
     let observed = observe(group, model.rows(), &switch, &mut control).await?;
@@ -83,6 +84,7 @@ pub(crate) async fn run(args: &TraceArgs, output: &mut Output<'_>) -> anyhow::Re
         })?,
     };
     let datapath = DatapathPorts::parse(&control.call("dpif/show", &[]).await?);
+
     let mut agrees = true;
     for (position, frame) in frames.iter().enumerate() {
         let report = trace(group, &observed, in_port, frame, &datapath, &mut control).await?;
@@ -109,8 +111,8 @@ async fn trace(
     let fields = Fields::of(frame);
     let names = &observed.names;
     let translated = translate(group, names, in_port, &fields, datapath, control).await;
-    let (translation, sights) = translated?;
-    let question = TracedFrame {
+    let (translation, deliveries) = translated?;
+    let traced_frame = TracedFrame {
         group,
         in_port,
         decision: verdict.decision,
@@ -124,8 +126,8 @@ async fn trace(
         unsaid: fields.unsaid.iter().map(ToString::to_string).collect(),
         frame: hex(frame),
         classifier: verdict.into(),
-        disagreements: disagreements(question, &translation, &sights),
+        disagreements: disagreements(traced_frame, &translation, &deliveries),
         translation,
-        seen_by: sights,
+        seen_by: deliveries,
     })
 }

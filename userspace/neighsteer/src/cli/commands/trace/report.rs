@@ -50,11 +50,12 @@ impl Report {
             notes => format!(" ({})", notes.join(", ")),
         };
         line("classifier", &format!("{kind}: {decision}{notes}"))?;
+
         let translation = &self.translation;
         let first = translation.visits.first();
         let first = first.and_then(|visit| visit.steps.first());
-        let decides = first.map_or_else(|| "no flow table was consulted".to_owned(), brief);
-        line("flow table", &decides)?;
+        let first_flow = first.map_or_else(|| "no flow table was consulted".to_owned(), brief);
+        line("flow table", &first_flow)?;
         if translation.ends_at_resolver() {
             line(
                 "packet-in",
@@ -78,30 +79,36 @@ impl Report {
         if actions.any(|action| action.contains("ct(") && action.contains("recirc(")) {
             line("conntrack", "taken for the first packet of its connection")?;
         }
-        let routers = self.seen_by.iter().filter(|sight| sight.router.is_some());
-        let routers: BTreeSet<_> = routers.map(|sight| &sight.router).collect();
+
+        let routers = self
+            .seen_by
+            .iter()
+            .filter(|delivery| delivery.router.is_some());
+        let routers: BTreeSet<_> = routers.map(|delivery| &delivery.router).collect();
         line("seen by", &format!("gateway routers: {}", routers.len()))?;
-        for sight in &self.seen_by {
-            let router = match &sight.router {
-                Some(router) if sight.is_source => format!("{router}, the source"),
+        for delivery in &self.seen_by {
+            let router = match &delivery.router {
+                Some(router) if delivery.is_source => format!("{router}, the source"),
                 Some(router) => router.to_string(),
                 None => "no router of the group".to_owned(),
             };
-            let learns = if sight.learns { ", learns" } else { "" };
-            let cut_off = if sight.cut_off { ", cut off" } else { "" };
-            let port = &sight.port;
-            let lookups = sight.lookups;
+            let learns = if delivery.learns { ", learns" } else { "" };
+            let cut_off = if delivery.cut_off { ", cut off" } else { "" };
+            let port = &delivery.port;
+            let lookups = delivery.lookups;
             writeln!(
                 output,
                 "  {router}: by {port}, {lookups} resubmits{learns}{cut_off}"
             )?;
         }
+
         writeln!(output, "flows")?;
-        let mut visits = translation
-            .visits
-            .iter()
-            .filter(|visit| all || visit.depth == 0);
-        visits.try_for_each(|visit| print_visit(visit, output))
+        for visit in &translation.visits {
+            if all || visit.depth == 0 {
+                print_visit(visit, output)?;
+            }
+        }
+        Ok(())
     }
 }
 

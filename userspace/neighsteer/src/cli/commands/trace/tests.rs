@@ -12,41 +12,41 @@ fn group() -> BridgeGroup {
     node.topology().group("breth0").unwrap().clone()
 }
 
-fn report(decision_of: &[u8]) -> Report {
+fn report(bytes: &[u8]) -> Report {
     let group = group();
-    let verdict = classify(&Bytes::from(decision_of), Some(&group.policy()));
+    let verdict = classify(&Bytes::from(bytes), Some(&group.policy()));
     let translation = Translation::parse(include_str!(
         "../../../../../ovn/src/diagnosis/audit/tests/two_routers.txt"
     ));
     let names = PortNames::default();
     let mut seen_by = deliveries(&group, &names, &translation);
-    for (sight, router) in seen_by
+    for (delivery, router) in seen_by
         .iter_mut()
         .zip(std::iter::once(&group.source).chain(&group.followers))
     {
-        sight.port = router.patch_port.clone();
-        sight.router = Some(router.name.clone());
-        sight.is_source = router.name == group.source.name;
+        delivery.port = router.patch_port.clone();
+        delivery.router = Some(router.name.clone());
+        delivery.is_source = router.name == group.source.name;
     }
-    let question = TracedFrame {
+    let traced_frame = TracedFrame {
         group: &group,
         in_port: Port::Number(group.uplink.ofport),
         decision: verdict.decision,
-        is_tagged: is_tagged(decision_of),
+        is_tagged: is_tagged(bytes),
         is_steered: false,
     };
     Report {
         bridge: group.bridge.clone(),
         in_port: group.uplink.name.clone(),
         mark: (),
-        unsaid: Fields::of(decision_of)
+        unsaid: Fields::of(bytes)
             .unsaid
             .iter()
             .map(ToString::to_string)
             .collect(),
-        frame: hex(decision_of),
+        frame: hex(bytes),
         classifier: verdict.into(),
-        disagreements: disagreements(question, &translation, &seen_by),
+        disagreements: disagreements(traced_frame, &translation, &seen_by),
         translation,
         seen_by,
     }

@@ -1,4 +1,4 @@
-//! Reports the EgressIPs to which nothing comes back, according to the running agent.
+//! Reports the EgressIPs that get no return traffic, according to the running agent.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use crate::{
     gateway::Role,
 };
 
-/// A shorter silence may be a slow server, ms.
+/// The minimum time without return traffic that is reported. A shorter gap may be a slow server.
 const MIN_SILENCE_MS: u64 = 2_000;
 /// The most addresses that are reported if the sender's EgressIP is unknown.
 const MAX_ADDRESSES: usize = 3;
@@ -67,12 +67,14 @@ fn check(silent: &SilentEgressIp, state: State, is_used: bool) -> Check {
     } else if silent.is_announced {
         found += ", although the agent has announced it";
         format!(
-            "look for a firewall that drops packets from {address}, and for a static ARP or NDP entry on the next hop"
+            "look for a firewall that drops packets from {address}, and for a static ARP or NDP \
+             entry on the next hop"
         )
     } else {
         match state {
             State::Active => format!(
-                "{wrong_mac}: the agent announces it if the next hop answers and no other host has it, so run this command again in a minute"
+                "{wrong_mac}: the agent announces it if the next hop answers and no other host \
+                 has it, so run this command again in a minute"
             ),
             State::Paused => {
                 format!("{wrong_mac}: after `neighsteer resume`, the agent announces it")

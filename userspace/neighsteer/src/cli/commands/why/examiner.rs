@@ -90,7 +90,10 @@ impl<'a> Examiner<'a> {
         let port_before = Frames::new((group, router), (neighbor, mac), &entries_before).port;
         let name = |port| port_name(group, &tracer.names.name(port));
         let (agent, is_standing_down) = running::state(self.source, group).await;
-        let port_before = port_before.filter(|_| matches!(wire, OnWire::Probed(_)));
+        let port_before = match wire {
+            OnWire::Probed(_) => port_before,
+            _ => None,
+        };
         let mut evidence = Evidence {
             group,
             gateway,
@@ -122,6 +125,7 @@ impl<'a> Examiner<'a> {
             lacks_lease: false,
             no_flood: None,
         };
+
         let traced = async {
             let packet = self.packet(&mut tracer, &frames, source, neighbor).await?;
             let reply = tracer.trace(&frames.reply(reply)?).await?;
@@ -137,7 +141,8 @@ impl<'a> Examiner<'a> {
                     let sent = tracer.trace(&frames.request_of_source()).await?;
                     // The agent's packet-out passes no flow, so a flow that stops the source's request proves nothing.
                     let is_switched = sent.has_action(|action| action == "NORMAL");
-                    if is_switched { &sent } else { &packet }.external_ports(group)
+                    let trace = if is_switched { &sent } else { &packet };
+                    trace.external_ports(group)
                 }
                 Some(request) => request.external_ports(group),
                 None => Vec::new(),
@@ -153,12 +158,15 @@ impl<'a> Examiner<'a> {
         };
 
         let is_masquerade = |ip: &IpAddr| gateway.role(*ip) == Role::Masquerade;
+        let has_snat = packet.has_action(|action| action.contains("nat(src="));
         evidence.egress = Egress {
             ports: packet.external_ports(group),
             is_switched: packet.has_action(|action| action == "NORMAL"),
-            untranslated: source
-                .filter(is_masquerade)
-                .filter(|_| !packet.has_action(|action| action.contains("nat(src="))),
+            untranslated: if has_snat {
+                None
+            } else {
+                source.filter(is_masquerade)
+            },
             request_ports,
         };
         evidence.reply = ReplyPath {
@@ -177,6 +185,7 @@ impl<'a> Examiner<'a> {
             reply.has_action(|action| action.strip_prefix("output:") == Some(&router.patch_port));
         evidence.lacks_lease = request.as_ref().is_some_and(Trace::lacks_lease);
         evidence.no_flood = self.no_flood(evidence.reply).await;
+
         let deadline = Instant::now() + LEARNING_TIMEOUT;
         while matches!(evidence.wire, OnWire::Probed(_)) {
             evidence.after = self.bindings(neighbor).await?;
@@ -264,12 +273,20 @@ impl<'a> Examiner<'a> {
         if verdict(&checks) != Outcome::Wrong {
             let router = &self.router.name;
             let address = self.args.address;
-            let why = self.source.bundle();
-            let why = why.and_then(|bundle| bundle.manifest.traces_left_out.as_ref());
-            let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+            let reason = self
+                .source
+                .bundle()
+                .and_then(|bundle| bundle.manifest.traces_left_out.as_ref())
+                .map(|reason| format!(" ({reason})"))
+                .unwrap_or_default();
             checks.push(Part::Flows.unknown(
-                format!("the bundle has no trace of the frames between {router} and {address}{why}"),
-                format!("record another with `neighsteer bundle --address {address}`, or run this command on the node"),
+                format!(
+                    "the bundle has no trace of the frames between {router} and {address}{reason}"
+                ),
+                format!(
+                    "record another with `neighsteer bundle --address {address}`, or run this \
+                     command on the node"
+                ),
             ));
         }
         checks

@@ -31,7 +31,8 @@ impl HostEntry {
             && self.changed_to(replied).is_some()
             && let Err(error) = netlink::replace_neighbour(&self.bridge, self.neighbor, former)
         {
-            tracing::warn!(%error, "cannot restore the host's neighbour entry, which needs the capability NET_ADMIN");
+            tracing::warn!(%error, "cannot restore the host's neighbour entry, which needs the capability \
+                 NET_ADMIN");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Lets one `why` at a time probe a neighbour. A second would take the rows that the first has displaced for the usual ones.
+//! Lets one `why` at a time probe a neighbour. A concurrent run would mistake the rows that the first probe has changed for the original ones.
 
 use std::{
     io,

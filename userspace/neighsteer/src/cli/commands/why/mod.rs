@@ -150,11 +150,13 @@ async fn examine(
     probing: &Mutex<()>,
 ) -> anyhow::Result<(Report, Vec<IpAddr>)> {
     let address = args.address;
-    let is_of_no_host = address.is_loopback() || address.is_multicast() || address.is_unspecified();
+    let is_special_address =
+        address.is_loopback() || address.is_multicast() || address.is_unspecified();
     ensure!(
-        !is_of_no_host && address != Ipv4Addr::BROADCAST,
+        !is_special_address && address != Ipv4Addr::BROADCAST,
         "{address} is no address of another host"
     );
+
     let model = source.model().await?;
     let northbound = source.northbound(&model).await?;
     let sender = match sender::find(model.topology(), &northbound, &args.from) {
@@ -198,6 +200,7 @@ async fn examine(
             "the pod has other networks too, which have no gateway router here and are not checked";
         steps.push(Part::Route.note(found.to_owned()));
     }
+
     let mut hops = Vec::new();
     for &neighbor in &route.neighbors {
         let _lock = if args.passive || source.bundle().is_some() {
@@ -236,6 +239,7 @@ async fn examine(
             break;
         }
     }
+
     if !hops.is_empty() && verdict(&steps) != Outcome::Wrong {
         let is_pod = !sender.addresses.is_empty();
         steps.extend(egress_ips::checks(&examiner, route.source, is_pod).await);

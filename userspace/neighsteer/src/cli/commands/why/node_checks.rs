@@ -18,7 +18,7 @@ use crate::{
     topology::{SkipReason, Topology},
 };
 
-/// A fault that this path depends on replaces the check that shows its effect. Any other fault is a note.
+/// Adds the node's faults to `checks`. A fault that this path depends on replaces the check that shows its effect. Any other fault is a note.
 pub(super) async fn explain(
     examiner: &Examiner<'_>,
     neighbor: IpAddr,
@@ -48,6 +48,7 @@ pub(super) async fn explain(
             _ => false,
         });
     }
+
     // On a steered bridge, the trace of a reply does not enter a follower, so the agent's check decides.
     let mut dropped = open_faults(source, Cause::FramesDropped).await.into_iter();
     let dropped = dropped.find(|fault| {
@@ -56,12 +57,15 @@ pub(super) async fn explain(
             && fault.loses_replies_of(neighbor)
     });
     let has_failed = checks.iter().any(|check| check.outcome == Outcome::Wrong);
-    if let Some(fault) = dropped.filter(|_| !has_failed) {
+    if let Some(fault) = dropped
+        && !has_failed
+    {
         let must_learn = !examiner.has_binding(neighbor).await?;
         report(checks, &fault, |check| {
             must_learn && check.part == Part::Answer
         });
     }
+
     let mut unmirrored = open_faults(source, Cause::NotMirrored).await.into_iter();
     let unmirrored = unmirrored
         .find(|fault| fault.bridge.as_ref() == Some(&group.bridge) && fault.affects(router));

@@ -25,14 +25,14 @@ const TIMEOUTS_MS: [u64; 3] = [500, 1_000, 2_000];
 /// How long each request to one MAC waits for its reply, in ms.
 const UNICAST_TIMEOUTS_MS: [u64; 2] = [200, 800];
 /// How late a reply may come. Linux delays the replies of a proxy by up to 0.8 s.
-const LATEST_REPLY: Duration = Duration::from_secs(1);
+const MAX_REPLY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of requests after the first reply, to confirm a duplicate address, or to find the routers'
 /// MACs among up to eight hosts that share load.
-const MORE_REQUESTS: usize = 7;
+const MAX_EXTRA_REQUESTS: usize = 7;
 /// If only one MAC has replied after this many extra requests, probing stops: the neighbour has a new MAC.
-const MORE_IF_SAME: usize = 3;
+const EXTRA_REQUESTS_IF_ONE_MAC: usize = 3;
 /// How long each extra request waits for replies, in ms. At this pace OVN's control-plane rate limit drops no reply.
-const MORE_TIMEOUT_MS: u64 = 150;
+const EXTRA_TIMEOUT_MS: u64 = 150;
 /// About how long ovn-controller takes to turn a reply into flows on a small node, in ms.
 const LEARNING_MS: u64 = 100;
 /// The number of requests that show whether multicast frames are replies, and the wait for each in ms.
@@ -63,7 +63,7 @@ fn message(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<N
     })
 }
 
-/// The frame of that request, to all hosts.
+/// Builds the node's broadcast ARP request or multicast NS for the neighbour.
 pub(super) fn request(group: &BridgeGroup, neighbor: IpAddr, vlan: Option<u16>) -> Option<Vec<u8>> {
     message(group, neighbor, vlan)?.to_frame().ok()
 }
@@ -83,21 +83,25 @@ pub(super) struct Prober<'a> {
 
 /// The frames that claim the neighbour's address after requests to all hosts.
 pub(super) struct Replies {
-    /// Of routers that share load, with one reply for each request, only one is here: the `bound` one if it replies.
+    /// If routers share load (one reply per request), only one router's claims are kept, preferably those of the `bound` MAC.
     pub(super) claims: Vec<Claim>,
     /// All MACs that routers may have learnt.
     pub(super) macs: Vec<Mac>,
 }
 
 impl<'a> Prober<'a> {
-    /// `None` if the node has no address of the neighbour's family.
+    /// Creates a prober; `None` if the node has no address of the neighbour's family.
     pub(super) fn new(
         (group, gateway): (&'a BridgeGroup, &'a Gateway),
         neighbor: IpAddr,
         access_vlan: Option<u16>,
     ) -> Option<Self> {
         // An access port drops tagged frames, and adds the tag itself.
-        let tag = group.gateway_vlan.filter(|_| access_vlan.is_none());
+        let tag = if access_vlan.is_some() {
+            None
+        } else {
+            group.gateway_vlan
+        };
         Some(Self {
             group,
             gateway,
@@ -140,10 +144,11 @@ impl<'a> Prober<'a> {
         }
         session.await_late_replies()?;
         let is_unsolicited = session.is_unsolicited()?;
-        for sent in 0..MORE_REQUESTS {
+
+        for sent in 0..MAX_EXTRA_REQUESTS {
             let tally = &session.tally;
             let repliers = session.tally.repliers();
-            let is_moved = repliers.len() == 1 && sent >= MORE_IF_SAME;
+            let is_moved = repliers.len() == 1 && sent >= EXTRA_REQUESTS_IF_ONE_MAC;
             let is_known = bound.iter().chain(&usual).all(|mac| repliers.contains(mac));
             // An unanswered request of a router, the host or the agent hides a surplus reply.
             let is_suspect =
@@ -152,7 +157,7 @@ impl<'a> Prober<'a> {
             {
                 break;
             }
-            session.send_to_all(MORE_TIMEOUT_MS)?;
+            session.send_to_all(EXTRA_TIMEOUT_MS)?;
             // Each reply of a second host takes the routers' traffic, and a slow host may queue requests past the probe's end.
             if is_suspect {
                 session.await_late_replies()?;
@@ -195,7 +200,7 @@ struct Session<'a> {
     listener: NeighborSocket,
     sender: PacketSocket,
     /// The interface indices of the bridge's own port, of the uplink, and of all ports that replies count on.
-    own: Option<usize>,
+    bridge_port: Option<usize>,
     uplink: Vec<usize>,
     ports: Vec<usize>,
     /// The MAC that most routers have.
@@ -213,7 +218,7 @@ impl<'a> Session<'a> {
     fn open(prober: &'a Prober<'a>, usual: Option<Mac>) -> io::Result<Self> {
         let group = prober.group;
         let index = |name: &str| usize::try_from(if_nametoindex(name).ok()?).ok();
-        let own = index(&group.bridge);
+        let bridge_port = index(&group.bridge);
         let uplink: Vec<_> = group
             .uplink_interfaces()
             .filter_map(|name| index(name))
@@ -223,8 +228,11 @@ impl<'a> Session<'a> {
             prober,
             listener: NeighborSocket::open()?,
             sender: PacketSocket::open(&group.bridge)?,
-            ports: others.chain(own).chain(uplink.iter().copied()).collect(),
-            own,
+            ports: others
+                .chain(bridge_port)
+                .chain(uplink.iter().copied())
+                .collect(),
+            bridge_port,
             uplink,
             usual,
             corrections: 0,
@@ -248,12 +256,12 @@ impl<'a> Session<'a> {
         self.listen(timeout_ms)
     }
 
-    /// A reply that came after the probe's end would change the routers' rows unseen.
+    /// Waits for late replies. After the probe's end, they would change the routers' rows unseen.
     fn await_late_replies(&mut self) -> io::Result<()> {
         if self.usual.is_none() {
             return Ok(());
         }
-        self.listen_until(self.last_request + LATEST_REPLY)
+        self.listen_until(self.last_request + MAX_REPLY_DELAY)
     }
 
     fn listen(&mut self, timeout_ms: u64) -> io::Result<()> {
@@ -265,18 +273,22 @@ impl<'a> Session<'a> {
         let neighbor = self.prober.message.to;
         while let Some((port, is_leaving, frame)) = self.listener.next_either_way(deadline)? {
             let is_uplink = self.uplink.contains(&port);
-            let is_own = Some(port) == self.own;
+            let is_own = Some(port) == self.bridge_port;
             if is_leaving {
-                let is_of_node = is_uplink && is_request(&frame, group, neighbor);
-                self.tally.requests += usize::from(is_of_node);
+                let is_own_request = is_uplink && is_request(&frame, group, neighbor);
+                self.tally.requests += usize::from(is_own_request);
                 continue;
             }
-            let received = Received::parse(&frame).filter(|_| self.ports.contains(&port));
+            if !self.ports.contains(&port) {
+                continue;
+            }
+            let received = Received::parse(&frame);
             let Some(mut received) = received.filter(|received| received.address == neighbor)
             else {
                 continue;
             };
-            if let Some(vlan) = self.prober.access_vlan.filter(|_| is_own) {
+
+            if is_own && let Some(vlan) = self.prober.access_vlan {
                 received.vlan = vlan;
             }
             let wire_vlan = received.vlan;
@@ -286,6 +298,7 @@ impl<'a> Session<'a> {
                 };
                 received.vlan = vlan;
             }
+
             if gateway.is_resolved_by(&received) {
                 self.tally.note(&received, port);
                 if received.form == Form::Reply && self.tally.repliers().contains(&received.mac) {
@@ -293,16 +306,21 @@ impl<'a> Session<'a> {
                 }
                 // The bridge's own port only has copies of the uplink's frames.
                 if !is_own || self.uplink.is_empty() {
-                    self.correct(received.mac)?;
+                    self.restore_usual_mac(received.mac)?;
                 }
                 let repliers: Vec<_> = self.tally.repliers().into_iter().collect();
                 if repliers.len() > 1 {
                     self.prober.host.restore(&repliers);
                 }
             }
+
             let is_new = self.claims.iter().all(|claim| claim.received != received);
             if is_new && self.claims.len() < MAX_FRAMES {
-                let frame = (is_uplink && received.vlan == wire_vlan).then_some(frame);
+                let frame = if is_uplink && received.vlan == wire_vlan {
+                    Some(frame)
+                } else {
+                    None
+                };
                 self.claims.push(Claim { received, frame });
             }
         }
@@ -311,7 +329,7 @@ impl<'a> Session<'a> {
 
     /// Routers keep the MAC of the last reply. So if a second host replies after the usual one, that one gets another
     /// request at once.
-    fn correct(&mut self, replier: Mac) -> io::Result<()> {
+    fn restore_usual_mac(&mut self, replier: Mac) -> io::Result<()> {
         let displaced = self
             .usual
             .filter(|usual| *usual != replier && self.tally.repliers().contains(usual));
@@ -342,8 +360,9 @@ impl<'a> Session<'a> {
         let frames = self.tally.frames;
         let requests = self.tally.requests;
         self.listen(CONFIRMATIONS * CONFIRMATION_MS)?;
-        let goes_on = self.tally.frames > frames && self.tally.requests == requests;
-        Ok(self.tally.repliers().is_empty() && (goes_on || followed * 2 < CONFIRMATIONS))
+        let continues_unprompted = self.tally.frames > frames && self.tally.requests == requests;
+        Ok(self.tally.repliers().is_empty()
+            && (continues_unprompted || followed * 2 < CONFIRMATIONS))
     }
 }
 

@@ -83,11 +83,11 @@ pub(crate) async fn frames(
         {
             for bridge in &bridges {
                 let name = &*bridge.group.bridge;
-                let [frames, its_requests] = bridge.frames(&node, address)?;
+                let [frames, bridge_requests] = bridge.frames(&node, address)?;
                 for (port, fields) in frames {
                     trace(name, &flow(port, &fields)).await?;
                 }
-                requests.extend(its_requests.into_iter().map(|frame| (name, frame)));
+                requests.extend(bridge_requests.into_iter().map(|frame| (name, frame)));
             }
         }
         for (name, (port, fields)) in requests {
@@ -142,9 +142,11 @@ impl<'a> Bridge<'a> {
             .collect();
         let manifest = &bundle.manifest;
         let ports = &(&ports - &manifest.bindings_left_out) - &manifest.static_bindings_left_out;
-        let statics = bundle.static_rows(&ports)?.into_iter();
-        let statics = statics.filter_map(|row| Some(((row.port, row.ip?), row.mac?)));
-        let statics = statics.collect();
+        let statics = bundle
+            .static_rows(&ports)?
+            .into_iter()
+            .filter_map(|row| Some(((row.port, row.ip?), row.mac?)))
+            .collect();
         let learnt = bundle.binding_rows(parts::BINDINGS, &ports)?;
         Ok(Self {
             group,
@@ -179,25 +181,34 @@ impl<'a> Bridge<'a> {
             let mut paths = BTreeSet::new();
             for pod in senders {
                 let route = check_route(northbound, (group, &self.gateway), router, pod, address);
-                let neighbors = route.neighbors.into_iter().filter(|_| !route.is_by_host);
+                if route.is_by_host {
+                    continue;
+                }
+                let neighbors = route.neighbors.into_iter();
                 paths.extend(neighbors.map(|neighbor| (neighbor, route.source)));
             }
             for (neighbor, source) in paths {
                 let key = (Arc::clone(&router.external_port), neighbor);
-                let bound = self.statics.get(&key).copied();
-                let bound = bound.or_else(|| self.learnt.mac(router, neighbor));
-                let bound =
-                    bound.or_else(|| running::shared_mac(&node.listed, (group, router), neighbor));
+                let bound = self
+                    .statics
+                    .get(&key)
+                    .copied()
+                    .or_else(|| self.learnt.mac(router, neighbor))
+                    .or_else(|| running::shared_mac(&node.listed, (group, router), neighbor));
                 let seen = seen.entry((neighbor, bound));
                 let seen =
                     seen.or_insert_with(|| running::last_mac(&node.listed, group, neighbor, bound));
-                let of_router = Frames::new((group, router), (neighbor, seen.or(bound)), &self.fdb);
-                frames.extend([of_router.reply(None)?, of_router.packet(source, address)]);
+                let router_frames =
+                    Frames::new((group, router), (neighbor, seen.or(bound)), &self.fdb);
+                frames.extend([
+                    router_frames.reply(None)?,
+                    router_frames.packet(source, address),
+                ]);
                 if bound.is_none() || self.has_our_flows {
-                    requests.push(of_router.request());
+                    requests.push(router_frames.request());
                 }
                 if self.has_our_flows {
-                    requests.push(of_router.request_of_source());
+                    requests.push(router_frames.request_of_source());
                 }
             }
         }

@@ -61,14 +61,16 @@ pub(super) async fn redirected(
     let Some(redirect) = active.find(|redirect| redirect.ip == neighbor) else {
         return BTreeMap::new();
     };
-    let olds = redirect.rewritten(group, address).into_iter();
-    olds.map(|old| (old, redirect.to)).collect()
+    let old_macs = redirect.rewritten(group, address).into_iter();
+    old_macs.map(|old| (old, redirect.to)).collect()
 }
 
 async fn active_redirects(source: &Source, group: &BridgeGroup) -> Vec<Redirect> {
     let status = source.agent::<AgentStatus>(Command::Status).await.ok();
-    let here = status.and_then(|mut status| status.redirects.remove(&*group.bridge));
-    here.map(|status| status.active).unwrap_or_default()
+    let bridge_status = status.and_then(|mut status| status.redirects.remove(&*group.bridge));
+    bridge_status
+        .map(|status| status.active)
+        .unwrap_or_default()
 }
 
 /// A neighbour's MAC according to the agent: an active redirect's new MAC, else the MAC that last claimed the address.
@@ -108,8 +110,10 @@ pub(super) fn shared_mac(
     (group, router): (&BridgeGroup, &GatewayRouter),
     neighbor: IpAddr,
 ) -> Option<Mac> {
-    let mac = find(listed, group, neighbor)?.record.shared_lookup;
-    mac.filter(|_| router.name != group.source.name)
+    if router.name == group.source.name {
+        return None;
+    }
+    find(listed, group, neighbor)?.record.shared_lookup
 }
 
 fn find<'a>(listed: &'a [Neighbor], group: &BridgeGroup, address: IpAddr) -> Option<&'a Neighbor> {

@@ -57,12 +57,12 @@ pub(super) fn find<'a>(
     northbound: &'a Northbound,
     name: &str,
 ) -> anyhow::Result<Sender<'a>> {
-    let routers = topology
+    let routers: Vec<_> = topology
         .groups
         .iter()
-        .filter(|group| !group.is_egress_gateway);
-    let routers = routers.flat_map(|group| group.routers().map(move |router| (group, router)));
-    let routers: Vec<_> = routers.collect();
+        .filter(|group| !group.is_egress_gateway)
+        .flat_map(|group| group.routers().map(move |router| (group, router)))
+        .collect();
     let has_router = |pod: &&Pod| {
         routers
             .iter()
@@ -72,8 +72,8 @@ pub(super) fn find<'a>(
         pod.name()
             .is_some_and(|pod_name| name.split_once('/') == Some(pod_name))
     };
-    let ports = northbound.pods().filter(is_named);
-    let ports: Vec<_> = ports.collect();
+    let ports: Vec<_> = northbound.pods().filter(is_named).collect();
+
     // A pod of a primary UDN has a port on the default network too, which only the kubelet uses.
     let primary = |pods: &[&'a Pod]| {
         let pods = pods.iter().copied().filter(has_router);
@@ -81,7 +81,8 @@ pub(super) fn find<'a>(
     };
     let pod = primary(&ports);
     let in_namespace = |pod: &&Pod| pod.name().is_some_and(|(namespace, _)| namespace == name);
-    let of_namespace = primary(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
+    let namespace_pod = primary(&northbound.pods().filter(in_namespace).collect::<Vec<_>>());
+
     let udn = |router: &GatewayRouter| {
         let network = network_name(router.network.as_deref());
         let (namespace, udn) = network.split_once('/')?;
@@ -93,7 +94,7 @@ pub(super) fn find<'a>(
         // `default` is no tenant's network, whatever tenants call theirs.
         &|router| name != "default" && udn(router).is_some_and(|[_, is_name]| is_name),
         &|router| name != "default" && udn(router).is_some_and(|[is_namespace, _]| is_namespace),
-        &|router| of_namespace.is_some_and(|pod| pod.network == router.network),
+        &|router| namespace_pod.is_some_and(|pod| pod.network == router.network),
     ];
     for rule in rules {
         let mut found = routers.iter().copied().filter(|(_, router)| rule(router));
@@ -108,15 +109,16 @@ pub(super) fn find<'a>(
                 });
             }
             (Some((_, one)), Some((_, other))) => {
-                let [one, other] =
-                    [one, other].map(|router| network_name(router.network.as_deref()));
+                let one = network_name(one.network.as_deref());
+                let other = network_name(other.network.as_deref());
                 bail!("{name} may be the network {one} or {other}: give its full name");
             }
         }
     }
     bail!(
-        "no gateway router of this node shares a bridge and belongs to {name}: give a UDN as NAMESPACE/NAME, a cluster \
-         UDN, a namespace with pods here, or a pod as NAMESPACE/POD; see `neighsteer topology`"
+        "no gateway router of this node shares a bridge and belongs to {name}: give a UDN as \
+         NAMESPACE/NAME, a cluster UDN, a namespace with pods here, or a pod as NAMESPACE/POD; \
+         see `neighsteer topology`"
     )
 }
 

@@ -103,7 +103,9 @@ impl Trace {
             .take(MAX_ACTIONS)
             .map(String::as_str)
             .collect();
-        actions.extend((step.actions.len() > MAX_ACTIONS).then_some("…"));
+        if step.actions.len() > MAX_ACTIONS {
+            actions.push("…");
+        }
         Some(format!(
             "cookie={cookie:#x}, table={table}, {} actions={}",
             matched.trim_end_matches(','),
@@ -113,19 +115,17 @@ impl Trace {
 
     /// The uplink, localnet and other external ports that the frame leaves by.
     pub(super) fn external_ports(&self, group: &BridgeGroup) -> Vec<Arc<str>> {
-        let is_of_name = |c: char| c.is_alphanumeric() || "-_.@".contains(c);
+        let is_name_char = |c: char| c.is_alphanumeric() || "-_.@".contains(c);
         let is_output = |port: &&Arc<str>| {
             let actions = self.0.datapath_actions.iter();
-            let mut words = actions.flat_map(|text| text.split(|c| !is_of_name(c)));
+            let mut words = actions.flat_map(|text| text.split(|c| !is_name_char(c)));
             // A patch port is no port of the datapath.
-            let behind = group
-                .physical_bridge()
-                .filter(|_| **port == group.uplink.name);
+            let is_uplink = **port == group.uplink.name;
             let is_visited =
                 |bridge: &Arc<str>| self.0.visits.iter().any(|visit| visit.bridge == **bridge);
             words.any(|word| *word == ***port)
                 || self.1.iter().any(|delivery| delivery.port == **port)
-                || behind.is_some_and(is_visited)
+                || (is_uplink && group.physical_bridge().is_some_and(is_visited))
         };
         let ports = group.ingress_ports().map(|port| &port.name);
         let ports = ports.chain(&group.other_ports).filter(is_output);

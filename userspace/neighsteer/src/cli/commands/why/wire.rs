@@ -55,15 +55,15 @@ pub(super) struct Probed {
     host_change: Option<Check>,
     /// The MACs that routers may have learnt from the probe.
     macs: Vec<Mac>,
-    kept: Option<Kept>,
+    kept: Option<KeptMac>,
 }
 
 /// The routers' former MAC, which has answered a request to it alone.
 #[derive(Clone, Copy)]
-struct Kept {
+struct KeptMac {
     mac: Mac,
     /// Whether another MAC has answered the requests to all hosts. If not, none has.
-    has_rival: bool,
+    has_other_replier: bool,
 }
 
 impl Probed {
@@ -85,10 +85,11 @@ impl Probed {
         checks.extend(self.host_change.clone());
         match self.kept {
             Some(kept) if self.is_unrestored => checks.push(Part::Probe.unknown(
-                format!("OVN has not caught up with the probe, so routers may end with another MAC than {}, which they had", kept.mac),
+                format!("OVN has not caught up with the probe, so routers may end with another MAC \
+                     than {}, which they had", kept.mac),
                 "check that ovn-controller runs, and then the routers' MACs with `neighsteer neighbors`",
             )),
-            Some(kept) if kept.has_rival => checks.push(restored_note(self.neighbor, kept.mac)),
+            Some(kept) if kept.has_other_replier => checks.push(restored_note(self.neighbor, kept.mac)),
             Some(kept) => {
                 checks.retain(|check| check.part == Part::Probe);
                 checks.insert(0, unicast_only(self.neighbor, kept.mac));
@@ -130,17 +131,20 @@ impl Examiner<'_> {
         };
         if self.args.passive {
             let advice = if self.args.is_by_http {
-                "a probe needs the right to create pods/exec in the agent's namespace: have a user with that right run `kubectl neighsteer why` without --passive"
+                "a probe needs the right to create pods/exec in the agent's namespace: have a \
+                 user with that right run `kubectl neighsteer why` without --passive"
             } else {
                 "run this command without --passive"
             };
             return not_probed("--passive is given".to_owned(), advice).await;
         }
+
         let access_vlan = live::access_vlan(connection, self.model, bridge).await?;
         let Some(prober) = Prober::new((group, self.gateway), neighbor, access_vlan) else {
             let reason = format!("the node has no address of this family on {bridge}");
             return not_probed(reason, "check the node's addresses").await;
         };
+
         let before = self.router_macs(neighbor).await?;
         let probe = Probe {
             bridge: Arc::clone(bridge),
@@ -156,7 +160,8 @@ impl Examiner<'_> {
                 return not_probed(reason, advice).await;
             }
             Err(error) => {
-                let advice = "run this command in the node's network namespace, with the bridge's interface up";
+                let advice = "run this command in the node's network namespace, with the bridge's \
+                     interface up";
                 return not_probed(format!("sending by {bridge} failed: {error}"), advice).await;
             }
         };
@@ -172,13 +177,14 @@ impl Examiner<'_> {
                 return not_probed(reason, "find the flow with `neighsteer trace`").await;
             }
         }
+
         running::report_probe(self.source, probe).await;
         probed.is_unrestored = !self.restore_rows(&prober, &probed).await?;
         probed.host_change = prober.host.note(&probed.macs);
         Ok(probed)
     }
 
-    /// Sends requests to all hosts. Unless only the routers' usual MAC replies, then to the routers' MACs, until one does.
+    /// Broadcasts requests. Unless the routers' usual MAC is the only one to reply, also probes each MAC in use by unicast until one replies.
     fn probe(
         &self,
         prober: &Prober<'_>,
@@ -198,8 +204,8 @@ impl Examiner<'_> {
         let mut macs = replies.macs;
         let mut kept = None;
         for mac in in_use.into_iter().take(MAX_MACS) {
-            let has_rival = macs.iter().any(|other| *other != mac);
-            if !has_rival && !claims.is_empty() {
+            let has_other_replier = macs.iter().any(|other| *other != mac);
+            if !has_other_replier && !claims.is_empty() {
                 break;
             }
             if let Some(reply) = prober.unicast(mac)? {
@@ -208,10 +214,14 @@ impl Examiner<'_> {
                     claims.push(reply);
                 }
                 claims.sort_by_key(|claim| claim.received.mac != mac);
-                kept = Some(Kept { mac, has_rival });
+                kept = Some(KeptMac {
+                    mac,
+                    has_other_replier,
+                });
                 break;
             }
         }
+
         let is_reply = |claim: &&Claim| {
             claim.received.form == Form::Reply && self.gateway.is_resolved_by(&claim.received)
         };
@@ -233,7 +243,7 @@ impl Examiner<'_> {
     /// Repeats the request to the routers' former MAC while a row has the MAC of another reply. Returns whether
     /// the rows are known to be restored.
     async fn restore_rows(&self, prober: &Prober<'_>, probed: &Probed) -> anyhow::Result<bool> {
-        let Some(Kept { mac, .. }) = probed.kept.filter(|kept| kept.has_rival) else {
+        let Some(KeptMac { mac, .. }) = probed.kept.filter(|kept| kept.has_other_replier) else {
             return Ok(true);
         };
         // The host may have had another MAC than the routers, and it learns from the replies that restore their rows.

@@ -163,21 +163,25 @@ fn directives(text: &str, default: &str) -> anyhow::Result<(Vec<String>, Option<
                 None if word.is_empty() => directive.to_owned(),
                 None => bail!("--log: {word} is not a log level; the levels are {LEVELS}"),
             },
-            None => level(directive).map_or_else(
-                || {
+            None => match level(directive) {
+                Some(level) => level.to_string(),
+                None => {
                     if !directive.starts_with("neighsteer") && !directive.contains("::") {
                         unknown = Some(directive);
                     }
                     directive.to_owned()
-                },
-                |level| level.to_string(),
-            ),
+                }
+            },
         });
     }
+
     // An unknown word may name a crate, so it stays. Without the default level it would silence all other crates.
     let default = (unknown.is_some() || given.is_empty()).then(|| default.to_owned());
     let warning = unknown.map(|word| {
-        format!("--log: {word} is not a log level and is taken as the name of a crate; the levels are {LEVELS}")
+        format!(
+            "--log: {word} is not a log level and is taken as the name of a crate; the levels \
+             are {LEVELS}"
+        )
     });
     let mut by_length: Vec<&String> = given.iter().collect();
     by_length.sort_by_key(|directive| target_of(directive).len());
@@ -211,18 +215,18 @@ fn moved(directive: &str) -> Vec<String> {
     let target = target_of(directive);
     let rest = directive.strip_prefix(target).unwrap_or_default();
     // A directive matches each target that starts with the directive's target.
-    let below = MOVED
+    let descendants = MOVED
         .iter()
         .filter(|(old, new)| old.starts_with(target) && !new.starts_with(target));
-    let below = below.map(|(_, new)| format!("{new}{rest}"));
-    let above = MOVED.iter().rev().find(|(old, _)| target.starts_with(old));
-    let above = above.and_then(|(old, new)| {
+    let descendants = descendants.map(|(_, new)| format!("{new}{rest}"));
+    let ancestor = MOVED.iter().rev().find(|(old, _)| target.starts_with(old));
+    let ancestor = ancestor.and_then(|(old, new)| {
         let child = target
             .strip_prefix(old)
             .filter(|child| child.starts_with("::"))?;
         Some(format!("{new}{child}{rest}"))
     });
-    below.chain(above).collect()
+    descendants.chain(ancestor).collect()
 }
 
 #[cfg(test)]

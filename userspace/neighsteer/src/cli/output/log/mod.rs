@@ -24,10 +24,10 @@ use super::{
 /// How long the agent waits for a slow reader of the log, in ms.
 const TIMEOUT_MS: u8 = 100;
 /// How often dropped log lines are reported.
-const PERIOD: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of log lines that were dropped and not yet reported.
-static LOST: AtomicU64 = AtomicU64::new(0);
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 /// Whether the rest of the last log line was dropped, so that the next write must begin with a line break.
 static IS_CUT: AtomicBool = AtomicBool::new(false);
 
@@ -94,7 +94,7 @@ impl<W: Write + AsFd> Write for Line<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !self.is_lost && !has_room(&self.log) {
             self.is_lost = true;
-            LOST.fetch_add(1, Ordering::Relaxed);
+            DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
             IS_CUT.fetch_or(self.has_begun, Ordering::Relaxed);
         }
         if self.is_lost {
@@ -116,7 +116,7 @@ impl<W: Write + AsFd> Write for Line<W> {
 /// Whether the log takes `PIPE_BUF` bytes without blocking. Waits for the reader only if no line has been dropped since
 /// the last report.
 fn has_room(log: impl AsFd) -> bool {
-    let timeout = match LOST.load(Ordering::Relaxed) {
+    let timeout = match DROPPED_LINES.load(Ordering::Relaxed) {
         0 => TIMEOUT_MS,
         _ => 0,
     };
@@ -127,9 +127,9 @@ fn has_room(log: impl AsFd) -> bool {
 /// Once a second, logs how many lines were dropped, if any were and standard error is writable again. Never returns.
 pub(crate) async fn report_losses() -> Infallible {
     loop {
-        tokio::time::sleep(PERIOD).await;
-        if LOST.load(Ordering::Relaxed) > 0 && has_room(io::stderr()) {
-            let lines = LOST.swap(0, Ordering::Relaxed);
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        if DROPPED_LINES.load(Ordering::Relaxed) > 0 && has_room(io::stderr()) {
+            let lines = DROPPED_LINES.swap(0, Ordering::Relaxed);
             tracing::warn!(lines, "lines of this log were lost: it was not read");
         }
     }
@@ -146,7 +146,7 @@ mod tests {
         let (mut reader, log) = io::pipe().unwrap();
         let long = vec![b'a'; 4 << 20];
         Line::new(&log).write_all(&long).unwrap();
-        assert_eq!(LOST.load(Ordering::Relaxed), 1);
+        assert_eq!(DROPPED_LINES.load(Ordering::Relaxed), 1);
         assert!(reader.read(&mut long.clone()).unwrap() < long.len());
         Line::new(&log).write_all(b"next\n").unwrap();
         drop(log);

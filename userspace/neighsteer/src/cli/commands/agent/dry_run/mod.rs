@@ -48,12 +48,12 @@ pub(super) async fn dry_run(
         // The host of a DPU has no databases.
         NodeMode::DpuHost => DryRun {
             attach: match config.hook {
-                Some(_) => texts(agent::observed_interfaces(&config.connection.host)?),
+                Some(_) => to_strings(agent::observed_interfaces(&config.connection.host)?),
                 None => Vec::new(),
             },
             ..DryRun::default()
         },
-        _ => planned(config).await?,
+        _ => plan_changes(config).await?,
     };
     report.bindings.detail = detail;
     if let Some(nodes) = &mut report.nodes {
@@ -101,7 +101,7 @@ async fn checked_model(config: &Config) -> anyhow::Result<Option<Model>> {
     Ok(Some(model))
 }
 
-async fn planned(config: &Config) -> anyhow::Result<DryRun> {
+async fn plan_changes(config: &Config) -> anyhow::Result<DryRun> {
     let state = StateFile::open(&config.state_directory)?;
     if let Some(damage) = state.damage() {
         tracing::warn!(%damage, "the state file is damaged");
@@ -123,6 +123,7 @@ async fn planned(config: &Config) -> anyhow::Result<DryRun> {
         left_out: model.topology().skipped.clone(),
         ..DryRun::default()
     };
+
     let mut left_to_others = BTreeSet::new();
     for (name, desired) in &desired {
         let bridge = Bridge {
@@ -144,17 +145,18 @@ async fn planned(config: &Config) -> anyhow::Result<DryRun> {
             bridge: Arc::clone(name),
             standing_down: difference.stands_down(),
             waits_for_manager: difference.awaits_manager(),
-            delete_flows: texts(&flows.delete),
-            add_flows: texts(&flows.add),
-            foreign_flows: texts(&difference.flows.foreign),
+            delete_flows: to_strings(&flows.delete),
+            add_flows: to_strings(&flows.add),
+            foreign_flows: to_strings(&difference.flows.foreign),
             add_meters: missing_meters(&switch, name, &difference.flows.add).await?,
             delete_meters: difference.meters.clone(),
             no_flood: flags.collect(),
-            static_fdb: texts(difference.fdb()),
+            static_fdb: to_strings(difference.fdb()),
             neighbours_left_out: 0,
             mirror: None,
         });
     }
+
     let steering = config.gates.steering() && !paused;
     let integration = integration_bridge(model.rows());
     if let Some(changes) = report
@@ -167,6 +169,7 @@ async fn planned(config: &Config) -> anyhow::Result<DryRun> {
         shared_lookup::add_changes(config, &model, mirrored, changes).await?;
     }
     report.nodes = nodes::plan(config, &model, &state, steering, &left_to_others).await?;
+
     for group in &model.topology().groups {
         if config.hook.is_some() {
             let interfaces = group
@@ -174,11 +177,12 @@ async fn planned(config: &Config) -> anyhow::Result<DryRun> {
                 .chain(group.counted_representor());
             report
                 .attach
-                .extend(texts(interfaces.chain(&group.other_ports)));
+                .extend(to_strings(interfaces.chain(&group.other_ports)));
         }
         if !steering || left_to_others.contains(&group.bridge) {
             continue;
         }
+
         let nodes = report.nodes.as_ref();
         let ips = nodes.and_then(|nodes| nodes.node_ips(&group.bridge));
         let not_mirrored = &config.node_addresses | &ips.unwrap_or_default();
@@ -242,7 +246,7 @@ fn mirrored(
     now: Now,
 ) -> (Vec<RowOperation>, Status) {
     let mut mirror = Mirror::new(Settings {
-        // Everything at once.
+        // No transaction completes in a dry run, so do not limit those in flight.
         in_flight: usize::MAX,
         ..settings
     });
@@ -263,7 +267,7 @@ fn mirrored(
     (writes, mirror.status(now))
 }
 
-fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+fn to_strings(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
@@ -286,8 +290,8 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         }
         for (verb, changes) in [
             ("delete flow ", &bridge.delete_flows),
-            ("delete meter ", &texts(&bridge.delete_meters)),
-            ("add meter ", &texts(&bridge.add_meters)),
+            ("delete meter ", &to_strings(&bridge.delete_meters)),
+            ("add meter ", &to_strings(&bridge.add_meters)),
             ("add flow ", &bridge.add_flows),
             ("leave another program's flow ", &bridge.foreign_flows),
             ("", &bridge.no_flood),
@@ -299,7 +303,8 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
         if bridge.add_flows.iter().any(|flow| flow.starts_with(&lease)) {
             writeln!(
                 output,
-                "{name}: the flows with {lease} are the lease; they get an idle timeout, and the flows that they own end with them"
+                "{name}: the flows with {lease} are the lease; they get an idle timeout, and \
+                 the flows that they own end with them"
             )?;
         }
         if let Some(mode) = &bridge.mirror {
@@ -310,7 +315,8 @@ fn print(report: &DryRun, output: &mut Output<'_>) -> io::Result<()> {
             let left_out = bridge.neighbours_left_out;
             writeln!(
                 output,
-                "{name}: {left_out} neighbours are beyond the mirror's limit, so routers resolve them on demand (--mirror-neighbours)"
+                "{name}: {left_out} neighbours are beyond the mirror's limit, so routers \
+                 resolve them on demand (--mirror-neighbours)"
             )?;
         }
     }
@@ -360,7 +366,7 @@ mod tests {
             timestamp: now.wall_ms,
         });
         let rows: Vec<BindingRow> = rows.collect();
-        let planned = |neighbours| {
+        let plan_changes = |neighbours| {
             let settings = Settings {
                 neighbours,
                 ..Settings::default()
@@ -368,7 +374,7 @@ mod tests {
             let (writes, status) = mirrored(members.clone(), None, rows.clone(), settings, now);
             (writes.len(), status.left_out)
         };
-        assert_eq!(planned(None), (18, 0));
-        assert_eq!(planned(Some(4)), (8, 5));
+        assert_eq!(plan_changes(None), (18, 0));
+        assert_eq!(plan_changes(Some(4)), (8, 5));
     }
 }

@@ -79,17 +79,18 @@ pub(super) async fn plan(
             target.leave_alone();
         }
     }
+
+    let standing = if config.nodes.keep_rows {
+        Standing::Kept
+    } else if steering && config.nodes.source.is_some() {
+        Standing::Wanted
+    } else {
+        Standing::Withdrawn
+    };
     let mut planned = PlannedNodes {
         nodes: 0,
         strategy: None,
-        standing: match (
-            config.nodes.keep_rows,
-            steering && config.nodes.source.is_some(),
-        ) {
-            (true, _) => Standing::Kept,
-            (false, true) => Standing::Wanted,
-            (false, false) => Standing::Withdrawn,
-        },
+        standing,
         why: "--nodes is not given".to_owned(),
         summary: "static bindings of node IPs are deleted: --nodes is not given".to_owned(),
         changes: NodeChanges {
@@ -98,6 +99,7 @@ pub(super) async fn plan(
         },
         wanted: None,
     };
+
     let mut mode = Mode::Withdraw;
     if let Some(source) = config.nodes.source.clone() {
         // The source has logged its warnings.
@@ -113,9 +115,9 @@ pub(super) async fn plan(
         }
         let version = northd_version(rows).map(|version| &**version);
         let needed = rows_wanted(&targets, &wanted);
-        let asked_for = config.nodes.bindings;
-        let most = config.nodes.static_rows;
-        let (strategy, why) = strategy(asked_for, version, needed, most, None);
+        let configured = config.nodes.bindings;
+        let max_rows = config.nodes.static_rows;
+        let (strategy, why) = strategy(configured, version, needed, max_rows, None);
         if steering && strategy == Strategy::Static {
             mode = Mode::Write;
         }
@@ -135,6 +137,7 @@ pub(super) async fn plan(
     if config.nodes.keep_rows {
         planned.summary = "node IPs: static bindings stay as they are (--keep-rows)".to_owned();
     }
+
     let wanted = planned.wanted.as_ref();
     planned.changes.static_rows.all = recompute(&survey.rows, &targets, wanted, mode, masquerade);
     let in_the_way = in_the_way(&survey.rows, &targets, wanted, mode);

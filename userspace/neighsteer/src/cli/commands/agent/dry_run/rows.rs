@@ -37,7 +37,10 @@ impl<T> Rows<T> {
 
     /// With `--dry-run=counts`, the line that is printed instead of the rows.
     pub(super) fn count(&self, noun: &str) -> Option<String> {
-        (self.detail == Detail::Counts).then(|| format!("write {}", count(self.all.len(), noun)))
+        match self.detail {
+            Detail::Rows => None,
+            Detail::Counts => Some(format!("write {}", count(self.all.len(), noun))),
+        }
     }
 }
 

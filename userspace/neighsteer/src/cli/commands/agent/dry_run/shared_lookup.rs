@@ -2,7 +2,7 @@
 
 use neighsteer_ovn::shared_lookup;
 
-use super::{BridgeChanges, texts};
+use super::{BridgeChanges, to_strings};
 use crate::{
     agent::{Config, bindings::shared_lookup::installed::Parts, chain, model::Model},
     topology::BridgeGroup,
@@ -23,6 +23,7 @@ pub(super) async fn add_changes(
     for group in groups.values_mut() {
         group.exceptions = config.node_addresses.iter().map(|ip| (*ip, None)).collect();
     }
+
     let installed = Parts::installed(&switch, &changes.bridge).await?;
     let mut planned = Parts::default();
     if !groups.is_empty() {
@@ -33,11 +34,12 @@ pub(super) async fn add_changes(
             }
         }
     }
+
     let add = planned.without(&installed);
     let delete = installed.without(&planned);
-    changes.add_flows.extend(texts(&add.flows));
+    changes.add_flows.extend(to_strings(&add.flows));
     changes.add_meters.extend(add.meters);
-    changes.delete_flows.extend(texts(&delete.flows));
+    changes.delete_flows.extend(to_strings(&delete.flows));
     changes.delete_meters.extend(delete.meters);
     Ok(())
 }

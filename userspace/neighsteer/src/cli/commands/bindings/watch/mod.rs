@@ -129,6 +129,7 @@ impl Watch {
                 Some(_) => self.rows.keys().chain(reported.keys()).copied().collect(),
                 None => changed.keys().copied().collect(),
             };
+
             let mut neighbours = Vec::new();
             for ip in ips {
                 let after = self.neighbour(bridge, ip, now);
@@ -146,7 +147,10 @@ impl Watch {
                     neighbours.extend(about.map(|about| Record::new(at, bridge, event, about)));
                 }
             }
-            records.extend(regrouped.map(|at| self.bridge_record(bridge, &reported, at)));
+
+            if let Some(at) = regrouped {
+                records.push(self.bridge_record(bridge, &reported, at));
+            }
             records.append(&mut neighbours);
             if self.groups.contains_key(bridge) {
                 self.reported.insert(Arc::clone(bridge), reported);
@@ -215,8 +219,8 @@ impl Watch {
     ) -> Option<About> {
         let members = self.groups.get(bridge)?;
         let neighbour = after.or(before)?;
-        let keeps = |follower: &&Member| self.rows_of(ip).any(|row| row.port == follower.port);
-        let keeping = || members.followers.iter().filter(keeps).count();
+        let has_row = |follower: &&Member| self.rows_of(ip).any(|row| row.port == follower.port);
+        let keeping = || members.followers.iter().filter(has_row).count();
         Some(About::Neighbour {
             ip,
             mac: neighbour.mac,

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{fixtures::everywhere, time::Millis, topology::AgeThreshold};
 
-const WALL: i64 = 1_700_000_000_000;
+const WALL_MS: i64 = 1_700_000_000_000;
 const MAC: &str = "02:42:ac:12:00:01";
 const OTHER_MAC: &str = "02:42:ac:12:00:99";
 const SOURCE: (&str, u128) = ("rtoe-GR_node", 1);
@@ -11,7 +11,7 @@ const GREEN: (&str, u128) = ("rtoe-GR_green_node", 3);
 fn now(at: u64) -> Now {
     Now {
         at: Millis(at),
-        wall_ms: WALL.saturating_add_unsigned(at),
+        wall_ms: WALL_MS.saturating_add_unsigned(at),
     }
 }
 
@@ -105,7 +105,7 @@ impl Watched {
 /// A neighbour that the source and all followers know.
 fn known(ip: &str) -> Vec<BindingRow> {
     [SOURCE, BLUE, GREEN]
-        .map(|port| row(port, ip, MAC, WALL))
+        .map(|port| row(port, ip, MAC, WALL_MS))
         .to_vec()
 }
 
@@ -114,7 +114,7 @@ fn it_begins_with_one_line_a_bridge_however_many_bindings_there_are() {
     let mut watched = Watched(Watch::new(Settings::default()));
     for row in known("172.18.0.1")
         .into_iter()
-        .chain([row(SOURCE, "fe80::1", MAC, WALL)])
+        .chain([row(SOURCE, "fe80::1", MAC, WALL_MS)])
     {
         watched.0.upsert(row, false, now(0));
     }
@@ -146,13 +146,13 @@ fn a_neighbour_that_is_learnt_and_mirrored_between_two_reads_is_one_line_with_th
 #[test]
 fn followers_that_get_their_rows_later_are_a_line_of_their_own() {
     let mut watched = Watched::start(&[]);
-    watched.put(row(SOURCE, "fe80::1", MAC, WALL), 5);
+    watched.put(row(SOURCE, "fe80::1", MAC, WALL_MS), 5);
     assert_eq!(
         watched.line(100),
         "breth0 fe80::1 02:42:ac:12:00:01 learnt; of 2 followers 0 right, 2 missing"
     );
-    watched.put(row(BLUE, "fe80::1", MAC, WALL), 105);
-    watched.put(row(GREEN, "fe80::1", MAC, WALL), 110);
+    watched.put(row(BLUE, "fe80::1", MAC, WALL_MS), 105);
+    watched.put(row(GREEN, "fe80::1", MAC, WALL_MS), 110);
     assert_eq!(
         watched.line(200),
         "breth0 fe80::1 02:42:ac:12:00:01 followers changed; of 2 followers 2 right"
@@ -162,8 +162,8 @@ fn followers_that_get_their_rows_later_are_a_line_of_their_own() {
 #[test]
 fn another_mac_is_a_move_that_names_both() {
     let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL + 5), 5);
-    watched.put(row(BLUE, "172.18.0.1", OTHER_MAC, WALL + 6), 6);
+    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
+    watched.put(row(BLUE, "172.18.0.1", OTHER_MAC, WALL_MS + 6), 6);
     assert_eq!(
         watched.line(100),
         "breth0 172.18.0.1 02:42:ac:12:00:99 moved from 02:42:ac:12:00:01; of 2 followers 1 right, 1 wrong"
@@ -173,16 +173,16 @@ fn another_mac_is_a_move_that_names_both() {
 #[test]
 fn a_refresh_is_reported_only_if_it_changes_the_states_of_followers() {
     let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL + 20_000), 20_000);
+    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 20_000), 20_000);
     assert_eq!(watched.lines(20_100), Vec::<String>::new());
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL + 200_000), 200_000);
+    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200_000), 200_000);
     assert_eq!(
         watched.line(200_100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 refreshed; of 2 followers 0 right, 2 stale"
     );
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL + 201_000), 201_000);
+    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 201_000), 201_000);
     for follower in [BLUE, GREEN] {
-        watched.put(row(follower, "172.18.0.1", MAC, WALL + 201_000), 201_050);
+        watched.put(row(follower, "172.18.0.1", MAC, WALL_MS + 201_000), 201_050);
     }
     assert_eq!(
         watched.line(201_100),
@@ -193,20 +193,20 @@ fn a_refresh_is_reported_only_if_it_changes_the_states_of_followers() {
 #[test]
 fn a_neighbour_that_goes_leaves_rows_that_are_counted() {
     let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.delete(&row(SOURCE, "172.18.0.1", MAC, WALL), 5);
-    watched.delete(&row(GREEN, "172.18.0.1", MAC, WALL), 5);
+    watched.delete(&row(SOURCE, "172.18.0.1", MAC, WALL_MS), 5);
+    watched.delete(&row(GREEN, "172.18.0.1", MAC, WALL_MS), 5);
     assert_eq!(
         watched.line(100),
         "breth0 172.18.0.1 02:42:ac:12:00:01 gone; 1 of 2 followers keep a row"
     );
-    watched.delete(&row(BLUE, "172.18.0.1", MAC, WALL), 200);
+    watched.delete(&row(BLUE, "172.18.0.1", MAC, WALL_MS), 200);
     assert_eq!(watched.lines(300), Vec::<String>::new());
 }
 
 #[test]
 fn a_row_that_comes_and_goes_between_two_reads_is_not_reported() {
     let mut watched = Watched::start(&[]);
-    let row = row(SOURCE, "172.18.0.1", MAC, WALL);
+    let row = row(SOURCE, "172.18.0.1", MAC, WALL_MS);
     watched.put(row.clone(), 5);
     watched.delete(&row, 6);
     assert_eq!(watched.lines(100), Vec::<String>::new());
@@ -214,9 +214,9 @@ fn a_row_that_comes_and_goes_between_two_reads_is_not_reported() {
 
 #[test]
 fn a_row_that_changes_its_address_is_gone_there_and_learnt_here() {
-    let mut watched = Watched::start(&[row(SOURCE, "172.18.0.1", MAC, WALL)]);
-    let mut moved = row(SOURCE, "172.18.0.2", MAC, WALL);
-    moved.uuid = row(SOURCE, "172.18.0.1", MAC, WALL).uuid;
+    let mut watched = Watched::start(&[row(SOURCE, "172.18.0.1", MAC, WALL_MS)]);
+    let mut moved = row(SOURCE, "172.18.0.2", MAC, WALL_MS);
+    moved.uuid = row(SOURCE, "172.18.0.1", MAC, WALL_MS).uuid;
     watched.put(moved, 5);
     let lines = watched.lines(100);
     assert_eq!(lines.len(), 2, "{lines:?}");
@@ -227,7 +227,7 @@ fn a_row_that_changes_its_address_is_gone_there_and_learnt_here() {
 #[test]
 fn a_nodes_address_is_reported_as_one() {
     let mut watched = Watched::start(&[]);
-    watched.put(row(SOURCE, "172.18.0.4", MAC, WALL), 5);
+    watched.put(row(SOURCE, "172.18.0.4", MAC, WALL_MS), 5);
     assert_eq!(
         watched.line(100),
         "breth0 172.18.0.4 02:42:ac:12:00:01 learnt; a node's address, not mirrored"
@@ -237,9 +237,9 @@ fn a_nodes_address_is_reported_as_one() {
 #[test]
 fn rows_that_are_nobodys_binding_are_not_the_sources() {
     let mut watched = Watched::start(&[]);
-    watched.put(row(("rtoe-GR_node", 99), "172.18.0.1", MAC, WALL), 5);
-    watched.put(row(SOURCE, "172.18.0.2", "none", WALL), 5);
-    watched.put(row(("rtoe-GR_foreign", 7), "172.18.0.3", MAC, WALL), 5);
+    watched.put(row(("rtoe-GR_node", 99), "172.18.0.1", MAC, WALL_MS), 5);
+    watched.put(row(SOURCE, "172.18.0.2", "none", WALL_MS), 5);
+    watched.put(row(("rtoe-GR_foreign", 7), "172.18.0.3", MAC, WALL_MS), 5);
     assert_eq!(watched.lines(100), Vec::<String>::new());
 }
 
@@ -252,12 +252,12 @@ fn a_follower_that_joins_is_one_line_about_the_bridge() {
         watched.line(100),
         "breth0 bindings of rtoe-GR_node: 1, followers: 3, their rows: 2 right, 1 missing"
     );
-    watched.put(row(red, "172.18.0.1", MAC, WALL), 105);
+    watched.put(row(red, "172.18.0.1", MAC, WALL_MS), 105);
     assert_eq!(
         watched.line(200),
         "breth0 172.18.0.1 02:42:ac:12:00:01 followers changed; of 3 followers 3 right"
     );
-    // The same composition once more is no news.
+    // Setting the same group again prints nothing.
     watched.regroup(&[("breth0", group(SOURCE, &[BLUE, GREEN, red]))], 205);
     assert_eq!(watched.lines(300), Vec::<String>::new());
 }
@@ -265,8 +265,8 @@ fn a_follower_that_joins_is_one_line_about_the_bridge() {
 #[test]
 fn another_source_is_reported_with_the_neighbours_that_differ() {
     let mut rows = known("172.18.0.1");
-    rows.push(row(SOURCE, "172.18.0.2", MAC, WALL));
-    rows.push(row(BLUE, "172.18.0.3", MAC, WALL));
+    rows.push(row(SOURCE, "172.18.0.2", MAC, WALL_MS));
+    rows.push(row(BLUE, "172.18.0.3", MAC, WALL_MS));
     let mut watched = Watched::start(&rows);
     watched.regroup(&[("breth0", group(BLUE, &[GREEN]))], 5);
     let lines = watched.lines(100).join("\n");
@@ -281,19 +281,19 @@ fn another_source_is_reported_with_the_neighbours_that_differ() {
 fn a_group_that_goes_is_reported_once_and_its_rows_no_more() {
     let mut watched = Watched::start(&known("172.18.0.1"));
     watched.regroup(&[], 5);
-    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL + 5), 5);
+    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     assert_eq!(
         watched.line(100),
         "breth0 is shared by no gateway routers any more"
     );
-    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL + 200), 200);
+    watched.put(row(SOURCE, "172.18.0.1", MAC, WALL_MS + 200), 200);
     assert_eq!(watched.lines(300), Vec::<String>::new());
 }
 
 #[test]
 fn a_record_has_the_same_as_data() {
     let mut watched = Watched::start(&known("172.18.0.1"));
-    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL + 5), 5);
+    watched.put(row(SOURCE, "172.18.0.1", OTHER_MAC, WALL_MS + 5), 5);
     let records = watched.0.take(now(100));
     let record = serde_json::to_value(&records[0]).unwrap();
     assert_eq!(
