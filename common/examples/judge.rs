@@ -1,10 +1,12 @@
-//! Prints the verdicts of the frames on standard input, one frame a line in hex. Tests run it on other architectures.
+//! Reads hex-encoded frames from stdin, one per line, and prints the verdicts for each. The test
+//! suite runs this on other architectures.
 
 use std::{io::stdin, net::Ipv6Addr};
 
 use neighsteer_common::{Bytes, NodeAddresses, Policy, classify};
 
-/// The verdicts without a policy, with one, and with one for a gateway VLAN.
+/// Classifies a frame three ways: with no policy, with a policy, and with a policy that has a
+/// gateway VLAN.
 pub fn judge(line: &str) -> String {
     let digits = line.as_bytes().chunks(2).map(str::from_utf8);
     let bytes = digits.map(|pair| u8::from_str_radix(pair.unwrap_or_default(), 16));

@@ -1,6 +1,6 @@
-//! What the eBPF programs and the agent agree upon: map keys and values and the settings that are
-//! written before load. Every type is `repr(C)` without padding; a change of any layout, name or
-//! number raises [`VERSION`]. A further map does not: readers open maps by name.
+//! The ABI between the eBPF programs and the agent: map keys, map values and load-time settings.
+//! All types are `repr(C)` with no padding. Bump [`VERSION`] when changing a layout, name or
+//! number. Adding a map needs no bump, since readers open maps by name.
 #![cfg_attr(
     feature = "user",
     expect(unsafe_code, reason = "`aya::Pod` is an unsafe trait")
@@ -10,41 +10,42 @@ use core::mem::{align_of, offset_of, size_of};
 
 use crate::{Check, Decision, Kind, NodeAddresses, Notes, Policy, Validate};
 
-/// The version of all layouts, names and numbers in this module. It is part of the path of the pins in bpffs.
+/// The ABI version, which is also part of the bpffs pin path.
 pub const VERSION: u32 = 5;
 
-/// Name of the counters' map.
+/// Name of the frame counter map.
 pub const COUNTERS: &str = "COUNTERS";
 /// Name of the map of failed checks.
 pub const CHECKS: &str = "CHECKS";
 /// Name of the map from [`NeighbourKey`] to [`NeighbourCounts`].
 pub const NEIGHBOURS: &str = "NEIGHBOURS";
-/// Name of the map of the addresses that this node has sent ARP requests or NS for.
+/// Name of the map that tracks the targets of this node's ARP requests and NS.
 pub const REQUESTS: &str = "REQUESTS";
 /// Capacity of [`REQUESTS`], in addresses. A new address evicts the least recently requested one.
 pub const REQUESTS_MAX_ENTRIES: usize = 4_096;
-/// Name of the array of [`Attempts`], by [`attempts_slot`].
+/// Name of the [`Attempts`] array, indexed by [`attempts_slot`].
 pub const ATTEMPTS: &str = "ATTEMPTS";
 /// Number of slots in [`ATTEMPTS`].
 pub const ATTEMPTS_SLOTS: usize = 1_024;
-/// Nanoseconds without a SYN or echo request to an address, after which its [`Attempts`] count from zero again.
+/// An address's [`Attempts`] are reset after this many nanoseconds without a SYN or echo request.
 pub const ATTEMPT_PAUSE_NS: u64 = 15_000_000_000;
-/// Name of the array, by [`silent_slot`] of a MAC, with the time (ns since boot, 0 for none) of the first TCP SYN or
-/// echo request since that MAC's last packet, to an address that the MAC answered for.
+/// Name of the array that records when each MAC went silent, indexed by [`silent_slot`]. An entry
+/// is the time (ns since boot, or 0) of the first TCP SYN or echo request sent since the MAC's last
+/// packet. Only addresses that the MAC has answered for are considered.
 pub const SILENT: &str = "SILENT";
 /// Number of slots in [`SILENT`].
 pub const SILENT_SLOTS: usize = 8_192;
-/// Name of the array of [`Expected`], by [`attempts_slot`].
+/// Name of the [`Expected`] array, indexed by [`attempts_slot`].
 #[doc(hidden)]
 pub const EXPECTED: &str = "EXPECTED";
-/// Name of the array of [`Answered`], by [`answered_slot`].
+/// Name of the [`Answered`] array, indexed by [`answered_slot`].
 #[doc(hidden)]
 pub const ANSWERED: &str = "ANSWERED";
 /// Number of slots in [`ANSWERED`].
 #[doc(hidden)]
 pub const ANSWERED_SLOTS: usize = 8_192;
-/// Name of the global that holds the [`Settings`]. The name includes [`VERSION`], so an object of another version lacks
-/// it.
+/// Name of the [`Settings`] global. It includes [`VERSION`], so the lookup fails on an object built
+/// for a different ABI.
 pub const SETTINGS: &str = "SETTINGS_V5";
 const _: () = assert!(VERSION == 5, "the settings' name holds the version");
 /// Name of the program for tc ingress and egress.
@@ -52,8 +53,8 @@ pub const TC_INGRESS: &str = "tc_ingress";
 /// Name of the program for XDP.
 pub const XDP_INGRESS: &str = "xdp_ingress";
 
-/// How many keys the counters' map has room for: one interface needs at most twice [`KEYS_PER_INTERFACE`], and an
-/// object that plain bpftool or tc loaded may serve several.
+/// Capacity of the counter map. One interface needs at most twice [`KEYS_PER_INTERFACE`], but an
+/// object loaded directly with bpftool or tc may serve several interfaces.
 pub const COUNTERS_MAX_ENTRIES: usize = 512;
 /// The maximum number of keys in `COUNTERS` that one interface can have in each direction.
 pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len();
@@ -61,36 +62,35 @@ pub const KEYS_PER_INTERFACE: usize = (Kind::ALL.len() - 1) * Decision::ALL.len(
 pub const CHECKS_MAX_ENTRIES: usize = 64;
 /// Name of the ring buffer of [`FrameEvent`]s.
 pub const EVENTS: &str = "EVENTS";
-/// Size of [`EVENTS`] in bytes: room for some 1,500 frames.
+/// Size of [`EVENTS`] in bytes, enough for about 1,500 frames.
 pub const EVENTS_BYTES: usize = 256 << 10;
 /// Frames per second that each CPU may write to [`EVENTS`]. Further frames are counted as lost.
 pub const EVENTS_A_SECOND: u32 = 250;
-/// Bytes of a frame that a [`FrameEvent`] captures: enough for any ARP frame and for usual NDP.
+/// Capture length of a [`FrameEvent`] in bytes, enough for any ARP frame and typical NDP.
 pub const EVENT_BYTES: usize = 128;
 /// Capacity of [`NEIGHBOURS`], in entries. A new neighbour evicts the least recently seen one.
 pub const NEIGHBOURS_MAX_ENTRIES: usize = 16_384;
 /// Name of the map of each [`AddressKey`]'s last reported MAC. It has [`NEIGHBOURS_MAX_ENTRIES`] entries.
 #[doc(hidden)]
 pub const LAST_MACS: &str = "LAST_MACS";
-/// Name of the ring buffer of [`FrameEvent`]s whose sender is new or has another MAC.
+/// Name of the ring buffer for [`FrameEvent`]s whose sender is new or has changed its MAC.
 #[doc(hidden)]
 pub const MAC_CHANGES: &str = "MAC_CHANGES";
-/// Size of [`MAC_CHANGES`] in bytes: room for some 6,200 frames.
+/// Size of [`MAC_CHANGES`] in bytes, enough for about 6,200 frames.
 #[doc(hidden)]
 pub const MAC_CHANGES_BYTES: usize = 1 << 20;
-/// Name of the array that counts the frames for which [`MAC_CHANGES`] had no room.
+/// Name of the array that counts frames lost because [`MAC_CHANGES`] was full.
 #[doc(hidden)]
 pub const MAC_LOSSES: &str = "MAC_LOSSES";
-/// The index in [`MAC_LOSSES`] of the total of lost frames. Only the eBPF program writes this entry.
+/// The [`MAC_LOSSES`] entry that counts all lost frames. Written only by the eBPF program.
 #[doc(hidden)]
 pub const MAC_LOSSES_ALL: u32 = 0;
-/// The index in [`MAC_LOSSES`] of the number of lost frames that userspace has already read. Only userspace writes this
-/// entry.
+/// The [`MAC_LOSSES`] entry that counts losses already read. Written only by userspace.
 #[doc(hidden)]
 pub const MAC_LOSSES_READ: u32 = 1;
 
-/// Numbers in map keys. eBPF programs write them as enumerations, whose names `bpftool map dump` prints.
-/// Userspace reads plain numbers: another version may have written one that this one does not know.
+/// Field types for map keys. The eBPF side uses enums so that `bpftool map dump` prints variant
+/// names. Userspace uses integers, since a different version may have written an unknown value.
 #[cfg(target_arch = "bpf")]
 mod number {
     pub(super) use super::Direction;
@@ -103,7 +103,7 @@ mod number {
     pub(super) type Decision = u8;
 }
 
-/// Which way the counted frames go.
+/// The direction of the counted traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Direction {
@@ -142,7 +142,7 @@ impl core::fmt::Display for Direction {
     }
 }
 
-/// Key of [`COUNTERS`]: the frames that one counter counts.
+/// Key of [`COUNTERS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct CounterKey {
@@ -158,13 +158,13 @@ pub struct CounterKey {
     pub reserved: u8,
 }
 
-/// One CPU's share of a counter.
+/// A per-CPU counter value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct CounterValue {
     /// Number of frames.
     pub packets: u64,
-    /// Bytes of the frames from the Ethernet header on. A stripped VLAN tag counts; the FCS does not.
+    /// Total bytes, including the Ethernet header and any stripped VLAN tag, but not the FCS.
     pub bytes: u64,
     /// Time of the last frame, in ns since boot without suspended time. The clock is `CLOCK_MONOTONIC_COARSE`, because
     /// a finer clock costs more than the rest of the program.
@@ -183,7 +183,7 @@ pub struct CheckKey {
     pub reserved: [u8; 3],
 }
 
-/// One CPU's counts of the frames that failed each [`Check`]. A frame that fails several checks counts for each.
+/// Per-CPU failure counts for each [`Check`]. One frame can increment several of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct CheckCounts {
@@ -203,7 +203,7 @@ pub struct CheckCounts {
     pub odd_sender: u64,
     /// Frames with [`Notes::NODE_ADDRESS_ANNOUNCED`].
     pub node_address_announced: u64,
-    /// Invalid frames that `--validate drop` has dropped. A frame counts once, however many checks it failed.
+    /// Frames dropped by `--validate drop`, each counted once however many checks it failed.
     pub dropped: u64,
 }
 
@@ -239,7 +239,7 @@ impl CheckCounts {
         self.dropped += u64::from(dropped);
     }
 
-    /// Adds another CPU's share.
+    /// Adds the counts from another CPU.
     pub const fn add(&mut self, other: &Self) {
         self.hop_limit_not_255 += other.hop_limit_not_255;
         self.code_not_zero += other.code_not_zero;
@@ -259,7 +259,7 @@ impl CheckCounts {
 pub struct NeighbourKey {
     /// Index of the interface, in the network namespace that the program runs in.
     pub interface_index: u32,
-    /// The VLAN ID of the outermost tag, host order; 0 without one.
+    /// The outermost VLAN ID in host byte order, or 0 if untagged.
     pub vlan: u16,
     /// [`Sender::mac`](crate::Sender::mac).
     pub mac: [u8; 6],
@@ -299,17 +299,17 @@ pub struct NeighbourCounts {
 pub struct AddressKey {
     /// [`Sender::address`](crate::Sender::address).
     pub address: [u8; 16],
-    /// The VLAN ID of the outermost tag, host order; 0 without one.
+    /// The outermost VLAN ID in host byte order, or 0 if untagged.
     pub vlan: u16,
 }
 
-/// Key of [`REQUESTS`]: the target of ARP requests or NS that have left with the bridge's MAC.
+/// Key of [`REQUESTS`]: the target of an ARP request or NS sent from the bridge MAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct RequestKey {
     /// Index of the interface, in the network namespace that the program runs in.
     pub interface_index: u32,
-    /// The VLAN ID of the outermost tag, host order; 0 without one.
+    /// The outermost VLAN ID in host byte order, or 0 if untagged.
     pub vlan: u16,
     /// Padding, always zero.
     pub reserved: [u8; 2],
@@ -345,8 +345,8 @@ pub struct Attempts {
     pub last_ns: u64,
 }
 
-/// The part of an address's [`Attempts`] that should get an answer: their port or echo has answered before, so a
-/// firewall does not explain the silence.
+/// The subset of [`Attempts`] for which a reply is expected. These target a service that has
+/// answered before, so a firewall does not explain the silence.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
@@ -377,7 +377,7 @@ pub struct Answered {
     pub unanswered_ns: u64,
 }
 
-/// The index of a service's ID in [`ANSWERED`].
+/// Maps a service ID to its index in [`ANSWERED`].
 #[doc(hidden)]
 #[inline(always)]
 #[must_use]
@@ -391,7 +391,8 @@ pub const fn answered_slot(id: u64) -> u32 {
 #[must_use]
 pub const fn attempts_slot(address: [u8; 16]) -> u32 {
     let [.., a, b, c, d] = address;
-    // Many IPv6 servers end in `::1`, so the prefix counts too. An IPv4-mapped address has the prefix 0.
+    // Many IPv6 server addresses end in `::1`, so hash the prefix too. It is 0 for IPv4-mapped
+    // addresses.
     let prefix = u128::from_le_bytes(address) as u64;
     let prefix = (prefix.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32;
     slot(u32::from_be_bytes([a, b, c, d]) ^ prefix, ATTEMPTS_SLOTS)
@@ -419,7 +420,7 @@ pub struct FrameEvent {
     pub at_ns: u64,
     /// The frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
     pub verdict: u32,
-    /// The frame's length in bytes. A stripped VLAN tag counts; the FCS does not.
+    /// Frame length in bytes, including any stripped VLAN tag but not the FCS.
     pub length: u32,
     /// Index of the interface.
     pub interface_index: u32,
@@ -439,7 +440,7 @@ pub struct FrameEvent {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct EventBudget {
-    /// The second that `left` is for, in units of 2^30 ns.
+    /// The current rate-limit window, in units of 2^30 ns (about a second).
     pub second: u64,
     /// Number of events that the CPU may still report in this second.
     pub left: u32,
@@ -460,7 +461,7 @@ pub struct Settings {
     pub policy_set: u8,
     /// 1 when `skb->mark` is to be set to `tag` + decision.
     pub tag_set: u8,
-    /// The [`Direction`] of what the interface receives.
+    /// The [`Direction`] to record for frames that the interface receives.
     pub direction: u8,
     /// A [`Validate`].
     pub validate: u8,
@@ -519,11 +520,11 @@ pub struct ObservedVerdict {
     pub frames: u64,
     /// The last frame's verdict, packed by [`Verdict::pack`](crate::Verdict::pack).
     pub verdict: u32,
-    /// The last frame's length in bytes. A stripped VLAN tag counts; the FCS does not.
+    /// Length of the last frame in bytes, including any stripped VLAN tag but not the FCS.
     pub length: u32,
 }
 
-// No padding: the sum of the fields is the size.
+// Check that there is no implicit padding.
 const _: () = {
     assert!(size_of::<CounterKey>() == 8 && align_of::<CounterKey>() == 4);
     assert!(offset_of!(CounterKey, direction) == 4);

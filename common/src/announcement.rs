@@ -2,9 +2,11 @@
 
 use crate::{Frame, Kind, Policy, ethernet, wire};
 
-/// Whether the ARP body or NDP message at `offset` announces an address of the node with a MAC other than the bridge's.
-/// ARP announces its sender. A Neighbor Advertisement announces its target, with the Ethernet source and with the MAC
-/// in a leading target link-layer address option.
+/// Returns `true` if the ARP or NDP message at `offset` maps a node address to a MAC other than the
+/// bridge MAC.
+///
+/// For ARP this checks the sender fields. For a Neighbor Advertisement it checks the target
+/// address, the Ethernet source and, if it is the first option, the target link-layer address.
 #[inline(always)]
 pub(crate) fn announced_elsewhere<F: Frame>(
     frame: &F,
@@ -36,7 +38,7 @@ fn arp<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
 fn advertisement<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
     let [first, second] = policy.node_addresses.ipv6;
     let target = offset + wire::NDP_TARGET;
-    if !has(frame, target, first) && !has(frame, target, second) {
+    if !matches_address(frame, target, first) && !matches_address(frame, target, second) {
         return false;
     }
     if ethernet::source(frame) != Some(policy.bridge_mac) {
@@ -50,19 +52,19 @@ fn advertisement<F: Frame>(frame: &F, offset: usize, policy: &Policy) -> bool {
     }
 }
 
-/// Whether the frame has `address` at `offset`. Always `false` for `::`.
+/// Returns `true` if the bytes at `offset` equal `address`. `::` never matches.
 #[inline(always)]
-fn has<F: Frame>(frame: &F, offset: usize, address: [u32; 4]) -> bool {
+fn matches_address<F: Frame>(frame: &F, offset: usize, address: [u32; 4]) -> bool {
     let [a, b, c, d] = address;
-    let at = |index: usize| {
+    let word_at = |index: usize| {
         frame
             .load_computed(offset + 4 * index)
             .map(u32::from_ne_bytes)
     };
-    // Neighbours share a prefix, so the last word distinguishes most of them.
+    // Neighbours share a prefix, so compare the last word first.
     a | b | c | d != 0
-        && at(3) == Some(d)
-        && at(2) == Some(c)
-        && at(1) == Some(b)
-        && at(0) == Some(a)
+        && word_at(3) == Some(d)
+        && word_at(2) == Some(c)
+        && word_at(1) == Some(b)
+        && word_at(0) == Some(a)
 }

@@ -1,4 +1,4 @@
-//! ARP (RFC 826, RFC 5227).
+//! Parses and classifies ARP packets (RFC 826, RFC 5227).
 
 use crate::{
     Frame, Kind, Notes,
@@ -6,9 +6,9 @@ use crate::{
     wire,
 };
 
-/// Classifies the ARP body at `offset`, and adds its oddities to `notes`.
+/// Classifies the ARP body at `offset`, recording any anomalies in `notes`.
 ///
-/// Open vSwitch reads the operation only from a body with Ethernet and IPv4 addresses. Any other body is
+/// Open vSwitch only extracts the opcode from Ethernet/IPv4 ARP, so anything else is classified as
 /// [`Kind::ArpOther`].
 #[inline(always)]
 pub(crate) fn read<F: Frame>(frame: &F, offset: usize, notes: &mut Notes) -> Kind {
@@ -76,7 +76,7 @@ const fn kind(operation: u16, sender: u32, target: u32) -> Kind {
     }
 }
 
-/// Whether the first six bytes of an ARP body name Ethernet and IPv4 addresses.
+/// Returns `true` if the ARP type and length fields specify Ethernet and IPv4.
 #[inline(always)]
 const fn is_ethernet_and_ipv4(sizes: [u8; 6]) -> bool {
     let [h0, h1, p0, p1, hlen, plen] = sizes;

@@ -1,13 +1,13 @@
-//! How long to wait between attempts.
+//! Exponential backoff with jitter for reconnection attempts.
 
 use std::time::Duration;
 
-/// Bounds of the wait before the next attempt to connect.
+/// The initial and maximum delay between connection attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    /// The wait after the first failure.
+    /// The delay after the first failure.
     pub first: Duration,
-    /// The upper limit of any wait.
+    /// The maximum delay.
     pub longest: Duration,
 }
 
@@ -21,14 +21,15 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The wait after `failures` consecutive failures, which doubles up to `longest`. The jitter `share`, a random
-    /// number from 0 to 1, shortens the wait by up to half, so that the clients of one server do not all reconnect at
-    /// once.
+    /// Returns the delay after `failures` consecutive failures, doubling each time up to `longest`.
+    ///
+    /// `jitter` is a random number between 0 and 1. It shortens the delay by up to half so that
+    /// clients do not all reconnect at once.
     #[must_use]
-    pub fn wait(&self, failures: u32, share: f64) -> Duration {
+    pub fn wait(&self, failures: u32, jitter: f64) -> Duration {
         let doublings = failures.saturating_sub(1).min(20);
         let full = self.first.saturating_mul(1 << doublings).min(self.longest);
-        full.mul_f64(1.0 - share.clamp(0.0, 1.0) / 2.0)
+        full.mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
     }
 }
 
@@ -37,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest_and_never_overflow() {
+    fn delay_doubles_up_to_cap_without_overflow() {
         let backoff = Backoff {
             first: Duration::from_millis(100),
             longest: Duration::from_secs(1),
@@ -49,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_shortens_a_wait_by_at_most_half() {
+    fn jitter_shortens_delay_by_at_most_half() {
         let backoff = Backoff::default();
         assert_eq!(backoff.wait(1, 1.0), backoff.first / 2);
         assert!(backoff.wait(3, 0.5) < backoff.wait(3, 0.4));

@@ -1,4 +1,5 @@
-//! Validity checks of ARP and NDP frames that the flows cannot make, and the handling of frames that fail them.
+//! Defines the ARP and NDP validity checks that OpenFlow rules cannot express, and what to do when
+//! a frame fails one.
 
 use core::fmt;
 
@@ -38,7 +39,7 @@ impl fmt::Display for Validate {
     }
 }
 
-/// One thing that may be wrong with an ARP or NDP frame. A frame may fail several checks.
+/// A validity check on an ARP or NDP frame. A frame may fail more than one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Check {
     /// Fails for a frame with [`Notes::HOP_LIMIT_NOT_255`].
@@ -72,7 +73,7 @@ impl Check {
         Self::NodeAddress,
     ];
 
-    /// The note of a frame that fails the check.
+    /// Returns the note that is set when this check fails.
     #[must_use]
     pub const fn note(self) -> Notes {
         match self {
@@ -87,7 +88,7 @@ impl Check {
         }
     }
 
-    /// The name of [`Self::note`], in text and JSON output.
+    /// Returns the name used in text and JSON output, taken from [`Self::note`].
     #[must_use]
     pub fn name(self) -> &'static str {
         self.note().names().next().unwrap_or_default()

@@ -1,12 +1,12 @@
-//! The classifier of ARP and NDP frames, which the eBPF programs, the commands and the tests all use.
+//! Classifies ARP and NDP frames and predicts how the flow table will handle them. Shared by the
+//! eBPF programs, the CLI and the tests.
 
 pub use crate::policy::Policy;
 use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, ipv6, wire};
 
 /// Classifies one frame. Without a policy every decision is [`Decision::Undecided`].
 ///
-/// Kind and decision agree with what the flows of OKEP-6691 see of the frame through Open vSwitch's
-/// kernel datapath:
+/// The kind and decision match how the OKEP-6691 flows behave on the Open vSwitch kernel datapath:
 ///
 /// * Two VLAN tags are read (TPID 0x8100 or 0x88a8), including a stripped tag. A frame with a
 ///   third tag is neither ARP nor NDP.
@@ -16,7 +16,7 @@ use crate::{Decision, Frame, Kind, Notes, Verdict, announcement, arp, ethernet, 
 ///   [`wire::MAX_EXTENSION_HEADERS`] extension headers are not NDP to a flow.
 /// * IPv6 version, hop limit, ICMPv6 code and checksum are matched by no flow: notes at most.
 ///
-/// Where the userspace datapath (and so `ofproto/trace`) reads a frame differently:
+/// The userspace datapath (and therefore `ofproto/trace`) differs in these cases:
 ///
 /// | frame | kernel, and so here | userspace |
 /// | --- | --- | --- |
@@ -30,10 +30,10 @@ pub fn classify<F: Frame>(frame: &F, policy: Option<&Policy>) -> Verdict {
     Recognised::in_frame(frame).judge(frame, policy)
 }
 
-/// A frame whose headers have been parsed: the result of the first of the two steps of [`classify`].
+/// A frame with parsed headers, produced by the first of the two stages in [`classify`].
 ///
-/// A caller can stop after this step. Most traffic is neither ARP nor NDP, and recognising that takes neither addresses
-/// nor a policy.
+/// Callers can stop here for traffic that is neither ARP nor NDP. That is the common case, and
+/// detecting it does not require addresses or a policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Recognised {
     pub(crate) kind: Kind,
@@ -101,7 +101,7 @@ impl Recognised {
         })
     }
 
-    /// Whether the frame is ARP or NDP. Fragmented NDP does not count.
+    /// Returns `true` for ARP and unfragmented NDP.
     #[inline(always)]
     #[must_use]
     pub const fn is_neighbour(&self) -> bool {
@@ -115,7 +115,8 @@ impl Recognised {
         self.notes.contains(Notes::FRAGMENTED_NDP)
     }
 
-    /// Predicts what the flows do with the frame, and checks its sender. `frame` must be that of [`Self::in_frame`].
+    /// Predicts how the flows will handle the frame and checks its sender. `frame` must be the one
+    /// passed to [`Self::in_frame`].
     #[inline(always)]
     pub fn judge<F: Frame>(self, frame: &F, policy: Option<&Policy>) -> Verdict {
         let mut notes = self.notes;
@@ -139,8 +140,8 @@ impl Recognised {
         }
     }
 
-    /// Whether the frame is on the network of the node's addresses: in the gateway VLAN, or
-    /// in none if there is no gateway VLAN.
+    /// Returns `true` if the frame is on the node's own network: the gateway VLAN if one is
+    /// configured, otherwise no VLAN.
     #[inline(always)]
     fn is_in_own_vlan<F: Frame>(&self, frame: &F, policy: &Policy) -> bool {
         match (
@@ -152,10 +153,10 @@ impl Recognised {
         }
     }
 
-    /// What the flow table does with the frame.
+    /// Predicts how the flow table will handle the frame.
     ///
-    /// With a gateway VLAN the outermost tag's VLAN ID must be that one (`dl_vlan`): an untagged
-    /// frame and a priority tag are in no VLAN. Without one, the flows match frames of any VLAN.
+    /// If a gateway VLAN is configured, the outermost VLAN ID must match it (`dl_vlan`), which
+    /// excludes untagged and priority-tagged frames. Otherwise the flows match any VLAN.
     #[inline(always)]
     fn decide<F: Frame>(&self, frame: &F, policy: &Policy) -> Decision {
         if !self.is_neighbour() {
@@ -179,9 +180,9 @@ impl Recognised {
     }
 }
 
-/// The priority-52 flow that takes a unicast frame to the bridge MAC.
+/// Selects the priority-52 flow that matches a unicast frame addressed to the bridge MAC.
 ///
-/// There is none for Router Solicitations and Redirects.
+/// Router Solicitations and Redirects are not steered.
 #[inline(always)]
 const fn steer(kind: Kind) -> Decision {
     match kind {

@@ -1,4 +1,5 @@
-//! Parses IP packets other than NDP: their source, attempts (TCP SYNs and echo requests), and answers to attempts.
+//! Parses ordinary (non-NDP) IP packets to extract source addresses and to recognise attempts (TCP
+//! SYNs and echo requests) and their replies.
 
 use crate::{Frame, ethernet, wire};
 
@@ -24,7 +25,8 @@ const TCP_SYN: u8 = 0x02;
 const TCP_RST: u8 = 0x04;
 const TCP_ACK: u8 = 0x10;
 
-/// A remote host's TCP port or ICMP echo, as reached from one address of this node: the unit that a firewall filters.
+/// A TCP port or ICMP echo responder on a remote host, as seen from one local address. This is the
+/// granularity at which firewalls filter.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
@@ -34,8 +36,9 @@ pub struct Service {
     pub is_echo: bool,
 }
 
-/// Whether a frame is UDP, ESP, or TCP without SYN or RST, and so not ARP, NDP, an [`attempt`] or an [`answer`].
-/// A fast check: `false` for a short frame, and with VLAN tags or extension headers.
+/// Fast check for bulk traffic: UDP, ESP, or TCP without SYN or RST. Such a frame cannot be ARP,
+/// NDP, an [`attempt`] or an [`answer`]. Returns `false` if the frame is short or has VLAN tags or
+/// extension headers.
 #[doc(hidden)]
 #[inline(always)]
 pub fn is_bulk<F: Frame>(frame: &F) -> bool {
@@ -53,19 +56,20 @@ pub fn is_bulk<F: Frame>(frame: &F) -> bool {
     };
     let [_, _, _, _, _, _, _, _, _, _, _, _, high, low, ..] = bytes;
     // Compare in the frame's byte order, to avoid a swap at run time.
-    let is_of = |ethertype: u16| u16::from_le_bytes([high, low]) == ethertype.swap_bytes();
-    if is_of(wire::ETHERTYPE_IPV4) {
+    let has_ethertype = |ethertype: u16| u16::from_le_bytes([high, low]) == ethertype.swap_bytes();
+    if has_ethertype(wire::ETHERTYPE_IPV4) {
         let protocol = bytes[wire::ETHERNET_HEADER + IPV4_PROTOCOL];
         return is_bulk(protocol, bytes[IPV4_FLAGS]);
     }
     let next = bytes[wire::ETHERNET_HEADER + wire::IPV6_NEXT_HEADER];
-    is_of(wire::ETHERTYPE_IPV6)
+    has_ethertype(wire::ETHERTYPE_IPV6)
         && frame
             .load::<{ IPV6_FLAGS + 1 }>(0)
             .is_some_and(|[.., flags]| is_bulk(next, flags))
 }
 
-/// Whether a frame's outermost tag, stripped or not, has this VLAN ID. 0 stands for no tag, or a priority tag.
+/// Returns `true` if the outermost tag, stripped or not, matches `vlan`. Pass 0 to match untagged
+/// and priority-tagged frames.
 #[doc(hidden)]
 #[inline(always)]
 pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
@@ -80,11 +84,11 @@ pub fn is_on_vlan<F: Frame>(frame: &F, vlan: u16) -> bool {
     ethernet::outer_vlan(frame, in_frame) == vlan
 }
 
-/// The source address of an IP packet; an IPv4 one as `::ffff:a.b.c.d`.
+/// Returns the source IP address, with IPv4 mapped to `::ffff:a.b.c.d`.
 #[inline(always)]
 pub fn source<F: Frame>(frame: &F) -> Option<[u8; 16]> {
     match header(frame)? {
-        (wire::ETHERTYPE_IPV4, ip) => frame.load(ip + IPV4_SOURCE).map(mapped),
+        (wire::ETHERTYPE_IPV4, ip) => frame.load(ip + IPV4_SOURCE).map(ipv4_mapped),
         (wire::ETHERTYPE_IPV6, ip) => frame.load(ip + wire::IPV6_SOURCE),
         _ => None,
     }
@@ -97,7 +101,7 @@ pub fn attempt<F: Frame>(frame: &F) -> Option<[u8; 16]> {
     attempted(frame).map(|(destination, _)| destination)
 }
 
-/// The destination and the service of a TCP SYN or an echo request; `None` as for [`attempt`].
+/// Like [`attempt`], but also returns the target service.
 #[doc(hidden)]
 #[inline(always)]
 pub fn attempted<F: Frame>(frame: &F) -> Option<([u8; 16], Service)> {
@@ -152,8 +156,8 @@ impl Transport {
                     return None;
                 }
                 Some(Self {
-                    source: mapped(frame.load(ip + IPV4_SOURCE)?),
-                    destination: mapped(frame.load(ip + IPV4_DESTINATION)?),
+                    source: ipv4_mapped(frame.load(ip + IPV4_SOURCE)?),
+                    destination: ipv4_mapped(frame.load(ip + IPV4_DESTINATION)?),
                     is_ipv4: true,
                     protocol,
                     offset: ip + IPV4_HEADER,
@@ -202,7 +206,7 @@ impl Transport {
             let address = u128::from_le_bytes(address);
             mix(mix(address as u64) ^ (address >> 64) as u64)
         };
-        // A sum is the same in both directions.
+        // Addition is commutative, so both directions produce the same ID.
         let hosts = hash(self.source).wrapping_add(hash(self.destination));
         let number = port.map_or(1 << 16, |port| u16::from_le_bytes(port).into());
         Service {
@@ -212,14 +216,14 @@ impl Transport {
     }
 }
 
-/// Makes every bit of the result depend on the high and the low bits of a number.
+/// Mixes `number` so that every output bit depends on both its high and low bits.
 #[inline(always)]
 pub(crate) const fn mix(number: u64) -> u64 {
     let product = (number ^ number >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ product >> 29
 }
 
-/// The Ethernet type behind at most one tag in the frame, and the offset of the body.
+/// Returns the EtherType and payload offset, skipping at most one VLAN tag.
 #[inline(always)]
 pub(crate) fn header<F: Frame>(frame: &F) -> Option<(u16, usize)> {
     let [outer0, outer1, _, _, inner0, inner1] = frame.load(wire::ETHERNET_TYPE_OFFSET)?;
@@ -233,6 +237,6 @@ pub(crate) fn header<F: Frame>(frame: &F) -> Option<(u16, usize)> {
 }
 
 #[inline(always)]
-const fn mapped([a, b, c, d]: [u8; 4]) -> [u8; 16] {
+const fn ipv4_mapped([a, b, c, d]: [u8; 4]) -> [u8; 16] {
     [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d]
 }

@@ -1,4 +1,5 @@
-//! The Ethernet header: tags and LLC/SNAP, read as Open vSwitch's kernel datapath reads them.
+//! Parses Ethernet headers, handling VLAN tags and LLC/SNAP the same way as the Open vSwitch kernel
+//! datapath.
 
 use crate::{Frame, Notes, wire};
 
@@ -13,8 +14,9 @@ pub(crate) struct Ethernet {
     pub(crate) vlan_in_frame: u16,
 }
 
-/// Stands for "untagged": a real VLAN ID has 12 bits. An `Option` would leave its number unset, and older verifiers
-/// refuse a program that saves an unset register.
+/// Sentinel for an untagged frame, outside the 12-bit VLAN ID range. We avoid `Option` because
+/// `None` leaves the payload uninitialised, and older verifiers reject programs that spill an
+/// uninitialised register.
 pub(crate) const NO_VLAN: u16 = 0xffff;
 
 /// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag, [`NO_VLAN`] without a tag.
@@ -55,7 +57,7 @@ pub(crate) const fn is_odd_sender(mac: [u8; 6]) -> bool {
 
 /// Parses the VLAN tags and the Ethernet type. Fails with [`Notes::TRUNCATED`] if the frame is too short.
 ///
-/// Addresses are left for later: most frames are neither ARP nor NDP and need none.
+/// MAC addresses are loaded later, since only ARP and NDP frames need them.
 #[inline(always)]
 pub(crate) fn read<F: Frame>(frame: &F) -> Result<Ethernet, Notes> {
     let ethertype = frame
@@ -100,9 +102,10 @@ fn read_tag<F: Frame>(frame: &F, offset: usize) -> Result<(u16, u16), Notes> {
     ))
 }
 
-/// Takes the type out of an LLC/SNAP header with OUI 0, if there is one.
+/// Extracts the EtherType from an LLC/SNAP header with OUI 0, if present.
 ///
-/// Any LLC control byte will do, as in the kernel; Open vSwitch's userspace parser wants 3.
+/// Like the kernel, this ignores the LLC control byte. The Open vSwitch userspace parser requires
+/// it to be 3.
 #[inline(always)]
 fn read_snap<F: Frame>(frame: &F, ethernet: &mut Ethernet) {
     if let Some(

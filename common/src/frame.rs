@@ -1,6 +1,7 @@
-//! The classifier's access to a frame: bounds-checked loads, and the stripped VLAN tag.
+//! The [`Frame`] trait, which provides the classifier with bounds-checked access to packet data and
+//! to any stripped VLAN tag.
 
-/// A VLAN tag that is not in the frame any more: the kernel (or the NIC) took it off.
+/// A VLAN tag that the kernel or NIC has stripped from the frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OuterTag {
     /// Tag protocol identifier, host order: `0x8100` or `0x88a8`.
@@ -9,15 +10,16 @@ pub struct OuterTag {
     pub tci: u16,
 }
 
-/// One Ethernet frame, from the destination address on, without preamble and FCS.
+/// An Ethernet frame, excluding the preamble and FCS.
 pub trait Frame {
-    /// `N` bytes from `offset`, or `None` if the frame ends before.
+    /// Loads `N` bytes at `offset`, or returns `None` if the frame is too short.
     ///
-    /// On each path `offset` must be one of a few constants. Then any verifier accepts the load, and the load is cheap.
+    /// On every code path, `offset` must be one of a few constants. This keeps the load cheap and
+    /// acceptable to all verifier versions.
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]>;
 
-    /// Like [`Self::load`], for an offset that was computed from the frame. In the kernel this may be a helper call,
-    /// which leaves the verifier nothing to prove about the offset.
+    /// Like [`Self::load`], but for offsets computed from packet data. In the kernel this may call
+    /// a helper so that the verifier does not have to bound the offset.
     fn load_computed<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         self.load(offset)
     }
@@ -31,7 +33,7 @@ pub trait Frame {
 /// A frame in a byte slice, for userspace.
 #[derive(Clone, Copy, Debug)]
 pub struct Bytes<'a> {
-    /// The frame as it is on the wire, less `outer_tag`.
+    /// The raw frame, excluding `outer_tag`.
     pub frame: &'a [u8],
     /// The stripped VLAN tag, if any.
     pub outer_tag: Option<OuterTag>,

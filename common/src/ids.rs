@@ -1,4 +1,4 @@
-//! MAC addresses and OpenFlow port numbers.
+//! Newtypes for MAC addresses and OpenFlow port numbers, with parsing and formatting.
 
 use std::{fmt, ops::RangeInclusive, str::FromStr};
 
@@ -9,7 +9,7 @@ pub struct Mac(pub [u8; 6]);
 impl Mac {
     /// `ff:ff:ff:ff:ff:ff`.
     pub const BROADCAST: Self = Self([0xff; 6]);
-    /// `33:33:00:00:00:01`, of `ff02::1`: all IPv6 nodes (RFC 2464, 7).
+    /// `33:33:00:00:00:01`, the MAC for the IPv6 all-nodes group `ff02::1` (RFC 2464, 7).
     pub const ALL_NODES: Self = Self([0x33, 0x33, 0, 0, 0, 1]);
 
     /// Whether the group bit is set (multicast and broadcast).
@@ -25,16 +25,17 @@ impl Mac {
         a | b | c | d | e | f == 0
     }
 
-    /// Parses a value of an OVS or OVN database: six pairs of hex digits with colons. Those programs
-    /// ignore the other forms that [`FromStr`] accepts, so such a value is not a MAC address to us either.
+    /// Parses a MAC from an OVS or OVN database column, which must be six colon-separated hex
+    /// pairs. OVS and OVN ignore the other formats that [`FromStr`] accepts, so we reject them
+    /// here.
     ///
     /// # Errors
-    /// If the text has another form.
+    /// If `text` is in any other format.
     pub fn from_column(text: &str) -> Result<Self, ParseMacError> {
         Self::from_groups(text, ':', 2..=2).ok_or_else(|| ParseMacError(text.to_owned()))
     }
 
-    /// Parses groups of hex digits that make 48 bits together.
+    /// Parses groups of hex digits totalling 48 bits.
     fn from_groups(text: &str, separator: char, digits: RangeInclusive<usize>) -> Option<Self> {
         let mut value = 0_u64;
         let mut bits = 0;
@@ -65,7 +66,7 @@ impl fmt::Debug for Mac {
     }
 }
 
-/// A text that is not an Ethernet address.
+/// The error returned when a string is not a valid MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a MAC address: expected 12 hex digits, such as 02:42:ac:12:00:01")]
 pub struct ParseMacError(pub String);
@@ -104,16 +105,16 @@ impl<'de> serde::Deserialize<'de> for Mac {
     }
 }
 
-/// An OpenFlow port number that a frame can really be sent to: 1..=65279 (OVS reserves the rest).
+/// A regular OpenFlow port number in 1..=65279. OVS reserves the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize)]
 #[serde(transparent)]
 pub struct OfPort(u16);
 
 impl OfPort {
-    /// The highest number of a real port (`OFPP_MAX`, 0xff00, exclusive).
+    /// The highest regular port number, one below `OFPP_MAX` (0xff00).
     pub const MAX: u16 = 0xfeff;
 
-    /// The number that the `Interface.ofport` column holds, unless it is empty, -1 or reserved.
+    /// Converts an `Interface.ofport` value. Returns `None` if it is empty, -1 or reserved.
     #[must_use]
     pub fn from_column(ofport: Option<i64>) -> Option<Self> {
         let number = u16::try_from(ofport?).ok()?;
@@ -124,7 +125,7 @@ impl OfPort {
         }
     }
 
-    /// The number, host order.
+    /// Returns the port number in host byte order.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mac_address_is_read_in_every_usual_form_but_a_column_only_with_colons() {
+    fn common_mac_formats_parse_but_columns_are_strict() {
         let mac = Mac::from_column("02:42:AC:12:00:0f").unwrap();
         assert_eq!(mac.to_string(), "02:42:ac:12:00:0f");
         for text in [
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_no_mac_address_is_refused() {
+    fn malformed_mac_is_rejected() {
         for text in [
             "",
             "02:42:ac:12:00",
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_real_port_number_is_an_ofport() {
+    fn ofport_rejects_missing_and_reserved_numbers() {
         assert_eq!(OfPort::from_column(Some(7)).map(OfPort::get), Some(7));
         for column in [
             None,

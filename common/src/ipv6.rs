@@ -1,4 +1,4 @@
-//! IPv6 extension headers (RFC 8200) and NDP (RFC 4861).
+//! Walks IPv6 extension headers (RFC 8200) and classifies NDP messages (RFC 4861).
 //!
 //! Headers are walked as in Open vSwitch's kernel datapath: version and payload length are ignored, and any fragment
 //! header, even an atomic one, hides the ICMPv6 fields from the flows.
@@ -26,7 +26,8 @@ pub(crate) fn read<F: Frame>(frame: &F, offset: &mut usize, notes: &mut Notes) -
         *offset = icmpv6;
         let length = length.saturating_sub(icmpv6 - body);
         if notes.contains(Notes::FRAGMENTED) {
-            // No flow sees behind a fragment header, and no receiver may accept this (RFC 6980).
+            // Flows cannot match past a fragment header, and receivers must discard fragmented NDP
+            // (RFC 6980).
             if length > 0
                 && let Some([kind]) = frame.load_computed(icmpv6)
                 && !matches!(ndp(kind).0, Kind::NotNeighbour)
@@ -82,7 +83,8 @@ const fn is_extension_header(next: u8) -> bool {
 #[inline(always)]
 fn walk<F: Frame>(frame: &F, mut next: u8, mut offset: usize, notes: &mut Notes) -> Option<usize> {
     for _ in 0..wire::MAX_EXTENSION_HEADERS {
-        // No more of a header is read, as in the kernel: ICMPv6 must follow anyway.
+        // Like the kernel, read only the first two bytes. The ICMPv6 header still has to fit after
+        // the rest.
         let Some([following, length]) = frame.load_computed(offset) else {
             if !notes.contains(Notes::FRAGMENTED) {
                 *notes |= Notes::TRUNCATED;
@@ -136,24 +138,26 @@ struct Message {
     /// The NDP kind, or [`Kind::NotNeighbour`] for other ICMPv6.
     kind: Kind,
     code: u8,
-    /// Whether all of the type's fixed part is there.
+    /// Whether the fixed-size part of the message is fully present.
     is_complete: bool,
     /// Whether the message is an NS or NA with a multicast target address.
     has_multicast_target: bool,
 }
 
 impl Message {
-    /// Parses a message from `start`, the shortest ICMPv6 that Open vSwitch accepts. `length` is the message's length
-    /// according to the IPv6 header, and `byte` loads the byte at an offset in the message.
+    /// Parses a message from `start`, its first eight bytes (the minimum that Open vSwitch
+    /// accepts). `length` is the message length according to the IPv6 header, and `load_byte` loads
+    /// a byte at an offset into the message.
     #[inline(always)]
     fn read(
         start: Option<[u8; wire::ICMPV6_MIN]>,
         length: usize,
-        byte: impl Fn(usize) -> Option<[u8; 1]>,
+        load_byte: impl Fn(usize) -> Option<[u8; 1]>,
     ) -> Option<Self> {
         let [kind, code, ..] = start?;
-        let (kind, fixed) = ndp(kind);
-        let is_complete = fixed == 0 || (length >= fixed && byte(fixed - 1).is_some());
+        let (kind, fixed_len) = ndp(kind);
+        let is_complete =
+            fixed_len == 0 || (length >= fixed_len && load_byte(fixed_len - 1).is_some());
         let has_target = matches!(
             kind,
             Kind::NeighborSolicitation | Kind::NeighborAdvertisement
@@ -164,7 +168,7 @@ impl Message {
             is_complete,
             has_multicast_target: has_target
                 && is_complete
-                && matches!(byte(wire::NDP_TARGET), Some([wire::IPV6_MULTICAST])),
+                && matches!(load_byte(wire::NDP_TARGET), Some([wire::IPV6_MULTICAST])),
         })
     }
 }

@@ -1,10 +1,11 @@
-//! The classifier of ARP and NDP frames and the map types that the eBPF programs and the agent
-//! share.
+//! The ARP/NDP classifier and map types shared by the eBPF programs and the agent.
 //!
-//! `no_std`, no allocation: the same code runs under the kernel's verifier and in native tests.
+//! The classifier is `no_std` and does not allocate, so the same code runs in the kernel and in
+//! native tests.
 //!
-//! A frame passes `ethernet` (tags, LLC/SNAP), then `arp` or `ipv6` (its kind), then `classify` (what the flow table
-//! does with it). `check` lists what makes a frame invalid or suspicious.
+//! `ethernet` parses VLAN tags and LLC/SNAP, `arp` or `ipv6` determines the message kind, and
+//! `classify` predicts how the flow table will handle the frame. `check` defines what makes a frame
+//! invalid or suspicious.
 #![cfg_attr(not(feature = "std"), no_std)]
 
 pub mod abi;

@@ -1,13 +1,14 @@
-//! The target and the sender of ARP and NDP messages.
+//! Extracts sender and target addresses from ARP and NDP messages.
 
 use core::net::{IpAddr, Ipv6Addr};
 
 use crate::{Frame, Kind, Recognised, ethernet, wire};
 
-/// The sender that an ARP or NDP frame claims.
+/// The claimed sender of an ARP or NDP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// The sender's IP address, or an NA's target; IPv4 as `::ffff:a.b.c.d`. 0.0.0.0 or `::` if it has none yet.
+    /// The sender's IP address (for an NA, the target), with IPv4 mapped to `::ffff:a.b.c.d`. This
+    /// is 0.0.0.0 or `::` if the sender does not have an address yet.
     pub address: [u8; 16],
     /// The MAC address that a receiver learns for `address`.
     pub mac: [u8; 6],
@@ -57,12 +58,13 @@ impl Recognised {
         }
     }
 
-    /// The sender that the frame claims. `None` for a Redirect or `ArpOther`, for a missing address, for an IPv4-mapped
-    /// address in NDP, and for an NS, RS or RA behind extension headers.
+    /// Returns the claimed sender. Returns `None` for Redirects and `ArpOther`, if the address is
+    /// missing, if NDP carries an IPv4-mapped address, or if an NS, RS or RA follows extension
+    /// headers.
     #[inline(always)]
     #[must_use]
     pub fn sender<F: Frame>(&self, frame: &F) -> Option<Sender> {
-        let is_to_all = ethernet::destination(frame).is_some_and(ethernet::is_group);
+        let is_multicast = ethernet::destination(frame).is_some_and(ethernet::is_group);
         let act = match self.kind {
             Kind::ArpRequest
             | Kind::ArpProbe
@@ -70,7 +72,7 @@ impl Recognised {
             | Kind::RouterSolicitation => Act::Asks,
             Kind::ArpAnnouncement => Act::Announces,
             Kind::ArpReply | Kind::NeighborAdvertisement | Kind::RouterAdvertisement => {
-                if is_to_all {
+                if is_multicast {
                     Act::Announces
                 } else {
                     Act::Answers
@@ -95,7 +97,7 @@ impl Recognised {
             Kind::NeighborAdvertisement => self.message + wire::NDP_TARGET,
             _ => self.ipv6_source(frame)?,
         };
-        let address = not_mapped(frame.load_computed(address)?)?;
+        let address = reject_ipv4_mapped(frame.load_computed(address)?)?;
         let mac = link_layer(frame, self.message + length, option)?;
         Some(Sender { address, mac, act })
     }
@@ -120,7 +122,8 @@ impl Recognised {
         }
     }
 
-    /// The VLAN ID of the outermost tag, stripped or not: 0 for a priority tag and without a tag.
+    /// Returns the outermost VLAN ID, stripped or not, or 0 for untagged and priority-tagged
+    /// frames.
     #[inline(always)]
     #[must_use]
     pub fn vlan<F: Frame>(&self, frame: &F) -> u16 {
@@ -143,7 +146,7 @@ fn link_layer<F: Frame>(frame: &F, offset: usize, option: u8) -> Option<[u8; 6]>
 
 /// Rejects an IPv4-mapped address in NDP: no host has one, and the maps would confuse it with an ARP sender.
 #[inline(always)]
-const fn not_mapped(address: [u8; 16]) -> Option<[u8; 16]> {
+const fn reject_ipv4_mapped(address: [u8; 16]) -> Option<[u8; 16]> {
     match u128::from_be_bytes(address) >> 32 {
         0xffff => None,
         _ => Some(address),

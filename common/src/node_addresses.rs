@@ -1,4 +1,4 @@
-//! The node's own addresses, in the form that the eBPF programs compare.
+//! Stores the node's own IP addresses in a layout that the eBPF programs can compare cheaply.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -17,15 +17,15 @@ pub struct NodeAddresses {
 }
 
 impl NodeAddresses {
-    /// No addresses, which turns off the check for other MACs that announce the node's addresses.
+    /// The empty set. This disables the check for foreign MACs announcing a node address.
     pub const NONE: Self = Self {
         ipv4: 0,
         ipv6: [[0; 4]; Self::IPV6],
     };
-    /// How many IPv6 addresses there is room for.
+    /// The maximum number of IPv6 addresses.
     pub const IPV6: usize = 2;
 
-    /// Stores the given addresses; 0.0.0.0 and `::` stand for none.
+    /// Creates a set from the given addresses. Use 0.0.0.0 or `::` to leave a slot empty.
     #[must_use]
     pub const fn new(ipv4: Ipv4Addr, ipv6: [Ipv6Addr; Self::IPV6]) -> Self {
         let [first, second] = ipv6;
@@ -43,13 +43,13 @@ impl NodeAddresses {
         self.ipv4 | a | b | c | d | e | f | g | h == 0
     }
 
-    /// The IPv4 address; 0.0.0.0 for none.
+    /// Returns the IPv4 address, or 0.0.0.0 if unset.
     #[must_use]
     pub fn ipv4(&self) -> Ipv4Addr {
         self.ipv4.to_ne_bytes().into()
     }
 
-    /// The IPv6 addresses; `::` for none.
+    /// Returns the IPv6 addresses, with `::` in unused slots.
     #[must_use]
     pub fn ipv6(&self) -> [Ipv6Addr; Self::IPV6] {
         self.ipv6.map(|words| octets(words).into())
@@ -75,8 +75,8 @@ const fn words(address: [u8; 16]) -> [u32; 4] {
 /// The inverse of [`words`].
 fn octets(words: [u32; 4]) -> [u8; 16] {
     let mut octets = [0; 16];
-    for (four, word) in octets.chunks_exact_mut(4).zip(words) {
-        four.copy_from_slice(&word.to_ne_bytes());
+    for (chunk, word) in octets.chunks_exact_mut(4).zip(words) {
+        chunk.copy_from_slice(&word.to_ne_bytes());
     }
     octets
 }

@@ -1,7 +1,9 @@
-//! The evidence for healing: whether IP packets come back on the paths that this node sends on.
+//! Tracks whether the paths this node sends on see any return traffic. Healing relies on this to
+//! detect broken paths.
 //!
-//! Times are ticks of 67 ms. A slot is written at most once a tick for each direction, so most packets only read it.
-//! Each attachment creates these maps again, so their layout may change between releases.
+//! Time is measured in 67 ms ticks. A slot is written at most once per tick in each direction, so
+//! most packets only read it. The maps are recreated on every attach, so their layout may change
+//! between releases.
 #![cfg_attr(
     feature = "user",
     expect(unsafe_code, reason = "`aya::Pod` is an unsafe trait")
@@ -17,22 +19,23 @@ pub const PATH_SETS: usize = 4_096;
 pub const PATH_SCOPE: &str = "PATH_SCOPE";
 /// Name of the ring buffer of [`Report`].
 pub const PATH_REPORTS: &str = "PATH_REPORTS";
-/// Size of [`PATH_REPORTS`] in bytes: room for some 4,600 reports.
+/// Size of [`PATH_REPORTS`] in bytes, enough for about 4,600 reports.
 pub const PATH_REPORTS_BYTES: usize = 256 << 10;
-/// Name of the map from each address that the agent probes to the MAC that it probes.
+/// Name of the map that holds the IP address and MAC of each neighbour being probed.
 pub const PROBED: &str = "PROBED";
 /// Capacity of [`PROBED`]. The agent's rate limit allows far fewer probes at a time.
 pub const PROBED_MAX_ENTRIES: usize = 512;
 
-/// A tick is 2 to this power of nanoseconds.
+/// One tick is `1 << TICK_SHIFT` nanoseconds.
 pub const TICK_SHIFT: u32 = 26;
-/// A packet this soon after an answer needs no answer itself: it may be the last ACK of a connection.
+/// Packets sent this soon after a reply are not expected to be answered, since they may be the
+/// final ACK of a connection.
 const ACK_TICKS: u32 = 3;
-/// The time from the first unanswered packet until a further packet is reported.
+/// How long a path must stay unanswered before an outgoing packet triggers a report.
 const FIRST_REPORT_TICKS: u32 = 8;
-/// The least time between two reports of a path.
+/// The minimum interval between reports for the same path.
 const REPORT_TICKS: u32 = 14;
-/// The time without a packet after which another path may take a slot.
+/// How long a slot must be idle before it can be reused for another path.
 const IDLE_TICKS: u32 = 60;
 
 /// An IP address as two numbers in the frame's byte order; IPv4 as `::ffff:a.b.c.d`.
@@ -40,7 +43,7 @@ pub type Address = [u64; 2];
 /// The second half of `::ffff:0.0.0.0`.
 const MAPPED: u64 = 0xffff_0000;
 
-/// Converts an address from its bytes.
+/// Converts raw bytes to an [`Address`].
 #[inline(always)]
 #[must_use]
 pub const fn address(bytes: [u8; 16]) -> Address {
@@ -48,7 +51,7 @@ pub const fn address(bytes: [u8; 16]) -> Address {
     [number as u64, (number >> 64) as u64]
 }
 
-/// The node's address and its subnet's mask in one IP family.
+/// The node address and subnet mask for one IP family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Subnet {
@@ -78,7 +81,8 @@ impl Subnet {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Scope {
-    /// The random seed of the hash, so that a tenant cannot aim at another's slot. With 0, nothing is tracked.
+    /// A random hash seed that stops one tenant from targeting another tenant's slot. Zero disables
+    /// tracking.
     pub seed: u64,
     /// 1 to track neighbours. An observer tracks only EgressIPs.
     pub has_neighbours: u64,
@@ -88,7 +92,7 @@ pub struct Scope {
     pub ipv6: Subnet,
 }
 
-/// Where a path's slot is.
+/// Identifies the slot for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PathKey {
     /// The index in [`PATHS`].
@@ -98,8 +102,9 @@ pub struct PathKey {
 }
 
 impl PathKey {
-    /// The key of the packets to `address` at `mac`. The unspecified address stands for all off-link addresses of its
-    /// family, and the bridge's MAC for the packets from an address of this node.
+    /// Computes the key for traffic to an address via `mac`. The unspecified address represents all
+    /// off-link destinations in its family. Pass the bridge MAC to key on a local source address
+    /// instead.
     #[inline(always)]
     #[must_use]
     pub const fn new(seed: u64, [high, low]: Address, mac: u64) -> Self {
@@ -111,7 +116,7 @@ impl PathKey {
     }
 }
 
-/// The traffic of one path.
+/// Traffic state for one path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct PathSlot {
@@ -133,7 +138,7 @@ pub struct PathSlot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct PathSet {
-    /// The slots, in no order.
+    /// The slots, in no particular order.
     pub slots: [PathSlot; 4],
 }
 
@@ -144,8 +149,8 @@ impl PathSet {
         self.slots.iter_mut().find(|slot| slot.id == id)
     }
 
-    /// Notes an outgoing packet. Returns whether to report the path as unanswered. An attempt is a TCP SYN or an echo
-    /// request.
+    /// Records an outgoing packet and returns `true` if the path should be reported as unanswered.
+    /// `is_attempt` is set for TCP SYNs and echo requests.
     #[inline(always)]
     pub fn note_sent(&mut self, id: u32, is_attempt: bool, now: u32) -> bool {
         let Some(slot) = self.find(id) else {
@@ -170,7 +175,8 @@ impl PathSet {
         true
     }
 
-    /// Notes an incoming packet. It takes no slot, so other hosts cannot fill the map.
+    /// Records an incoming packet. This never allocates a slot, so remote hosts cannot fill the
+    /// map.
     #[inline(always)]
     pub fn note_received(&mut self, id: u32, now: u32) {
         if let Some(slot) = self.find(id)
@@ -181,7 +187,8 @@ impl PathSet {
         }
     }
 
-    /// Gives a path the slot that has been idle longest. A path in use keeps its slot, whatever a tenant scans.
+    /// Assigns the least recently used slot to a new path. Active paths are never evicted, even if
+    /// a tenant runs a scan.
     #[inline(always)]
     fn insert(&mut self, id: u32, now: u32) {
         if let Some(oldest) = self.slots.iter_mut().min_by_key(|slot| slot.sent)
@@ -214,13 +221,13 @@ pub struct Report {
 }
 
 impl Report {
-    /// Packets go to `remote` at `mac`, and none comes back from there.
+    /// Traffic sent to `remote` via `mac` is unanswered.
     pub const UNANSWERED: u64 = 0;
-    /// Packets leave from `local`, and none comes back to that address.
+    /// Traffic sent from `local` is unanswered.
     pub const UNANSWERED_SOURCE: u64 = 1;
-    /// An ARP reply or a unicast NA names `mac` for an address in [`PROBED`].
+    /// An ARP reply or unicast NA mapped an address in [`PROBED`] to `mac`.
     pub const REPLY: u64 = 2;
-    /// A gratuitous ARP or a multicast NA names `mac` for an address in [`PROBED`].
+    /// A gratuitous ARP or multicast NA mapped an address in [`PROBED`] to `mac`.
     pub const ANNOUNCEMENT: u64 = 3;
 }
 
@@ -236,7 +243,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Reads an IP packet behind at most one VLAN tag.
+    /// Extracts the addresses from an IP packet, skipping at most one VLAN tag.
     #[inline(always)]
     pub fn of<F: Frame>(frame: &F) -> Option<Self> {
         match data::header(frame)? {

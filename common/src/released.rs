@@ -1,4 +1,4 @@
-//! The names under which earlier releases exported items that were renamed since.
+//! Deprecated aliases that keep code written against earlier releases compiling.
 
 use core::net::IpAddr;
 

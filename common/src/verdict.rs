@@ -1,4 +1,5 @@
-//! The classifier's result for one frame.
+//! The classifier's output. A [`Verdict`] combines the message kind, the predicted forwarding
+//! decision and any anomalies found in the frame.
 
 use core::fmt;
 
@@ -8,17 +9,17 @@ use core::fmt;
 pub enum Kind {
     /// Neither ARP nor NDP.
     NotNeighbour = 0,
-    /// ARP, operation 1, that is neither a probe nor an announcement (RFC 826).
+    /// An ARP request (opcode 1) other than a probe or announcement (RFC 826).
     ArpRequest = 1,
-    /// ARP, operation 2, that is not an announcement.
+    /// An ARP reply (opcode 2) other than an announcement.
     ArpReply = 2,
     /// ARP request with a sender protocol address of 0.0.0.0 (RFC 5227, 1.1).
     ArpProbe = 3,
     /// ARP request or reply whose sender and target protocol address are the same (RFC 5227, 3),
     /// other than 0.0.0.0.
     ArpAnnouncement = 4,
-    /// ARP with any other operation, or a body that is short or not of Ethernet and IPv4 addresses:
-    /// Open vSwitch takes no operation from such a body.
+    /// ARP with an unknown opcode, or with a truncated or non-Ethernet/IPv4 body. Open vSwitch does
+    /// not extract an opcode from such bodies.
     ArpOther = 5,
     /// Neighbor Solicitation, ICMPv6 type 135 (RFC 4861, 4.3).
     NeighborSolicitation = 6,
@@ -33,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every kind, in the order of its number.
+    /// All kinds, in discriminant order.
     pub const ALL: [Self; 11] = [
         Self::NotNeighbour,
         Self::ArpRequest,
@@ -120,7 +121,7 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// Every decision, in the order of its number.
+    /// All decisions, in discriminant order.
     pub const ALL: [Self; 7] = [
         Self::Undecided,
         Self::Normal,
@@ -159,7 +160,7 @@ impl Decision {
         Self::ALL.get(usize::from(number)).copied()
     }
 
-    /// Whether a priority-52 flow takes the frame.
+    /// Returns `true` if a priority-52 flow matches the frame.
     #[inline(always)]
     #[must_use]
     pub const fn is_steered(self) -> bool {
@@ -176,17 +177,18 @@ impl fmt::Display for Decision {
     }
 }
 
-/// Oddities of a frame, as bits. With `--validate drop`, a received frame with any bit of `INVALID` is dropped.
+/// Bit flags for the anomalies found in a frame. With `--validate drop`, a received frame is
+/// dropped if any `INVALID` flag is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(transparent)]
 pub struct Notes(pub u16);
 
 impl Notes {
-    /// The frame ends before a header that its type promises: an Ethernet header, a tag's type, an
-    /// ARP body, an IPv6 header, the first two bytes of an extension header (all that Open vSwitch's
-    /// kernel datapath reads of it), or 8 bytes of ICMPv6.
+    /// The frame is too short for an expected header: the Ethernet header, the EtherType after a
+    /// tag, the ARP body, the IPv6 header, the first two bytes of an extension header (all that the
+    /// Open vSwitch kernel datapath reads), or 8 bytes of ICMPv6.
     pub const TRUNCATED: Self = Self(1 << 0);
-    /// ARP hardware type, protocol type or address lengths other than those of Ethernet and IPv4.
+    /// The ARP hardware type, protocol type or address lengths do not match Ethernet and IPv4.
     pub const ODD_ARP_SIZES: Self = Self(1 << 1);
     /// The sender hardware address in the ARP body is not the Ethernet source (VRRP does this).
     pub const SENDER_MAC_DIFFERS: Self = Self(1 << 2);
@@ -194,26 +196,27 @@ impl Notes {
     pub const HOP_LIMIT_NOT_255: Self = Self(1 << 3);
     /// NDP whose ICMPv6 code is not 0 (RFC 4861, 6.1 and 7.1).
     pub const CODE_NOT_ZERO: Self = Self(1 << 4);
-    /// NDP shorter than the fixed part of its type (RFC 4861, 4), by the frame's end or by the IPv6
-    /// payload length.
+    /// The NDP message is below the minimum size for its type (RFC 4861, 4), according to either
+    /// the frame length or the IPv6 payload length.
     pub const TOO_SHORT: Self = Self(1 << 5);
-    /// IPv6 fragment, an atomic one too: not NDP to a flow.
+    /// An IPv6 fragment, including an atomic one. Flows never match these as NDP.
     pub const FRAGMENTED: Self = Self(1 << 6);
-    /// More extension headers than [`crate::MAX_EXTENSION_HEADERS`]: whether NDP is behind them was
-    /// not looked at.
+    /// Parsing stopped after [`crate::MAX_EXTENSION_HEADERS`] extension headers, so the payload may
+    /// or may not be NDP.
     pub const TOO_MANY_EXTENSION_HEADERS: Self = Self(1 << 7);
     /// ARP or NDP with a multicast or all-zero Ethernet source or ARP sender hardware address.
     pub const ODD_SENDER: Self = Self(1 << 8);
     /// Neighbor Solicitation or Advertisement whose target is a multicast address (RFC 4861, 7.1).
     pub const MULTICAST_TARGET: Self = Self(1 << 9);
-    /// A first or atomic fragment with the type of an NDP message (RFC 6980, 5). A later fragment
-    /// does not say what it is part of.
+    /// A first or atomic fragment that carries NDP (RFC 6980, 5). Later fragments cannot be
+    /// identified as NDP.
     pub const FRAGMENTED_NDP: Self = Self(1 << 10);
-    /// ARP or a Neighbor Advertisement that announces one of [`crate::Policy::node_addresses`] with
-    /// another MAC address than the bridge's, in the bridge's own VLAN.
+    /// An ARP frame or Neighbor Advertisement on the bridge's VLAN maps one of
+    /// [`crate::Policy::node_addresses`] to a foreign MAC.
     pub const NODE_ADDRESS_ANNOUNCED: Self = Self(1 << 11);
 
-    /// Every note of a frame that no receiver may take (RFC 4861, 6.1, 7.1 and 8.1; RFC 6980, 5).
+    /// The notes that require receivers to discard a frame (RFC 4861, 6.1, 7.1 and 8.1; RFC 6980,
+    /// 5).
     ///
     /// The RFCs' rules for the checksum, the source address and the options are not checked.
     pub const INVALID: Self = Self(
@@ -227,7 +230,7 @@ impl Notes {
     pub const SUSPICIOUS: Self =
         Self(Self::SENDER_MAC_DIFFERS.0 | Self::ODD_SENDER.0 | Self::NODE_ADDRESS_ANNOUNCED.0);
 
-    /// Every note with its name in text and JSON output, in the order of its bit.
+    /// All notes in bit order, with the names used in text and JSON output.
     pub const ALL: [(Self, &'static str); 12] = [
         (Self::TRUNCATED, "truncated"),
         (Self::ODD_ARP_SIZES, "odd-arp-sizes"),
@@ -246,7 +249,7 @@ impl Notes {
         (Self::NODE_ADDRESS_ANNOUNCED, "node-address-announced"),
     ];
 
-    /// The names of the notes that are set, in the order of their bits.
+    /// Returns the names of the notes that are set, in bit order.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::ALL
             .into_iter()
@@ -277,7 +280,7 @@ impl Notes {
         self.0 & other.0 != 0
     }
 
-    /// 1 if the one bit of `note` is set, else 0.
+    /// Returns 1 if the single-bit flag `note` is set, and 0 otherwise.
     #[inline(always)]
     #[must_use]
     pub const fn bit(self, note: Self) -> u64 {
@@ -320,14 +323,14 @@ impl fmt::Display for Notes {
     }
 }
 
-/// A frame's kind, what the flow table does with the frame, and its oddities.
+/// The result of classifying a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Verdict {
     /// The type of ARP or NDP message.
     pub kind: Kind,
     /// What the flow table does with the frame.
     pub decision: Decision,
-    /// The frame's oddities.
+    /// Anomalies found in the frame.
     pub notes: Notes,
 }
 

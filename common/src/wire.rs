@@ -1,4 +1,5 @@
-//! Numbers of the protocols, each with its source.
+//! Wire-format constants for Ethernet, ARP, IPv6 and NDP, with references to the standards that
+//! define them.
 
 /// Length of an Ethernet header without tags.
 pub const ETHERNET_HEADER: usize = 14;
@@ -10,10 +11,10 @@ pub const VLAN_TAG: usize = 4;
 pub const TPID_8021Q: u16 = 0x8100;
 /// TPID of a service tag (IEEE 802.1ad).
 pub const TPID_8021AD: u16 = 0x88a8;
-/// The VLAN ID's bits of a TCI; 0 is a priority tag and names no VLAN.
+/// Mask for the VLAN ID in a TCI. An ID of 0 marks a priority tag rather than a VLAN.
 pub const VLAN_ID_MASK: u16 = 0x0fff;
-/// How many tags Open vSwitch reads (`other_config:vlan-limit`, 0 as ovn-controller keeps it; its
-/// kernel datapath reads two whatever the limit).
+/// The number of tags that Open vSwitch parses with `other_config:vlan-limit` at 0, the value
+/// ovn-controller maintains. The kernel datapath parses two regardless of that setting.
 pub const TAGS_READ: usize = 2;
 
 /// The lowest Ethernet type: anything below is an IEEE 802.3 length.
@@ -30,7 +31,7 @@ pub const ETHERTYPE_IPV4: u16 = 0x0800;
 /// Ethernet type of IPv6 (RFC 2464, 3).
 pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 
-/// Length of an ARP body of Ethernet and IPv4 addresses (RFC 826).
+/// Length of an Ethernet/IPv4 ARP body (RFC 826).
 pub const ARP_BODY: usize = 28;
 /// The offset of the sender's MAC in an ARP body. The sender's IPv4 address follows.
 pub const ARP_SENDER: usize = 8;
@@ -45,7 +46,7 @@ pub const ARP_REPLY: u16 = 2;
 
 /// Length of the fixed IPv6 header (RFC 8200, 3).
 pub const IPV6_HEADER: usize = 40;
-/// The offset of the next header's type in the IPv6 header.
+/// The offset of the Next Header field in the IPv6 header.
 pub const IPV6_NEXT_HEADER: usize = 6;
 /// The offset of the source address in the IPv6 header.
 pub const IPV6_SOURCE: usize = 8;
@@ -57,7 +58,7 @@ pub const NEXT_ROUTING: u8 = 43;
 pub const NEXT_FRAGMENT: u8 = 44;
 /// Length of a fragment header.
 pub const FRAGMENT_HEADER: usize = 8;
-/// The fragment offset's bits in a fragment header's third and fourth byte (RFC 8200, 4.5).
+/// Mask for the offset field in the third and fourth bytes of a fragment header (RFC 8200, 4.5).
 pub const FRAGMENT_OFFSET_MASK: u16 = 0xfff8;
 /// Next header: authentication (RFC 4302).
 pub const NEXT_AUTHENTICATION: u8 = 51;
@@ -67,8 +68,8 @@ pub const NEXT_ICMPV6: u8 = 58;
 pub const NEXT_DESTINATION: u8 = 60;
 /// How many extension headers the classifier walks before it gives up.
 ///
-/// The newest Linux kernels bound their own walk at the same number (`IP6_MAX_EXT_HDRS_CNT`); older
-/// ones and Open vSwitch's userspace datapath have no bound.
+/// The newest Linux kernels use the same limit (`IP6_MAX_EXT_HDRS_CNT`). Older kernels and the Open
+/// vSwitch userspace datapath do not impose one.
 pub const MAX_EXTENSION_HEADERS: usize = 12;
 
 /// Length in bytes of the shortest ICMPv6 message that Open vSwitch accepts: the header and one word.
@@ -97,9 +98,9 @@ pub const NDP_SOLICITATION: usize = 24;
 pub const NDP_ROUTER_SOLICITATION: usize = 8;
 /// Length of a Router Advertisement without options (RFC 4861, 4.2).
 pub const NDP_ROUTER_ADVERTISEMENT: usize = 16;
-/// Type of the option with the source's link-layer address (RFC 4861, 4.6.1).
+/// The Source Link-Layer Address option type (RFC 4861, 4.6.1).
 pub const NDP_SOURCE_LINK_LAYER: u8 = 1;
-/// Type of the option with the target's link-layer address (RFC 4861, 4.6.1).
+/// The Target Link-Layer Address option type (RFC 4861, 4.6.1).
 pub const NDP_TARGET_LINK_LAYER: u8 = 2;
 /// The first byte of every multicast address (RFC 4291, 2.7).
 pub const IPV6_MULTICAST: u8 = 0xff;

@@ -1,4 +1,4 @@
-//! The counters: by verdict, by failed check, by sender and by requested address.
+//! Maintains the maps that count frames by verdict, failed check, sender and requested address.
 
 use aya_ebpf::{
     bindings::BPF_NOEXIST,
@@ -39,7 +39,7 @@ pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, lengt
         reserved: 0,
     };
     if let Some(value) = COUNTERS.get_ptr_mut(key) {
-        // SAFETY: the pointer is this CPU's value, and no other program runs here meanwhile.
+        // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
         unsafe {
             (*value).packets += 1;
             (*value).bytes += length;
@@ -55,7 +55,7 @@ pub fn count(interface_index: u32, direction: Direction, verdict: Verdict, lengt
     if COUNTERS.insert(key, first, u64::from(BPF_NOEXIST)).is_err()
         && let Some(value) = COUNTERS.get_ptr_mut(key)
     {
-        // Another CPU made the entry in between.
+        // Another CPU inserted the entry after our lookup.
         // SAFETY: as above.
         unsafe {
             (*value).packets += 1;
@@ -74,7 +74,7 @@ pub fn count_failed(interface_index: u32, direction: Direction, notes: Notes, dr
         reserved: [0; 3],
     };
     if let Some(counts) = CHECKS.get_ptr_mut(key) {
-        // SAFETY: the pointer is this CPU's value, and no other program runs here meanwhile.
+        // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
         unsafe { (*counts).count(notes, dropped) };
         return;
     }
@@ -83,13 +83,14 @@ pub fn count_failed(interface_index: u32, direction: Direction, notes: Notes, dr
     if CHECKS.insert(key, first, u64::from(BPF_NOEXIST)).is_err()
         && let Some(counts) = CHECKS.get_ptr_mut(key)
     {
-        // Another CPU made the entry in between.
+        // Another CPU inserted the entry after our lookup.
         // SAFETY: as above.
         unsafe { (*counts).count(notes, dropped) };
     }
 }
 
-/// Counts one frame for its sender. Returns whether that added a map entry: the sender is new, or was evicted.
+/// Updates the sender's counters. Returns `true` if an entry was inserted, meaning the sender is
+/// new or had been evicted.
 #[inline(always)]
 pub fn count_sender(
     interface_index: u32,
@@ -109,8 +110,8 @@ pub fn count_sender(
         reserved: [0; 2],
     };
     if let Some(counts) = NEIGHBOURS.get_ptr_mut(key) {
-        // SAFETY: the map's values stay in memory while the program runs. The target has no atomic addition:
-        // if two CPUs count the same sender at the same moment, one frame may be missed.
+        // SAFETY: map values remain valid while the program runs. Atomic add is unavailable on this
+        // target, so an increment may be lost if two CPUs race on the same sender.
         unsafe {
             (*counts).asked += u64::from(matches!(sender.act, Act::Asks));
             (*counts).answered += u64::from(matches!(sender.act, Act::Answers));
@@ -130,13 +131,13 @@ pub fn count_sender(
         last_seen_ns: now,
         last_answer_ns: u64::from(matches!(sender.act, Act::Answers)) * now,
     };
-    // Another CPU may have made the entry in between.
+    // This fails if another CPU inserted the entry after our lookup.
     NEIGHBOURS
         .insert(key, first, u64::from(BPF_NOEXIST))
         .is_ok()
 }
 
-/// Counts one ARP request or NS of this node for its target.
+/// Counts an ARP request or NS that this node sent for `target`.
 #[inline(always)]
 pub fn count_request(interface_index: u32, vlan: u16, target: [u8; 16], now: u64) {
     let key = RequestKey {

@@ -1,4 +1,5 @@
-//! Notes this node's TCP SYNs and echo requests until a packet comes back from their destination.
+//! Tracks outgoing TCP SYNs and echo requests ("attempts") until a packet arrives from their
+//! destination.
 //!
 //! Other IP packets are inspected only while their source MAC [is awaited](is_awaited): one packet after a first
 //! attempt, and [`SAMPLES`] packets after a repeated attempt. The maps are arrays, so a hash collision can hide a
@@ -21,7 +22,8 @@ use crate::mac_number;
 const SAMPLES: u16 = u16::MAX;
 /// The upper limit of `Expected::awaited`. Further attempts are still counted.
 const MAX_AWAITED: u64 = 16;
-/// A service counts as filtered if its host still sends this many nanoseconds after the second unanswered attempt.
+/// A service is considered filtered if its host is still sending other traffic this many
+/// nanoseconds after the second unanswered attempt.
 const FILTERED_NS: u64 = 900_000_000;
 
 #[btf_map]
@@ -36,7 +38,8 @@ static ANSWERED: Array<Answered, ANSWERED_SLOTS> = Array::new();
 #[btf_map]
 static SILENT: Array<u64, SILENT_SLOTS> = Array::new();
 
-/// How many more packets to inspect, indexed by the last two bytes of the source MAC. A global needs no map lookup.
+/// The number of packets left to inspect, indexed by the last two bytes of the source MAC. Using a
+/// global avoids a map lookup.
 #[unsafe(no_mangle)]
 static mut AWAITED: [u16; 1 << 16] = [0; 1 << 16];
 
@@ -46,21 +49,26 @@ fn samples([.., low, high]: [u8; 6]) -> *mut u16 {
     (&raw mut AWAITED).cast::<u16>().wrapping_add(index)
 }
 
-/// Whether packets from `mac` must take the slow path to [`received`], to show that a SYN's or ping's target is alive.
+/// Returns `true` if packets from `mac` must take the slow path through [`received`], because they
+/// may prove that the target of an attempt is alive.
 #[inline(always)]
 #[must_use]
 pub fn is_awaited(mac: [u8; 6]) -> bool {
-    // SAFETY: the array has an element for each index.
+    // SAFETY: every `u16` index is in bounds.
     unsafe { samples(mac).read_volatile() != 0 }
 }
 
-/// Records an outgoing SYN or echo request; the caller checks the interface, source MAC and VLAN. `None` for other
-/// frames, or if the slot has another address's unanswered attempt within `ATTEMPT_PAUSE_NS`.
+/// Records an outgoing SYN or echo request. The caller must check the interface, source MAC and
+/// VLAN.
+///
+/// Returns `None` for other frames, or if the slot is occupied by another address with an
+/// unanswered attempt in the last `ATTEMPT_PAUSE_NS`.
 #[inline(always)]
 pub fn sent<F: Frame>(frame: &F) -> Option<()> {
     let (address, service) = data::attempted(frame)?;
     let mac: [u8; 6] = frame.load(0)?;
-    // SAFETY: an array's values stay in memory. If two CPUs write at once, the next answer or attempt corrects it.
+    // SAFETY: array values are never freed. If two CPUs race, the next reply or attempt corrects
+    // the entry.
     let (slot, expected, answered) = unsafe {
         (
             &mut *ATTEMPTS.get_ptr_mut(attempts_slot(address))?,
@@ -68,7 +76,7 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
             &mut *ANSWERED.get_ptr_mut(answered_slot(service.id))?,
         )
     };
-    // SAFETY: a helper without arguments.
+    // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_coarse_ns() };
     let is_waiting = slot.count > 0 && now.saturating_sub(slot.last_ns) < ATTEMPT_PAUSE_NS;
     if !is_same(slot.address, address) {
@@ -113,7 +121,7 @@ pub fn sent<F: Frame>(frame: &F) -> Option<()> {
 #[inline(always)]
 fn expect_answer(answered: &mut Answered, expected: &mut Expected, now: u64) {
     match answered.unanswered_ns {
-        // One attempt may have been lost on the way.
+        // Tolerate one attempt being lost in transit.
         0 => answered.unanswered_ns = 1,
         1 => answered.unanswered_ns = now,
         since if expected.packet_ns > since.wrapping_add(FILTERED_NS) => return,
@@ -156,13 +164,13 @@ pub fn received<F: Frame>(frame: &F) -> Option<()> {
     let expected = unsafe { &mut *EXPECTED.get_ptr_mut(attempts_slot(address))? };
     if slot.count > 0 {
         (slot.count, slot.answered_by) = (0, mac);
-        // SAFETY: a helper without arguments.
+        // SAFETY: this helper takes no arguments.
         expected.packet_ns = unsafe { bpf_ktime_get_coarse_ns() };
     }
     let id = data::answer(frame)?.id;
     // SAFETY: as in `sent`.
     let answered = unsafe { &mut *ANSWERED.get_ptr_mut(answered_slot(id))? };
-    // Unsolicited answers of one host must not displace the services of others.
+    // Don't let unsolicited replies from one host evict entries for other hosts.
     if expected.awaited == 0 && answered.id != id {
         return None;
     }

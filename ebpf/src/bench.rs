@@ -1,4 +1,5 @@
-//! Programs for benches and tests only: empty programs as a baseline, and programs that return their whole verdict.
+//! eBPF programs used only by benchmarks and tests. The no-op programs provide a baseline, and the
+//! others expose the full verdict.
 #![no_std]
 #![no_main]
 #![expect(
@@ -27,36 +28,36 @@ static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
 #[btf_map]
 static OBSERVED: Array<ObservedVerdict, 1> = Array::new();
 
-/// Passes every frame on: the baseline for `tc_ingress`.
+/// A no-op baseline for `tc_ingress`.
 #[classifier]
 pub fn tc_empty(_context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
-/// Passes every frame on: the baseline for `xdp_ingress`.
+/// A no-op baseline for `xdp_ingress`.
 #[xdp(frags)]
 pub fn xdp_empty(_context: XdpContext) -> u32 {
     xdp_action::XDP_PASS
 }
 
-/// Returns the packed verdict: for TEST_RUN.
+/// Returns the packed verdict, for use with TEST_RUN.
 #[classifier]
 pub fn tc_verdict(context: TcContext) -> i32 {
     verdict(&context) as i32
 }
 
-/// Returns the packed verdict: for TEST_RUN.
+/// Returns the packed verdict, for use with TEST_RUN.
 #[xdp(frags)]
 pub fn xdp_verdict(context: XdpContext) -> u32 {
     verdict(&context)
 }
 
-/// Notes the packed verdict of each frame in a map: for frames on a real interface.
+/// Stores each packed verdict in a map, for tests that use a real interface.
 #[classifier]
 pub fn tc_observe(context: TcContext) -> i32 {
     let verdict = verdict(&context);
     if let Some(observed) = OBSERVED.get_ptr_mut(0) {
-        // SAFETY: the one entry of an array; tests send one frame at a time.
+        // SAFETY: this points to the array's only entry, and tests send one frame at a time.
         unsafe {
             (*observed).verdict = verdict;
             (*observed).length = context.length() as u32;

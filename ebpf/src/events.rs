@@ -1,4 +1,4 @@
-//! Sends ARP/NDP events to the agent.
+//! Sends ARP/NDP events to the agent through a ring buffer, rate-limited per CPU.
 
 use core::mem::MaybeUninit;
 
@@ -14,7 +14,8 @@ use neighsteer_common::{
 
 use crate::packet::Context;
 
-// libbpf refuses a ring buffer whose values have a size: `report` knows what it writes.
+// libbpf rejects ring buffers with a non-zero value size, so `report` supplies the entry type
+// instead.
 #[btf_map]
 static EVENTS: RingBuf<[u8; 0], EVENTS_BYTES> = RingBuf::new();
 
@@ -28,7 +29,7 @@ pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, n
     let Some(budget) = BUDGET.get_ptr_mut(0) else {
         return;
     };
-    // SAFETY: the pointer is this CPU's value, and no other program runs here meanwhile.
+    // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it.
     let budget = unsafe { &mut *budget };
     if budget.second != now >> 30 {
         budget.second = now >> 30;
@@ -48,7 +49,7 @@ pub fn report<C: Context>(context: &C, direction: Direction, verdict: Verdict, n
     entry.submit(0);
 }
 
-/// Fills an entry of a ring buffer with the frame.
+/// Copies the frame and its metadata into a ring buffer entry.
 #[inline(always)]
 pub(crate) fn capture<C: Context>(
     entry: &mut MaybeUninit<FrameEvent>,
@@ -68,7 +69,7 @@ pub(crate) fn capture<C: Context>(
     } else {
         in_frame
     };
-    // Leaves the value as it is, and proves to any verifier that it lies between 1 and `EVENT_BYTES`.
+    // This does not change the value, but proves to the verifier that it is in `1..=EVENT_BYTES`.
     let captured = (captured.wrapping_sub(1) & (EVENT_BYTES as u32 - 1)) + 1;
     let event = entry.write(FrameEvent {
         at_ns: now,

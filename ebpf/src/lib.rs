@@ -1,4 +1,4 @@
-//! What the programs share: frames over the kernel's contexts, settings and counters.
+//! Code shared by the eBPF programs, including packet access for tc and XDP, settings and counters.
 #![no_std]
 
 pub mod account;
@@ -12,12 +12,13 @@ pub mod reachability;
 pub mod recognise;
 pub mod settings;
 
-/// The licence that the kernel reads; some helpers are for GPL-compatible programs only.
+/// The licence declared to the kernel, which restricts some helpers to GPL-compatible programs.
 ///
-/// Each object places the licence in its section `license`.
+/// Each object file places this in its `license` section.
 pub const LICENSE: [u8; 13] = *b"Dual MIT/GPL\0";
 
-/// A MAC as a number, so that a comparison takes one branch. The verifier walks every branch.
+/// Packs a MAC into an integer so that comparing it takes a single branch, leaving fewer paths for
+/// the verifier to explore.
 #[inline(always)]
 #[must_use]
 pub const fn mac_number([a, b, c, d, e, f]: [u8; 6]) -> u64 {

@@ -4,8 +4,9 @@ use neighsteer_common::{Decision, Kind, Verdict};
 
 use crate::packet::Context;
 
-/// The names of a type's values by number, padded with blanks. The loader does not relocate a table of `&str`, and the
-/// verifier would walk a copy once for each length.
+/// Builds a table of space-padded variant names, indexed by discriminant. A table of `&str` won't
+/// work: the loader does not relocate it, and the verifier would check the copy once per string
+/// length.
 macro_rules! names {
     ($type:ty) => {{
         let mut table = [[b' '; _]; _];
@@ -22,7 +23,8 @@ macro_rules! names {
 static KINDS: [[u8; 22]; Kind::ALL.len()] = names!(Kind);
 static DECISIONS: [[u8; 9]; Decision::ALL.len()] = names!(Decision);
 
-/// Logs a frame's verdict at the agent's default level: only a build for debugging has this code.
+/// Logs a verdict. This uses the agent's default log level, since it is only compiled in for
+/// debugging.
 #[inline(always)]
 pub fn frame<C: Context>(context: &C, verdict: Verdict) {
     write(
@@ -38,7 +40,7 @@ fn write(interface_index: u32, kind: usize, decision: usize) {
     // The verifier needs the bounds checks, which the compiler would drop.
     let [kind, decision] = core::hint::black_box([kind, decision]);
     if let (Some(kind), Some(decision)) = (KINDS.get(kind), DECISIONS.get(decision)) {
-        // SAFETY: each row is a whole `str` and blanks.
+        // SAFETY: each row is a complete `str` padded with ASCII spaces.
         let (kind, decision) = unsafe {
             (
                 str::from_utf8_unchecked(kind),

@@ -1,7 +1,8 @@
-//! Reports the frames whose sender is new or has another MAC, so that the agent needs no packet-in for all the others.
+//! Reports frames whose sender is new or has changed its MAC, which saves the agent from handling a
+//! packet-in for every frame.
 //!
-//! The ring buffer is not that of [`crate::events`], and has no budget: a flood of odd frames must not displace a
-//! failover.
+//! The ring buffer is separate from [`crate::events`] and is not rate-limited, so that a flood of
+//! anomalous frames cannot crowd out a failover.
 
 use core::{mem, ptr};
 
@@ -21,8 +22,8 @@ use neighsteer_common::{
 
 use crate::{events, mac_number, packet::Context};
 
-/// The value of [`LAST_MACS`], with fields for `bpftool map dump`. The program reads and writes it as one number: a
-/// [`mac_number`] with [`ANNOUNCED`].
+/// A [`LAST_MACS`] value. The fields exist for `bpftool map dump`. The program treats it as one
+/// integer that combines a [`mac_number`] and the [`ANNOUNCED`] flag.
 #[repr(C, align(8))]
 struct LastMac {
     mac: [u8; 6],
@@ -36,15 +37,15 @@ const _: () = assert!(ANNOUNCED == 1 << (8 * mem::offset_of!(LastMac, announced)
 #[btf_map]
 static LAST_MACS: LruHashMap<AddressKey, LastMac, NEIGHBOURS_MAX_ENTRIES> = LruHashMap::new();
 
-// The value type is empty, because libbpf refuses a ring buffer whose values have a size.
+// The value type is empty because libbpf rejects ring buffers with a non-zero value size.
 #[btf_map]
 static MAC_CHANGES: RingBuf<[u8; 0], MAC_CHANGES_BYTES> = RingBuf::new();
 
 #[btf_map]
 static MAC_LOSSES: Array<u64, 2> = Array::new();
 
-/// Marks a MAC that was announced. A request alone may not update rows, so it must not hide the
-/// announcement that follows.
+/// Set if the MAC was seen in an announcement. A plain request might not update any rows, so it
+/// must not suppress a later announcement.
 const ANNOUNCED: u64 = 1 << 48;
 
 /// How far one report advances the ring buffer.
@@ -53,13 +54,15 @@ const REPORT_BYTES: u64 = size_of::<FrameEvent>() as u64 + BPF_RINGBUF_HDR_SZ as
 /// `::ffff:0.0.0.0`, the sender of an ARP probe.
 const NO_IPV4: u128 = u128::from_ne_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 0]);
 
-/// Reports a frame if its sender is new, has another MAC or announces it for the first time, except an RS, RA or address
-/// probe; `None` if not reported.
-/// The frame must be valid, come in by the uplink, and not be for another host.
+/// Reports a frame if its sender is new, has changed its MAC or is announcing that MAC for the
+/// first time. RS, RA and address probes are ignored. Returns `None` if nothing was reported.
+///
+/// The frame must be valid, received on the uplink and not addressed to another host.
 #[inline(always)]
 pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sender) -> Option<()> {
     let address = sender.address;
-    // OVN learns no MAC from an RS or RA. Noting theirs would hide the NS or NA that follows.
+    // OVN does not learn MACs from an RS or RA, and recording one would suppress the NS or NA that
+    // follows.
     let is_router_discovery = matches!(
         verdict.kind,
         Kind::RouterSolicitation | Kind::RouterAdvertisement
@@ -80,21 +83,23 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
     }
     let position = producer_position();
     let Some(mut entry) = MAC_CHANGES.reserve_untyped::<FrameEvent>(0) else {
-        // The last MAC stays, so the sender's next frame is reported.
-        // SAFETY: an array's values stay in memory. If two CPUs count at the same moment, one frame may be missed.
+        // Leave the stored MAC unchanged so that the sender's next frame is reported.
+        // SAFETY: array values are never freed. An increment may be lost if two CPUs race.
         unsafe { *MAC_LOSSES.get_ptr_mut(MAC_LOSSES_ALL)? += 1 };
         return None;
     };
-    // SAFETY: any eight bytes are a `LastMac`.
+    // SAFETY: every bit pattern is a valid `LastMac`.
     let value = unsafe { mem::transmute::<u64, LastMac>(mac) };
     let is_stored = LAST_MACS.insert(key, value, BPF_ANY.into()).is_ok();
-    // Another CPU may have reported another MAC for this address meanwhile, and stored it first. The map would then
-    // contradict the last report. Without an entry, the next frame is reported whatever its MAC.
+    // Another CPU may have concurrently reported a different MAC for this address and stored it
+    // first, leaving the map inconsistent with the latest report. Remove the entry so that the next
+    // frame is always reported.
     if !is_stored || producer_position().wrapping_sub(position) != REPORT_BYTES {
         let _is_absent = LAST_MACS.remove(key);
     }
-    // The fine clock: the agent orders reports and packet-ins by it, and few frames come this far.
-    // SAFETY: a helper without arguments.
+    // Use the high-resolution clock, since the agent orders reports and packet-ins by this
+    // timestamp. Few frames reach this point.
+    // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_ns() };
     events::capture(&mut entry, context, Direction::Ingress, verdict, now, 0);
     entry.submit(0);
@@ -105,6 +110,6 @@ pub fn note<C: Context>(context: &C, verdict: Verdict, vlan: u16, sender: &Sende
 #[inline(always)]
 fn producer_position() -> u64 {
     let ring = ptr::from_ref(&MAC_CHANGES).cast_mut().cast();
-    // SAFETY: the pointer is that of a ring buffer, and the helper only reads.
+    // SAFETY: `ring` points to a ring buffer, and the helper only reads from it.
     unsafe { bpf_ringbuf_query(ring, BPF_RB_PROD_POS.into()) }
 }

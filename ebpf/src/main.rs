@@ -1,5 +1,5 @@
-//! The programs that the agent attaches. They count ARP and NDP and rewrite nothing. Only with `--validate drop` do
-//! they drop frames, and then only invalid frames.
+//! The tc and XDP programs that the agent attaches. They count ARP and NDP frames and never rewrite
+//! them. Nothing is dropped unless `--validate drop` is set, and then only invalid frames.
 #![no_std]
 #![no_main]
 #![expect(
@@ -30,8 +30,8 @@ use neighsteer_ebpf::{
 #[unsafe(link_section = "license")]
 static LICENSE: [u8; 13] = neighsteer_ebpf::LICENSE;
 
-/// The program for tc ingress and egress, by TCX or clsact. Later programs get every frame that it does not drop on
-/// ingress.
+/// Entry point for tc ingress and egress, attached through TCX or clsact. Any frame that is not
+/// dropped on ingress continues to the next program.
 #[classifier]
 pub fn tc_ingress(context: TcContext) -> i32 {
     let frame = Linear::of(&context);
@@ -48,19 +48,21 @@ pub fn tc_ingress(context: TcContext) -> i32 {
     }
 }
 
-/// What [`tc_inspect`] returns in place of a tc action if the frame is neither ARP nor NDP.
+/// Returned by [`tc_inspect`] instead of a tc action when the frame is neither ARP nor NDP.
 const IS_DATA: i32 = -2;
 /// Like [`IS_DATA`], for a TCP SYN or an echo request, or the answer to one.
 const IS_ATTEMPT: i32 = -3;
 
-/// Passes a data packet to [`reachability`]. It is no part of [`tc_inspect`], because both together need too much stack.
+/// Passes a data packet to [`reachability`]. Kept separate from [`tc_inspect`] because together
+/// they would use too much stack.
 #[inline(never)]
 fn tc_note_path(context: TcContext, is_attempt: bool) -> i32 {
     reachability::note_packet(&Packet(&context), is_attempt);
     TC_ACT_UNSPEC
 }
 
-/// The slow path of `tc_ingress`. It is not inlined, so that the fast path saves no registers.
+/// The slow path of `tc_ingress`. Kept out of line so that the fast path doesn't have to save
+/// registers.
 #[inline(never)]
 fn tc_inspect(context: TcContext) -> i32 {
     if let Some(Classified {
@@ -86,7 +88,7 @@ fn tc_inspect(context: TcContext) -> i32 {
     TC_ACT_UNSPEC
 }
 
-/// The program for XDP, for datapaths that take frames before tc.
+/// XDP entry point, for datapaths that consume frames before they reach tc.
 #[xdp(frags)]
 pub fn xdp_ingress(context: XdpContext) -> u32 {
     if let Some(judged) = judge(&context) {
@@ -108,7 +110,8 @@ struct Classified {
     is_dropped: bool,
 }
 
-/// Classifies, counts and reports a frame that is ARP or NDP, even fragmented NDP; `None` for any other frame.
+/// Classifies, counts and reports an ARP or NDP frame, including fragmented NDP. Returns `None` for
+/// other traffic.
 #[inline(always)]
 fn judge<C: Context>(context: &C) -> Option<Classified> {
     let recognised = Recognised::in_frame(&Packet(context));
@@ -128,7 +131,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     let interface_index = context.interface_index();
     let direction = Direction::from_number(settings.direction ^ u8::from(is_leaving))?;
     let is_odd = verdict.notes.intersects(Notes::INVALID | Notes::SUSPICIOUS);
-    // SAFETY: a helper without arguments.
+    // SAFETY: this helper takes no arguments.
     let now = unsafe { bpf_ktime_get_coarse_ns() };
     if recognised.is_neighbour() {
         account::count(interface_index, direction, verdict, context.length(), now);
@@ -136,7 +139,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     let mut is_of_note = is_odd;
     // A frame that leaves by a port other than the uplink was already seen at its ingress port.
     let is_new = u8::from(!is_leaving) | settings.policy_set != 0;
-    // No router learns from invalid frames or from those to other hosts.
+    // Routers don't learn from frames that are invalid or addressed to other hosts.
     if is_new
         && !verdict.is_invalid()
         && !matches!(verdict.decision, Decision::Normal)
@@ -147,7 +150,7 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
         let is_proxied = source != mac_number(sender.mac);
         is_of_note |=
             account::count_sender(interface_index, direction, vlan, &sender, is_proxied, now);
-        // Pods of a localnet network have MACs of their own.
+        // Skip localnet pods, which use their own MACs.
         if is_leaving
             && mac_number(sender.mac) == mac_number(settings.bridge_mac)
             && let Some(target) = recognised.target_bytes(&frame)
@@ -177,8 +180,8 @@ fn judge<C: Context>(context: &C) -> Option<Classified> {
     })
 }
 
-/// Passes an uplink's frame that is neither ARP nor NDP to [`attempts`]; an outgoing one only if from the bridge's MAC
-/// and on the routers' VLAN.
+/// Passes uplink traffic other than ARP and NDP to [`attempts`]. Outgoing frames are only included
+/// if they are sent from the bridge MAC on the gateway VLAN.
 #[inline(always)]
 fn note_data(context: &TcContext) -> Option<()> {
     let (settings, frame) = (settings(), Packet(context));

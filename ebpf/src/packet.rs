@@ -9,9 +9,9 @@ use aya_ebpf::{
 };
 use neighsteer_common::{Frame, OuterTag, wire::VLAN_TAG};
 
-/// The kernel's context of a tc or XDP program, which holds the frame.
+/// Abstracts over the tc and XDP program contexts.
 pub trait Context {
-    /// Start and end address of the frame's linear part, which needs no helper to read.
+    /// Returns the start and end of the linear data, which can be read without a helper call.
     fn linear(&self) -> (usize, usize);
 
     /// Copies `length` bytes at `offset` of the frame to `to`, even from outside the linear part. Returns 0 on success.
@@ -20,13 +20,14 @@ pub trait Context {
     /// `to` must have room for `length` bytes.
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64;
 
-    /// The frame's length in bytes from the Ethernet header on. On tc, a stripped VLAN tag counts.
+    /// Returns the frame length in bytes, including the Ethernet header and, on tc, any stripped
+    /// VLAN tag.
     fn length(&self) -> u64;
 
     /// Index of the interface.
     fn interface_index(&self) -> u32;
 
-    /// Whether the frame leaves by the interface.
+    /// Returns `true` if the frame is being transmitted on this interface.
     #[inline(always)]
     fn is_leaving(&self) -> bool {
         false
@@ -55,7 +56,7 @@ impl Context for TcContext {
     #[inline(always)]
     fn linear(&self) -> (usize, usize) {
         let skb = self.skb.skb;
-        // SAFETY: the kernel hands a valid context to the program.
+        // SAFETY: the kernel always passes a valid context.
         unsafe {
             (
                 reread(&raw const (*skb).data),
@@ -66,7 +67,7 @@ impl Context for TcContext {
 
     #[inline(always)]
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64 {
-        // SAFETY: the context is the kernel's; the caller guarantees that `to` is large enough.
+        // SAFETY: the context is valid, and the caller guarantees that `to` is large enough.
         unsafe { bpf_skb_load_bytes(self.as_ptr(), offset, to, length) }
     }
 
@@ -81,21 +82,22 @@ impl Context for TcContext {
 
     #[inline(always)]
     fn interface_index(&self) -> u32 {
-        // SAFETY: the kernel hands a valid context to the program.
+        // SAFETY: the kernel always passes a valid context.
         unsafe { (*self.skb.skb).ifindex }
     }
 
-    /// Whether the frame did not come in by this interface. So a hairpinned frame counts as incoming at egress too.
+    /// Returns `true` unless the frame arrived on this interface. As a result, hairpinned frames
+    /// are treated as incoming even at egress.
     #[inline(always)]
     fn is_leaving(&self) -> bool {
-        // SAFETY: the kernel hands a valid context to the program.
+        // SAFETY: the kernel always passes a valid context.
         unsafe { (*self.skb.skb).ingress_ifindex != (*self.skb.skb).ifindex }
     }
 
     #[inline(always)]
     fn outer_tag(&self) -> Option<OuterTag> {
         let skb = self.skb.skb;
-        // SAFETY: the kernel hands a valid context to the program.
+        // SAFETY: the kernel always passes a valid context.
         let (present, tci, protocol) =
             unsafe { ((*skb).vlan_present, (*skb).vlan_tci, (*skb).vlan_proto) };
         (present != 0).then(|| OuterTag {
@@ -110,7 +112,7 @@ impl Context for TcContext {
 impl Context for XdpContext {
     #[inline(always)]
     fn linear(&self) -> (usize, usize) {
-        // SAFETY: the kernel hands a valid context to the program.
+        // SAFETY: the kernel always passes a valid context.
         unsafe {
             (
                 reread(&raw const (*self.ctx).data),
@@ -121,13 +123,13 @@ impl Context for XdpContext {
 
     #[inline(always)]
     unsafe fn load_bytes(&self, offset: u32, to: *mut c_void, length: u32) -> i64 {
-        // SAFETY: the context is the kernel's; the caller guarantees that `to` is large enough.
+        // SAFETY: the context is valid, and the caller guarantees that `to` is large enough.
         unsafe { bpf_xdp_load_bytes(self.ctx, offset, to, length) }
     }
 
     #[inline(always)]
     fn length(&self) -> u64 {
-        // SAFETY: the kernel hands a valid context to the program.
+        // SAFETY: the kernel always passes a valid context.
         unsafe { bpf_xdp_get_buff_len(self.ctx) }
     }
 
@@ -156,12 +158,12 @@ impl Frame for Linear {
     #[inline(always)]
     fn load<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         let from = self.start + offset;
-        // SAFETY: the bytes lie before `end`; packet memory has no alignment to rely on.
+        // SAFETY: the range is checked against `end`, and the read does not assume alignment.
         (from + N <= self.end).then(|| unsafe { ptr::read_unaligned(from as *const [u8; N]) })
     }
 }
 
-/// A context's whole frame. Bytes outside the linear part, or at computed offsets, are read by a helper.
+/// Provides access to the whole frame, using a helper for non-linear data and computed offsets.
 pub struct Packet<'a, C>(pub &'a C);
 
 impl<C: Context> Frame for Packet<'_, C> {
@@ -170,10 +172,10 @@ impl<C: Context> Frame for Packet<'_, C> {
         let (start, end) = self.0.linear();
         let from = start + offset;
         if from + N > end {
-            // Outside the linear part, or not there at all.
+            // The range is either in non-linear data or past the end of the frame.
             return self.load_computed(offset);
         }
-        // SAFETY: the bytes lie before `end`; packet memory has no alignment to rely on.
+        // SAFETY: the range is checked against `end`, and the read does not assume alignment.
         Some(unsafe { ptr::read_unaligned(from as *const [u8; N]) })
     }
 
@@ -195,10 +197,11 @@ impl<C: Context> Frame for Packet<'_, C> {
     }
 }
 
-/// Like [`Packet`], but reads at computed offsets without a helper too. For use after the headers have been walked.
+/// Like [`Packet`], but also reads computed offsets directly. Use this once the headers have been
+/// parsed.
 ///
-/// The verifier follows each value of an offset that is added to a pointer. So this is for offsets that it has
-/// [forgotten](crate::recognise::forget_path).
+/// The verifier separately explores each known value of an offset that is added to a pointer, so
+/// only use offsets that it has [forgotten](crate::recognise::forget_path).
 pub struct Walked<'a, C>(pub &'a C);
 
 impl<C: Context> Frame for Walked<'_, C> {
@@ -209,15 +212,17 @@ impl<C: Context> Frame for Walked<'_, C> {
 
     #[inline(always)]
     fn load_computed<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
-        // SAFETY: a reference is valid. Volatile, so that the compiler keeps the bound that the verifier wants to see.
+        // SAFETY: this points to a local. The volatile read stops the compiler from optimising away
+        // the mask, which the verifier needs.
         let near = unsafe { ptr::read_volatile(&raw const offset) } & 0xff;
         let (start, end) = self.0.linear();
         let from = start + near;
-        // For one byte the compiler writes `from >= end`, from which Linux 6.1 learns nothing.
+        // Check at least two bytes. A one-byte check compiles to `from >= end`, from which the
+        // Linux 6.1 verifier cannot derive a bound.
         if near != offset || from + N.max(2) > end {
             return Packet(self.0).load_computed(offset);
         }
-        // SAFETY: the bytes lie before `end`; packet memory has no alignment to rely on.
+        // SAFETY: the range is checked against `end`, and the read does not assume alignment.
         Some(unsafe { ptr::read_unaligned(from as *const [u8; N]) })
     }
 

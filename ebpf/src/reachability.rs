@@ -1,4 +1,4 @@
-//! Reports the paths on which no packet comes back, and the replies to the agent's probes.
+//! Notifies the agent when a path sees no return traffic, and when one of its probes is answered.
 
 use core::ptr;
 
@@ -27,13 +27,15 @@ static PATHS: Array<PathSet, PATH_SETS> = Array::new();
 #[btf_map]
 static PROBED: HashMap<[u8; 16], u64, PROBED_MAX_ENTRIES> = HashMap::new();
 
-// The value type is empty, because libbpf refuses a ring buffer whose values have a size.
+// The value type is empty because libbpf rejects ring buffers with a non-zero value size.
 #[btf_map]
 static PATH_REPORTS: RingBuf<[u8; 0], PATH_REPORTS_BYTES> = RingBuf::new();
 
-/// Notes a unicast IP packet from or to the bridge's MAC on the routers' VLAN. The frame must not be NDP.
+/// Records a unicast IP packet to or from the bridge MAC on the gateway VLAN. The frame must not be
+/// NDP.
 ///
-/// The MACs give the direction, because a hairpinned packet looks like an incoming one at egress.
+/// The direction is derived from the MACs, because a hairpinned packet looks like an incoming one
+/// at egress.
 #[inline(always)]
 pub fn note_packet<F: Frame>(frame: &F, is_attempt: bool) -> Option<()> {
     let scope = PATH_SCOPE.get(0).filter(|scope| scope.seed != 0)?;
@@ -89,9 +91,10 @@ fn note_path(key: PathKey, is_sent: bool, is_attempt: bool) -> bool {
     let Some(set) = PATHS.get_ptr_mut(key.set) else {
         return false;
     };
-    // SAFETY: an array's values stay in memory. If two CPUs write at once, the next tick corrects the slot.
+    // SAFETY: array values are never freed. If two CPUs race, the slot is corrected on the next
+    // tick.
     let set = unsafe { &mut *set };
-    // SAFETY: a helper without arguments.
+    // SAFETY: this helper takes no arguments.
     let now = (unsafe { bpf_ktime_get_coarse_ns() } >> TICK_SHIFT) as u32;
     if is_sent {
         return set.note_sent(key.id, is_attempt, now);
@@ -100,8 +103,8 @@ fn note_path(key: PathKey, is_sent: bool, is_attempt: bool) -> bool {
     false
 }
 
-/// Reports a reply or an announcement for an address that the agent probes. The frame must be valid, and come in by
-/// the uplink on the routers' VLAN.
+/// Reports a reply or announcement for an address that the agent is probing. The frame must be
+/// valid and received on the uplink, on the gateway VLAN.
 #[inline(always)]
 pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
     let kind = match (kind, sender.act) {
@@ -109,7 +112,7 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
         (Kind::ArpAnnouncement | Kind::NeighborAdvertisement, _) => Report::ANNOUNCEMENT,
         _ => return None,
     };
-    // SAFETY: the map's values stay in memory while the program runs.
+    // SAFETY: map values remain valid while the program runs.
     let probed = unsafe { *PROBED.get_ptr_mut(sender.address)? };
     let mac = mac_number(sender.mac);
     let reply = Report {
@@ -121,11 +124,12 @@ pub fn note_reply(kind: Kind, sender: &Sender) -> Option<()> {
     report(reply, mac == probed)
 }
 
-/// Half of the ring buffer is reserved for the replies of probed MACs, so that no flood makes a live MAC look silent.
+/// Queues a report. Half of the ring buffer is reserved for replies from probed MACs, so that a
+/// flood cannot make a live MAC appear silent.
 #[inline(always)]
 fn report(report: Report, is_from_probed_mac: bool) -> Option<()> {
     let ring = ptr::from_ref(&PATH_REPORTS).cast_mut().cast();
-    // SAFETY: the pointer is that of a ring buffer, and the helper only reads.
+    // SAFETY: `ring` points to a ring buffer, and the helper only reads from it.
     let unread = unsafe { bpf_ringbuf_query(ring, BPF_RB_AVAIL_DATA.into()) };
     if !is_from_probed_mac && unread > PATH_REPORTS_BYTES as u64 / 2 {
         return None;

@@ -3,20 +3,21 @@
 use aya_ebpf::{btf_maps::PerCpuArray, macros::btf_map};
 use neighsteer_common::{Recognised, Verdict};
 
-/// A per-CPU slot that hides a number's origin from the verifier.
+/// Per-CPU scratch space. The verifier loses track of values that pass through it.
 #[btf_map]
 static SCRATCH: PerCpuArray<u64, 1> = PerCpuArray::new();
 
-/// Returns `recognised` unchanged, but with values that the verifier no longer knows.
+/// Returns `recognised` unchanged, but opaque to the verifier.
 ///
-/// The verifier walks some thousand paths through the headers, and tracks each path's result. Without this function it
-/// would check the rest of the program once for each path, and exceed its limit.
+/// The verifier explores on the order of a thousand paths through the header parser and tracks the
+/// result of each. Without this barrier it would check the rest of the program once per path and
+/// exceed its complexity limit.
 #[inline(always)]
 pub fn forget_path(recognised: Recognised) -> Option<Recognised> {
     Recognised::unpack(forget(recognised.pack())?)
 }
 
-/// Returns `verdict` and `is_leaving` unchanged, but with values that the verifier no longer knows.
+/// Returns `verdict` and `is_leaving` unchanged, but opaque to the verifier.
 #[inline(always)]
 pub fn forget_reasons(verdict: Verdict, is_leaving: bool) -> Option<(Verdict, bool)> {
     let packed = forget(u64::from(verdict.pack()) | u64::from(is_leaving) << 32)?;
@@ -26,8 +27,8 @@ pub fn forget_reasons(verdict: Verdict, is_leaving: bool) -> Option<(Verdict, bo
 #[inline(always)]
 fn forget(number: u64) -> Option<u64> {
     let scratch = SCRATCH.get_ptr_mut(0)?;
-    // SAFETY: the pointer is this CPU's value, and no other program runs here meanwhile. Volatile,
-    // because the compiler would otherwise remove the write and the read.
+    // SAFETY: the value is per-CPU, and no other program runs on this CPU while we use it. The
+    // accesses are volatile so that they are not optimised away.
     unsafe {
         scratch.write_volatile(number);
         Some(scratch.read_volatile())

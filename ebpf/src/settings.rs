@@ -2,8 +2,9 @@
 
 use neighsteer_common::{NodeAddresses, abi::Settings};
 
-/// The settings that the loader overwrites; the name is [`neighsteer_common::abi::SETTINGS`]. Plain bpftool or tc
-/// leaves them zero: no policy, no `skb->mark`, ingress, failed checks counted.
+/// Patched by the loader, which looks it up as [`neighsteer_common::abi::SETTINGS`]. Loading with
+/// bpftool or tc leaves it zeroed, which means no policy, no `skb->mark`, ingress direction, and
+/// failed checks are counted.
 #[unsafe(no_mangle)]
 static SETTINGS_V5: Settings = Settings {
     bridge_mac: [0; 6],
@@ -16,10 +17,11 @@ static SETTINGS_V5: Settings = Settings {
     node_addresses: NodeAddresses::NONE,
 };
 
-/// The settings as the loader left them.
+/// Returns the settings written by the loader.
 #[inline(always)]
 pub fn settings() -> Settings {
-    // SAFETY: a reference is valid; volatile, because the loader changes what the compiler sees.
+    // SAFETY: this points to a static. The read is volatile because the loader replaces the
+    // compile-time value.
     unsafe { core::ptr::read_volatile(&raw const SETTINGS_V5) }
 }
 

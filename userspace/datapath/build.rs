@@ -1,4 +1,4 @@
-//! Finds the eBPF object that the binary carries.
+//! Locates the eBPF object to embed in the binary.
 
 use std::{
     env,
@@ -23,8 +23,8 @@ fn main() {
     }
 }
 
-/// The path of the eBPF object: `NEIGHSTEER_BPF_OBJECT` if set, or else the logging build in `target/bpf` with the
-/// feature `log`, or else the committed object.
+/// Returns `NEIGHSTEER_BPF_OBJECT` if set. Otherwise returns the logging build in `target/bpf` when
+/// the `log` feature is enabled, and the checked-in object when it is not.
 fn object() -> PathBuf {
     if let Some(path) = env::var_os("NEIGHSTEER_BPF_OBJECT") {
         return PathBuf::from(path);

@@ -1,6 +1,6 @@
-//! Reads small files whole, with a size limit and without blocking.
+//! Reads small files into memory, with a size limit and without blocking on special files.
 
-// The kubectl plugin uses `text`, also on Windows.
+// Not gated on Unix, because the kubectl plugin also uses `text` on Windows.
 pub mod text;
 
 #[cfg(unix)]
@@ -14,8 +14,8 @@ use std::{
 #[cfg(unix)]
 use nix::fcntl::OFlag;
 
-/// Reads a whole regular file. Other files are refused without blocking: opening a FIFO would wait for its writer, and
-/// a device may never end.
+/// Reads a regular file into memory. Other file types are rejected without blocking, since opening
+/// a FIFO would wait for a writer and a device may never reach EOF.
 ///
 /// # Errors
 /// If the file cannot be read, is not a regular file, or has more than `max` bytes.
@@ -39,10 +39,10 @@ pub fn read(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The whole file as text, in any encoding that [`text::decode`] reads.
+/// Reads a text file in any encoding supported by [`text::decode`].
 ///
 /// # Errors
-/// As [`read`], and if the file is not text.
+/// If [`read`] fails or the file is not text.
 #[cfg(unix)]
 pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
     Ok(text::decode(&read(path, max)?)?.into_owned())
@@ -55,12 +55,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_but_a_short_ordinary_file_is_read() {
+    fn special_and_oversized_files_are_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         mkfifo(&path, Mode::S_IRWXU).unwrap();
-        for odd in [&*path, directory.path(), Path::new("/dev/zero")] {
-            assert!(read(odd, 8).is_err(), "{odd:?}");
+        for special in [&*path, directory.path(), Path::new("/dev/zero")] {
+            assert!(read(special, 8).is_err(), "{special:?}");
         }
         std::fs::remove_file(&path).unwrap();
         std::fs::write(&path, "12345678").unwrap();

@@ -1,15 +1,16 @@
-//! Text as editors and shells save it: UTF-8 or UTF-16, each with or without a byte order mark, or
-//! Windows-1252, which includes Latin-1. Lines end with LF, CRLF or CR.
+//! Decodes the text encodings that editors and shells commonly produce: UTF-8 and UTF-16, with or
+//! without a byte order mark, and Windows-1252 (which covers Latin-1). LF, CRLF and CR line endings
+//! are all accepted.
 
 use std::{
     borrow::Cow,
     io::{self, BufRead},
 };
 
-/// The characters of Windows-1252 at 0x80..0xa0. All others are those of Latin-1.
+/// The Windows-1252 characters in 0x80..0xa0, the only range that differs from Latin-1.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
-/// Why bytes are not text. No message quotes them: the file may hold secrets.
+/// An error decoding text. Messages never quote the input, since it may contain secrets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TextError {
@@ -33,22 +34,22 @@ impl From<TextError> for io::Error {
     }
 }
 
-/// How a text is stored.
+/// A supported text encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     /// UTF-8 if the bytes are valid UTF-8, otherwise Windows-1252.
     Bytes,
-    /// UTF-16, little-endian: what Windows PowerShell's `>` writes.
+    /// Little-endian UTF-16, as written by `>` in Windows PowerShell.
     Utf16Le,
     /// UTF-16, big-endian.
     Utf16Be,
 }
 
 impl Encoding {
-    /// Detects the encoding by the first four bytes.
+    /// Detects the encoding from the first four bytes.
     ///
     /// # Errors
-    /// If the bytes are the start of UTF-32 or of a compressed file.
+    /// If the input looks like UTF-32 or a compressed file.
     pub const fn detect(start: &[u8]) -> Result<Self, TextError> {
         match start {
             [0x1f, 0x8b, ..] => Err(TextError::Compressed("gzip")),
@@ -64,7 +65,7 @@ impl Encoding {
         }
     }
 
-    /// Decodes `bytes`, and drops a byte order mark.
+    /// Decodes `bytes`, stripping any byte order mark.
     fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
         let text = match (self, bytes.as_chunks()) {
             (Self::Bytes, _) => {
@@ -96,12 +97,12 @@ impl Encoding {
 }
 
 fn windows_1252(byte: u8) -> char {
-    let own = byte.checked_sub(0x80).filter(|index| *index < 0x20);
-    let own = own.and_then(|index| WINDOWS_1252.chars().nth(index.into()));
-    own.unwrap_or(byte.into())
+    let special = byte.checked_sub(0x80).filter(|index| *index < 0x20);
+    let special = special.and_then(|index| WINDOWS_1252.chars().nth(index.into()));
+    special.unwrap_or(byte.into())
 }
 
-/// A whole text as UTF-8, without a byte order mark and with LF at the end of lines.
+/// Decodes `bytes` to UTF-8, stripping any byte order mark and normalising line endings to LF.
 ///
 /// # Errors
 /// If the bytes are not text.
@@ -117,7 +118,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 /// One line of [`Lines`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Line {
-    /// The line's text, without the line end.
+    /// The contents of the line, without its terminator.
     Text(String),
     /// The line is longer than the limit, and was skipped.
     TooLong,
@@ -143,7 +144,7 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// The next line; `None` at the end.
+    /// Returns the next line, or `None` at EOF.
     ///
     /// # Errors
     /// If the input cannot be read, or is not text ([`io::ErrorKind::InvalidData`]).
@@ -191,8 +192,8 @@ mod tests {
 
     const TEXT: &str = "a = 1\n\n# café – 5 €\n";
 
-    fn forms(text: &str) -> Vec<Vec<u8>> {
-        let mut forms = Vec::new();
+    fn encodings(text: &str) -> Vec<Vec<u8>> {
+        let mut encodings = Vec::new();
         for end in ["\n", "\r\n", "\r"] {
             let text = text.replace('\n', end);
             let windows = |character| {
@@ -200,14 +201,14 @@ mod tests {
                     .find(|byte| windows_1252(*byte) == character)
                     .unwrap()
             };
-            forms.push(text.chars().map(windows).collect());
+            encodings.push(text.chars().map(windows).collect());
             for text in [format!("\u{feff}{text}"), text] {
-                forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-                forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
-                forms.push(text.into_bytes());
+                encodings.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+                encodings.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+                encodings.push(text.into_bytes());
             }
         }
-        forms
+        encodings
     }
 
     fn lines(bytes: &[u8], max_units: usize) -> io::Result<Vec<Line>> {
@@ -217,17 +218,17 @@ mod tests {
     }
 
     #[test]
-    fn every_encoding_and_line_end_gives_the_same_text() {
+    fn all_encodings_and_line_endings_decode_identically() {
         assert_eq!(decode(b"caf\xe9 \x96 \x80\x9f").unwrap(), "café – €Ÿ");
         let expected: Vec<_> = TEXT.lines().map(|line| Line::Text(line.into())).collect();
-        for bytes in forms(TEXT) {
+        for bytes in encodings(TEXT) {
             assert_eq!(decode(&bytes).unwrap(), TEXT, "{bytes:x?}");
             assert_eq!(lines(&bytes, 80).unwrap(), expected, "{bytes:x?}");
         }
     }
 
     #[test]
-    fn what_is_not_text_is_named() {
+    fn undecodable_input_reports_specific_error() {
         for (bytes, error) in [
             (&b"\x1f\x8b\x08\0"[..], TextError::Compressed("gzip")),
             (b"\xff\xfe\0\0a\0\0\0", TextError::Utf32),
@@ -241,8 +242,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_above_the_limit_is_skipped_and_the_next_one_is_read() {
-        for bytes in forms("ab\nabcdef\nabcde") {
+    fn reader_skips_overlong_line_and_continues() {
+        for bytes in encodings("ab\nabcdef\nabcde") {
             let text = |text: &str| Line::Text(text.into());
             let expected = [text("ab"), Line::TooLong, text("abcde")];
             assert_eq!(lines(&bytes, 5).unwrap(), expected);

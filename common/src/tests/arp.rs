@@ -1,3 +1,5 @@
+//! Tests for ARP classification and steering, including malformed bodies and LLC/SNAP framing.
+
 use super::*;
 
 fn arp(destination: [u8; 6], body: &[u8]) -> Verdict {
@@ -5,7 +7,7 @@ fn arp(destination: [u8; 6], body: &[u8]) -> Verdict {
 }
 
 #[test]
-fn operation_and_addresses_make_the_kind() {
+fn opcode_and_addresses_determine_kind() {
     let node = [172, 18, 0, 3];
     let other = [172, 18, 0, 1];
     for (operation, sender, target, kind) in [
@@ -34,7 +36,7 @@ fn only_unicast_to_the_bridge_is_steered() {
 }
 
 #[test]
-fn a_short_or_odd_body_is_still_arp() {
+fn truncated_or_malformed_body_is_still_arp() {
     let body = arp_reply();
     for end in 0..body.len() {
         let verdict = arp(BRIDGE, &body[..end]);
@@ -42,6 +44,7 @@ fn a_short_or_odd_body_is_still_arp() {
         assert_eq!(verdict.decision, Decision::SteerArp, "{end}");
         assert_eq!(verdict.notes, Notes::TRUNCATED, "{end}");
     }
+    // Corrupt the hardware type, protocol type and both address lengths in turn.
     for (index, value) in [(1, 6), (2, 9), (4, 8), (5, 16)] {
         let mut body = body.clone();
         body[index] = value;
@@ -55,8 +58,9 @@ fn a_short_or_odd_body_is_still_arp() {
 }
 
 #[test]
-fn odd_senders_are_noted() {
+fn suspicious_senders_are_flagged() {
     let mut body = arp_reply();
+    // Bytes 8..14 hold the sender MAC.
     body[8] = 0x54;
     assert_eq!(arp(BRIDGE, &body).notes, Notes::SENDER_MAC_DIFFERS);
     body[8..14].fill(0);

@@ -1,3 +1,5 @@
+//! Tests for the checks that flag ARP and NDP frames as invalid or suspicious.
+
 use super::*;
 use crate::abi::CheckCounts;
 
@@ -21,7 +23,7 @@ fn check_of(note: Notes) -> Check {
 }
 
 #[test]
-fn every_check_has_a_note_of_its_own_and_is_of_invalid_or_of_suspicious_frames() {
+fn each_check_has_unique_note_and_one_severity() {
     let mut all = Notes::default();
     for check in Check::ALL {
         assert!(!all.intersects(check.note()), "{check}");
@@ -33,7 +35,7 @@ fn every_check_has_a_note_of_its_own_and_is_of_invalid_or_of_suspicious_frames()
 }
 
 #[test]
-fn each_note_is_counted_by_its_check_alone() {
+fn each_note_increments_only_its_own_counter() {
     for (note, name) in Notes::ALL {
         let mut counts = CheckCounts::default();
         counts.count(note, false);
@@ -52,7 +54,7 @@ fn each_note_is_counted_by_its_check_alone() {
 }
 
 #[test]
-fn a_multicast_target_is_invalid_in_a_solicitation_and_an_advertisement() {
+fn multicast_target_is_invalid_in_ns_and_na() {
     let mut group = NODE_IPV6;
     group[0] = 0xff;
     for kind in [135, 136] {
@@ -73,7 +75,7 @@ fn a_multicast_target_is_invalid_in_a_solicitation_and_an_advertisement() {
 }
 
 #[test]
-fn first_and_atomic_fragments_with_an_ndp_type_are_invalid_and_later_ones_are_not() {
+fn only_first_and_atomic_ndp_fragments_are_invalid() {
     let fragment = |next, offset_and_flags: u16, rest: &[u8]| {
         let [high, low] = offset_and_flags.to_be_bytes();
         let payload = join(&[&[next, 0, high, low, 0, 0, 0, 7], rest]);
@@ -100,11 +102,11 @@ fn first_and_atomic_fragments_with_an_ndp_type_are_invalid_and_later_ones_are_no
     let options = join(&[&[58, 0, 1, 4, 0, 0, 0, 0], &icmpv6(136, 24)]);
     let verdict = fragment(wire::NEXT_DESTINATION, 1, &options);
     assert_eq!(verdict.notes, ndp_inside, "behind options");
-    let twice = join(&[&[58, 0, 0, 1, 0, 0, 0, 8], &icmpv6(136, 24)]);
-    let verdict = fragment(wire::NEXT_FRAGMENT, 0, &twice);
+    let nested_fragment = join(&[&[58, 0, 0, 1, 0, 0, 0, 8], &icmpv6(136, 24)]);
+    let verdict = fragment(wire::NEXT_FRAGMENT, 0, &nested_fragment);
     assert_eq!(verdict.notes, ndp_inside, "two fragment headers");
     let verdict = fragment(wire::NEXT_DESTINATION, 1, &options[..1]);
-    assert_eq!(verdict.notes, Notes::FRAGMENTED, "cut");
+    assert_eq!(verdict.notes, Notes::FRAGMENTED, "truncated header");
 }
 
 #[test]
@@ -114,7 +116,7 @@ fn padding_is_not_mistaken_for_fragmented_ndp() {
     assert_eq!(ndp(&packet).notes, Notes::FRAGMENTED);
 }
 
-/// A policy that knows addresses of the node.
+/// Returns a policy with the node's addresses configured.
 fn policy_with_addresses(gateway_vlan: Option<u16>) -> Policy {
     Policy {
         node_addresses: NodeAddresses::new(NODE_IPV4.into(), [[0xfd; 16].into(), NODE_IPV6.into()]),
@@ -124,14 +126,14 @@ fn policy_with_addresses(gateway_vlan: Option<u16>) -> Policy {
 
 fn is_announced(frame: &[u8], policy: &Policy) -> bool {
     let verdict = classify(&Bytes::from(frame), Some(policy));
-    assert!(!verdict.is_invalid(), "suspicious at most");
+    assert!(!verdict.is_invalid(), "frame should not be invalid");
     verdict.notes.contains(Notes::NODE_ADDRESS_ANNOUNCED)
 }
 
 #[test]
-fn arp_that_claims_a_node_address_for_another_mac_is_noted() {
+fn foreign_arp_for_node_address_is_flagged() {
     let other = [172, 18, 0, 1];
-    let known = policy_with_addresses(None);
+    let node_policy = policy_with_addresses(None);
     for destination in [BRIDGE, BROADCAST] {
         let arp = |operation, sender, target| {
             let body = arp_body(operation, sender, target);
@@ -147,20 +149,20 @@ fn arp_that_claims_a_node_address_for_another_mac_is_noted() {
             (1, [0; 4], NODE_IPV4, false),
         ] {
             let frame = arp(operation, sender, target);
-            assert_eq!(is_announced(&frame, &known), expected, "{frame:02x?}");
+            assert_eq!(is_announced(&frame, &node_policy), expected, "{frame:02x?}");
             assert!(!is_announced(&frame, &policy(None)), "no address is known");
         }
         let mut ours = arp(2, NODE_IPV4, other);
         ours[22..28].copy_from_slice(&BRIDGE);
-        assert!(!is_announced(&ours, &known), "the bridge itself");
-        let none_known = policy(None);
-        assert!(!is_announced(&arp(2, [0; 4], other), &none_known));
+        assert!(!is_announced(&ours, &node_policy), "the bridge itself");
+        let empty_policy = policy(None);
+        assert!(!is_announced(&arp(2, [0; 4], other), &empty_policy));
     }
 }
 
 #[test]
-fn advertisements_of_a_node_address_from_another_mac_are_noted() {
-    let known = policy_with_addresses(None);
+fn foreign_na_for_node_address_is_flagged() {
+    let node_policy = policy_with_addresses(None);
     let advertisement = |source: [u8; 6], target, options: &[u8]| {
         let packet = ipv6_packet(58, &ndp_message(136, target, options));
         join(&[&ALL_NODES, &source, IPV6_TYPE, &packet])
@@ -176,13 +178,16 @@ fn advertisements_of_a_node_address_from_another_mac_are_noted() {
         (BRIDGE, NODE_IPV6, option(SENDER), true),
     ] {
         let frame = advertisement(source, target, &options);
-        assert_eq!(is_announced(&frame, &known), expected, "{frame:02x?}");
+        assert_eq!(is_announced(&frame, &node_policy), expected, "{frame:02x?}");
         assert!(!is_announced(&frame, &policy(None)));
     }
     for kind in [133, 134, 135, 137] {
         let packet = ipv6_packet(58, &ndp_message(kind, NODE_IPV6, &[0; 16]));
         let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &packet]);
-        assert!(!is_announced(&frame, &known), "{kind} announces no address");
+        assert!(
+            !is_announced(&frame, &node_policy),
+            "{kind} announces no address"
+        );
     }
     let after_options = ipv6_packet(
         wire::NEXT_DESTINATION,
@@ -192,11 +197,11 @@ fn advertisements_of_a_node_address_from_another_mac_are_noted() {
         ]),
     );
     let frame = join(&[&ALL_NODES, &SENDER, IPV6_TYPE, &after_options]);
-    assert!(is_announced(&frame, &known), "behind options");
+    assert!(is_announced(&frame, &node_policy), "behind options");
 }
 
 #[test]
-fn node_addresses_are_those_of_the_gateway_vlan_alone() {
+fn node_address_check_applies_only_to_gateway_vlan() {
     let body = arp_body(2, NODE_IPV4, [172, 18, 0, 1]);
     for (tags, without_vlan, with_vlan) in [
         (&[][..], true, false),

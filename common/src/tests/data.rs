@@ -1,4 +1,4 @@
-//! Which IP packets need an answer.
+//! Tests for recognising connection attempts, their replies and bulk traffic in IP packets.
 
 use crate::{Bytes, OuterTag, data};
 
@@ -20,7 +20,7 @@ fn packet(is_ipv6: bool, is_tagged: bool, protocol: u8, body: &[u8]) -> Vec<u8> 
 }
 
 #[test]
-fn only_a_syn_and_an_echo_request_are_attempts_and_every_packet_has_a_source() {
+fn only_syn_and_echo_request_are_attempts() {
     let tcp = |flags| [[0; 13].as_slice(), &[flags, 0]].concat();
     for (is_ipv6, is_tagged) in [(false, false), (false, true), (true, false), (true, true)] {
         let (icmp, request, reply) = if is_ipv6 { (58, 128, 129) } else { (1, 8, 0) };
@@ -50,14 +50,14 @@ fn only_a_syn_and_an_echo_request_are_attempts_and_every_packet_has_a_source() {
 }
 
 #[test]
-fn a_later_fragment_is_no_attempt() {
+fn non_first_fragment_is_not_an_attempt() {
     let mut frame = packet(false, false, 1, &[8, 0]);
-    frame[21] = 1;
+    frame[21] = 1; // Fragment offset
     assert_eq!(data::attempt(&Bytes::from(frame.as_slice())), None);
 }
 
 /// Swaps a packet's addresses, so that it goes from host 2 to host 1.
-fn reversed(is_ipv6: bool, mut frame: Vec<u8>) -> Vec<u8> {
+fn swap_addresses(is_ipv6: bool, mut frame: Vec<u8>) -> Vec<u8> {
     let addresses = if is_ipv6 { 22..54 } else { 26..34 };
     frame[addresses].reverse();
     frame
@@ -68,7 +68,7 @@ fn segment(ports: [u8; 2], flags: u8) -> Vec<u8> {
 }
 
 #[test]
-fn an_answer_has_the_service_of_its_attempt_and_no_other() {
+fn attempt_and_reply_share_unique_service_id() {
     let mut ids = std::collections::BTreeSet::new();
     for is_ipv6 in [false, true] {
         let (icmp, request, reply) = if is_ipv6 { (58, 128, 129) } else { (1, 8, 0) };
@@ -78,7 +78,7 @@ fn an_answer_has_the_service_of_its_attempt_and_no_other() {
             (icmp, vec![request, 0], vec![reply, 0]),
         ] {
             let attempt = packet(is_ipv6, false, protocol, &attempt);
-            let answer = reversed(is_ipv6, packet(is_ipv6, false, protocol, &answer));
+            let answer = swap_addresses(is_ipv6, packet(is_ipv6, false, protocol, &answer));
             let attempt = Bytes::from(&attempt[..]);
             let answer = Bytes::from(&answer[..]);
             let (_, service) = data::attempted(&attempt).unwrap();
@@ -94,7 +94,7 @@ fn an_answer_has_the_service_of_its_attempt_and_no_other() {
 }
 
 #[test]
-fn the_fast_path_takes_tcp_and_udp_data_and_nothing_that_is_needed() {
+fn fast_path_matches_only_bulk_traffic() {
     for (is_ipv6, protocol) in (0..=255).flat_map(|protocol| [(false, protocol), (true, protocol)])
     {
         for byte in 0..=255 {
@@ -116,7 +116,7 @@ fn the_fast_path_takes_tcp_and_udp_data_and_nothing_that_is_needed() {
 }
 
 #[test]
-fn the_first_hosts_of_different_ipv6_networks_rarely_share_a_slot() {
+fn same_host_id_in_different_prefixes_rarely_collides() {
     for segment in 1..4 {
         let slots = (0..64).map(|network| {
             let mut address = [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1];
@@ -129,7 +129,7 @@ fn the_first_hosts_of_different_ipv6_networks_rarely_share_a_slot() {
 }
 
 #[test]
-fn a_packet_is_on_the_vlan_of_its_outermost_tag() {
+fn outermost_tag_determines_vlan() {
     for (is_tagged, stripped, vlan) in [
         (false, None, 0),
         (false, Some(0xe000), 0),

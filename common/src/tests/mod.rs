@@ -1,4 +1,5 @@
-//! Unit tests: frames built by hand here, the corpus and the oracles in the `tests` crate.
+//! Classifier unit tests and the frame builders they share. Corpus and oracle tests live in the
+//! `tests` crate.
 
 use crate::{
     Bytes, Check, Decision, Kind, NodeAddresses, Notes, OuterTag, Policy, Validate, Verdict,
@@ -56,7 +57,7 @@ fn arp_reply() -> Vec<u8> {
     arp_body(2, [172, 18, 0, 1], [172, 18, 0, 3])
 }
 
-/// An IPv6 packet whose payload length is that of `payload`, hop limit 255.
+/// Wraps `payload` in an IPv6 header with the correct length and a hop limit of 255.
 fn ipv6_packet(next: u8, payload: &[u8]) -> Vec<u8> {
     let length = u16::try_from(payload.len()).unwrap();
     join(&[
@@ -80,7 +81,7 @@ fn advertisement() -> Vec<u8> {
 }
 
 #[test]
-fn a_frame_that_is_neither_arp_nor_ndp_is_normal() {
+fn other_protocols_are_forwarded_normally() {
     let ipv4 = join(&[&BRIDGE, &SENDER, &[8, 0], &[0x45; 40]]);
     let rarp = join(&[&BRIDGE, &SENDER, &[0x80, 0x35], &arp_reply()]);
     let tcp = join(&[&BRIDGE, &SENDER, IPV6_TYPE, &ipv6_packet(6, &[0; 20])]);
@@ -101,7 +102,7 @@ fn a_frame_that_is_neither_arp_nor_ndp_is_normal() {
 }
 
 #[test]
-fn without_a_policy_a_frame_has_a_kind_but_no_decision() {
+fn frame_is_undecided_without_policy() {
     let frame = join(&[&BRIDGE, &SENDER, ARP_TYPE, &arp_reply()]);
     let verdict = classify(&Bytes::from(&frame[..]), None);
     assert_eq!(verdict.kind, Kind::ArpReply);
@@ -109,7 +110,7 @@ fn without_a_policy_a_frame_has_a_kind_but_no_decision() {
 }
 
 #[test]
-fn every_prefix_of_a_frame_has_a_verdict() {
+fn truncation_is_handled_at_every_length() {
     let frame = join(&[&BRIDGE, &SENDER, IPV6_TYPE, &advertisement()]);
     for end in 0..frame.len() {
         let verdict = verdict_of(&frame[..end]);
@@ -120,7 +121,7 @@ fn every_prefix_of_a_frame_has_a_verdict() {
 }
 
 #[test]
-fn names_and_numbers_read_back() {
+fn names_and_numbers_round_trip() {
     for (number, kind) in (0..).zip(Kind::ALL) {
         assert_eq!(kind as u8, number);
         assert_eq!(Kind::from_number(number), Some(kind));
@@ -141,7 +142,7 @@ fn names_and_numbers_read_back() {
 }
 
 #[test]
-fn a_packed_verdict_unpacks() {
+fn packed_verdict_round_trips() {
     let verdict = Verdict {
         kind: Kind::Redirect,
         decision: Decision::SteerRa,
@@ -152,7 +153,7 @@ fn a_packed_verdict_unpacks() {
 }
 
 #[test]
-fn settings_hold_the_policy_that_they_were_made_of() {
+fn policy_round_trips_through_settings() {
     use crate::abi::{Direction, Settings};
     for gateway_vlan in [None, Some(5)] {
         let policy = Policy {

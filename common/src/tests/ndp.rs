@@ -1,10 +1,12 @@
+//! Tests for NDP classification and steering, including extension headers and fragments.
+
 use super::*;
 
 fn ndp(destination: [u8; 6], packet: &[u8]) -> Verdict {
     verdict_of(&join(&[&destination, &SENDER, IPV6_TYPE, packet]))
 }
 
-/// ICMPv6 behind `count` extension headers of one type.
+/// Builds a Neighbor Advertisement preceded by `count` extension headers of the same type.
 fn with_extension_headers(next: u8, header: &[u8], count: usize) -> Vec<u8> {
     let mut payload = Vec::new();
     for index in 0..count {
@@ -17,7 +19,7 @@ fn with_extension_headers(next: u8, header: &[u8], count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn type_makes_kind_and_decision() {
+fn icmpv6_type_determines_kind_and_decision() {
     for (number, length, kind, decision) in [
         (133, 8, Kind::RouterSolicitation, Decision::Normal),
         (134, 16, Kind::RouterAdvertisement, Decision::SteerRa),
@@ -45,7 +47,7 @@ fn type_makes_kind_and_decision() {
 }
 
 #[test]
-fn fewer_than_eight_bytes_of_icmpv6_are_not_ndp() {
+fn icmpv6_under_eight_bytes_is_not_ndp() {
     let verdict = ndp(BRIDGE, &ipv6_packet(58, &icmpv6(136, 7)));
     assert_eq!(verdict.kind, Kind::NotNeighbour);
     assert_eq!(verdict.notes, Notes::TRUNCATED);
@@ -55,10 +57,10 @@ fn fewer_than_eight_bytes_of_icmpv6_are_not_ndp() {
 }
 
 #[test]
-fn hop_limit_and_code_are_noted_and_change_nothing() {
+fn bad_hop_limit_and_code_are_flagged_but_still_steered() {
     let mut packet = advertisement();
-    packet[7] = 64;
-    packet[41] = 1;
+    packet[7] = 64; // Hop limit
+    packet[41] = 1; // ICMPv6 code
     let verdict = ndp(BRIDGE, &packet);
     assert_eq!(verdict.decision, Decision::SteerNa);
     let expected = Notes::HOP_LIMIT_NOT_255 | Notes::CODE_NOT_ZERO;
@@ -66,7 +68,7 @@ fn hop_limit_and_code_are_noted_and_change_nothing() {
 }
 
 #[test]
-fn a_wrong_payload_length_does_not_change_the_decision() {
+fn wrong_payload_length_does_not_affect_decision() {
     for length in [0u16, 4, 9000] {
         let mut packet = advertisement();
         packet[4..6].copy_from_slice(&length.to_be_bytes());
@@ -78,7 +80,7 @@ fn a_wrong_payload_length_does_not_change_the_decision() {
 }
 
 #[test]
-fn extension_headers_are_walked_up_to_the_bound() {
+fn extension_headers_are_parsed_up_to_limit() {
     let options = [0, 0, 1, 4, 0, 0, 0, 0];
     let long = {
         let mut header = std::vec![0; 2048];
@@ -111,7 +113,7 @@ fn extension_headers_are_walked_up_to_the_bound() {
 }
 
 #[test]
-fn a_fragment_is_not_ndp_even_an_atomic_one() {
+fn fragments_are_never_classified_as_ndp() {
     for offset_and_flags in [[0, 0], [0, 1], [0, 8], [0, 9]] {
         let header = [&[0, 0][..], &offset_and_flags, &[0, 0, 0, 7]].concat();
         let verdict = ndp(
@@ -120,8 +122,8 @@ fn a_fragment_is_not_ndp_even_an_atomic_one() {
         );
         assert_eq!(verdict.kind, Kind::NotNeighbour);
         assert_eq!(verdict.decision, Decision::Normal);
-        let later = offset_and_flags[1] >= 8;
-        let ndp = if later {
+        let is_later_fragment = offset_and_flags[1] >= 8;
+        let ndp = if is_later_fragment {
             Notes::default()
         } else {
             Notes::FRAGMENTED_NDP

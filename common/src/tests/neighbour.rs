@@ -1,9 +1,11 @@
+//! Tests for extracting sender and target addresses from ARP and NDP frames.
+
 use core::net::IpAddr;
 
 use super::*;
 use crate::{Act, Recognised};
 
-/// An NDP message about fd00::1.
+/// Builds an NDP message with the target address fd00::1.
 fn ndp(kind: u8) -> Vec<u8> {
     let mut message = icmpv6(kind, 24);
     message[8] = 0xfd;
@@ -21,7 +23,7 @@ fn target(frame: &[u8]) -> Option<IpAddr> {
 }
 
 #[test]
-fn a_request_names_its_target() {
+fn target_is_extracted_only_from_requests() {
     let node = [172, 18, 0, 3];
     let request = arp_body(1, node, [172, 18, 0, 9]);
     let solicitation = ndp(135);
@@ -39,7 +41,7 @@ fn a_request_names_its_target() {
 }
 
 #[test]
-fn a_sender_is_the_address_and_mac_that_a_receiver_learns() {
+fn sender_matches_what_receiver_would_learn() {
     let sender_of = |frame: &[u8]| {
         let bytes = Bytes::from(frame);
         Recognised::in_frame(&bytes).sender(&bytes)

@@ -1,18 +1,19 @@
-//! The slots of paths.
+//! Tests for how `PathSet` allocates slots and when it reports a path as unanswered. All times are
+//! in 67 ms ticks.
 
 use crate::reachability::PathSet;
 
 const ID: u32 = 7;
 
 #[test]
-fn an_unanswered_stream_is_reported_about_once_a_second() {
+fn unanswered_stream_is_reported_about_once_per_second() {
     let mut set = PathSet::default();
     let reports = (100..140).filter(|now| set.note_sent(ID, false, *now));
     assert!(reports.eq([108, 122, 136]));
 }
 
 #[test]
-fn the_last_ack_of_a_connection_starts_no_silence() {
+fn final_ack_is_not_treated_as_unanswered() {
     let mut set = PathSet::default();
     for start in [100, 200, 300] {
         assert!(!set.note_sent(ID, false, start));
@@ -22,7 +23,7 @@ fn the_last_ack_of_a_connection_starts_no_silence() {
 }
 
 #[test]
-fn only_the_first_packet_of_a_tick_in_each_direction_changes_the_slot() {
+fn slot_is_written_once_per_tick_and_direction() {
     let mut set = PathSet::default();
     set.note_sent(ID, false, 100);
     set.note_received(ID, 100);
@@ -35,7 +36,7 @@ fn only_the_first_packet_of_a_tick_in_each_direction_changes_the_slot() {
 }
 
 #[test]
-fn a_scan_takes_no_slot_from_a_path_in_use() {
+fn scan_does_not_evict_active_path() {
     let mut set = PathSet::default();
     for now in 100..1_000 {
         if now % 20 == 0 {
@@ -47,7 +48,7 @@ fn a_scan_takes_no_slot_from_a_path_in_use() {
 }
 
 #[test]
-fn a_syn_right_after_an_answer_is_reported_at_its_first_retransmission() {
+fn syn_after_reply_is_reported_on_first_retransmit() {
     let mut set = PathSet::default();
     set.note_sent(ID, true, 100);
     set.note_received(ID, 100);

@@ -1,6 +1,8 @@
+//! Tests for classifying VLAN-tagged frames, with the outer tag either inline or stripped.
+
 use super::*;
 
-/// An ARP reply to the bridge behind tags `(tpid, tci)`.
+/// Builds an ARP reply to the bridge with the given `(tpid, tci)` tags.
 fn tagged(tags: &[(u16, u16)]) -> Vec<u8> {
     let mut frame = join(&[&BRIDGE, &SENDER]);
     for (tpid, tci) in tags {
@@ -33,7 +35,7 @@ fn verdicts(tags: &[(u16, u16)], gateway_vlan: Option<u16>) -> (Verdict, Verdict
 }
 
 #[test]
-fn a_stripped_tag_counts_like_a_tag_in_the_frame() {
+fn stripped_and_inline_tags_are_equivalent() {
     const PRIORITY: u16 = 0xe000;
     let customer = 0x8100;
     let service = 0x88a8;
@@ -58,7 +60,7 @@ fn a_stripped_tag_counts_like_a_tag_in_the_frame() {
         (&[(customer, 5), (0x9100, 5)], normal, normal),
     ] {
         for (gateway_vlan, expected) in [(None, without_vlan), (Some(5), with_vlan_5)] {
-            // The kernel takes only 0x8100 and 0x88a8 off.
+            // The kernel only strips tags with TPID 0x8100 or 0x88a8.
             let (in_frame, stripped) = verdicts(tags, gateway_vlan);
             assert_eq!(in_frame.decision, expected, "{tags:x?} {gateway_vlan:?}");
             if tags.first().is_none_or(|(tpid, _)| *tpid != 0x9100) {
@@ -69,7 +71,7 @@ fn a_stripped_tag_counts_like_a_tag_in_the_frame() {
 }
 
 #[test]
-fn a_frame_that_ends_inside_its_tags_is_truncated() {
+fn incomplete_tag_is_flagged_as_truncated() {
     let frame = tagged(&[(0x8100, 5), (0x8100, 6)]);
     for end in 14..22 {
         let verdict = verdict_of(&frame[..end]);
@@ -80,7 +82,7 @@ fn a_frame_that_ends_inside_its_tags_is_truncated() {
 }
 
 #[test]
-fn ndp_and_llc_snap_are_found_behind_tags() {
+fn tagged_ndp_and_llc_snap_are_recognised() {
     let tags = [0x88, 0xa8, 0, 5, 0x81, 0, 0, 6];
     let snap = [0, 80, 0xaa, 0xaa, 3, 0, 0, 0, 0x86, 0xdd];
     for frame in [

@@ -1,17 +1,18 @@
-//! Distinguishes a message after the end of a tar file, such as `Removing debug pod ...`, from damage.
+//! Detects harmless trailing text after a tar archive, such as `Removing debug pod ...`, so that it
+//! is not mistaken for corruption.
 
 use std::io::{self, Read};
 
-/// A tar file ends with this many zeros.
+/// Length of the all-zero end-of-archive marker.
 const MARKER_BYTES: u64 = 1_024;
 const MAX_MESSAGE_BYTES: u64 = 4 << 10;
 
-/// A reader that remembers where the last zeros were. `tar` reads each header alone, so the marker arrives in reads
-/// of only zeros.
+/// A reader that tracks the most recent run of zeros. `tar` reads one header at a time, so the
+/// marker always shows up as all-zero reads.
 pub(crate) struct EndMarker<R> {
     reader: R,
     position: u64,
-    /// The number of zeros up to `zeros_end`; 0 if binary data has followed.
+    /// Length of the run that ends at `zeros_end`. Reset to 0 if binary data follows.
     zeros: u64,
     zeros_end: u64,
 }
@@ -26,7 +27,7 @@ impl<R: Read> EndMarker<R> {
         }
     }
 
-    /// Whether the position `end` is followed by the marker, a short text and nothing else.
+    /// Returns `true` if only the marker and a short text message follow offset `end`.
     pub(crate) fn has_only_text_after(&mut self, end: u64) -> bool {
         let has_marker = |this: &Self| {
             this.zeros >= MARKER_BYTES && this.zeros_end.saturating_sub(end) >= MARKER_BYTES

@@ -1,4 +1,4 @@
-//! Why a bundle cannot be found or read.
+//! Errors that can occur while searching for or reading support bundles.
 
 use std::{io, path::PathBuf};
 
@@ -14,7 +14,8 @@ use crate::{
 const CHECK_HINT: &str =
     "`kubectl neighsteer check --from` judges a must-gather, a sosreport or OVN's database files";
 
-/// Why a support bundle cannot be found or read. Each message is worded to be printed after the file's name.
+/// An error finding or reading a support bundle. Messages are meant to be printed after the file
+/// name.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its message")]
 pub enum Error {
@@ -29,7 +30,7 @@ pub enum Error {
     Unsupported(&'static str),
     #[error("it is damaged or cut off; copy it again")]
     Damaged,
-    /// A tar file, or the gzip stream around it, ends within an entry or a header.
+    /// A tar archive or its enclosing gzip stream is truncated in the middle of an entry or header.
     #[error("it is damaged or cut off; copy it again")]
     CutOff,
     #[error("it lacks the end marker of a tar file, so it may be cut off; copy it again")]
@@ -79,7 +80,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether a file or folder with this failure is broken, and not just of a kind that is not read.
+    /// Returns `true` if the input is corrupt rather than merely unsupported.
     pub(crate) const fn is_damage(&self) -> bool {
         matches!(
             self,
@@ -92,14 +93,15 @@ impl Error {
         )
     }
 
-    /// Whether an archive with this failure only ends early, so that the entries before its end can be trusted.
+    /// Returns `true` if the archive is only truncated, so the entries read so far can be trusted.
     pub(crate) const fn spares_earlier_entries(&self) -> bool {
         matches!(self, Self::CutOff | Self::NoEndMarker)
     }
 }
 
 impl From<io::Error> for Error {
-    /// Keeps an OS error, and turns any other into `Damaged` without its text: `tar` quotes the bytes it cannot read.
+    /// Preserves OS errors and maps everything else to `Damaged`. The message is discarded because
+    /// `tar` includes the raw bytes it failed to parse.
     fn from(error: io::Error) -> Self {
         if error.raw_os_error().is_some() {
             Self::Io(error)

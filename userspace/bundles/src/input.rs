@@ -1,4 +1,5 @@
-//! The file, folder or pipe that the user has named.
+//! Opens the path supplied by the user, which may be a file, a directory, a pipe or a location
+//! inside an archive.
 
 use std::{
     fs::File,
@@ -8,22 +9,22 @@ use std::{
 
 use crate::{error::Error, limits::MAX_PACKED_BYTES};
 
-/// The file, folder or pipe that the user has named.
+/// A file, directory or pipe to read bundles from.
 #[derive(Debug)]
 pub struct Input {
-    /// The path of the file, folder or pipe; `-` for standard input.
+    /// The path on disk, or `-` for standard input.
     pub(crate) root: PathBuf,
-    /// The content of a pipe, which can be read only once.
+    /// Buffered contents if the input is a pipe, since it can only be read once.
     pub(crate) bytes: Option<Vec<u8>>,
-    /// The rest of the user's path, if that continues inside an archive.
+    /// The remainder of the path if it points inside an archive.
     pub(crate) within: String,
 }
 
 impl Input {
-    /// Opens a folder, an archive, a pipe, `-` for standard input, or a path that continues inside one of these.
+    /// Opens a directory, archive or pipe, or a path inside one. `-` means standard input.
     ///
     /// # Errors
-    /// If there is no such file, or a pipe has too many bytes.
+    /// If the path does not exist or piped input exceeds the size limit.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let stdin = Path::new("-");
         let root = if path.starts_with(stdin) {
@@ -38,11 +39,11 @@ impl Input {
         };
 
         let inner_path = path.strip_prefix(root).unwrap_or(path);
-        let names: Vec<_> = inner_path
+        let components: Vec<_> = inner_path
             .iter()
             .map(|name| name.to_string_lossy())
             .collect();
-        let within = names.join("/");
+        let within = components.join("/");
 
         let bytes = if root == stdin {
             Some(read_pipe(io::stdin())?)
@@ -58,7 +59,7 @@ impl Input {
         })
     }
 
-    /// An input whose archive is in memory, as if standard input had been read.
+    /// Wraps an in-memory archive as if it had been read from standard input.
     #[must_use]
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
         Self {
@@ -68,7 +69,8 @@ impl Input {
         }
     }
 
-    /// The archive, if it came through a pipe. Another process cannot read it by its path.
+    /// Returns the buffered archive if the input was a pipe, which other processes cannot reopen by
+    /// path.
     #[must_use]
     pub fn piped_bytes(&self) -> Option<&[u8]> {
         self.bytes.as_deref()

@@ -1,9 +1,11 @@
-//! Finds support bundles in folders and nested archives, and reads them into memory. It writes nothing.
+//! Finds support bundles in directories and nested archives and reads them into memory, without
+//! writing to disk.
 //!
-//! A bundle is a folder with our `manifest.json`. An archive counts as a folder, so each bundle has a path, such as
+//! A bundle is a directory containing a neighsteer `manifest.json`. Archives are treated as
+//! directories, so every bundle has a path such as
 //! `case.zip/worker-1.tar.gz/neighsteer-worker-1-20260101T000000Z`.
 //!
-//! This crate is for `neighsteer` and `kubectl neighsteer` only, and promises no stable interface.
+//! This crate is internal to `neighsteer` and `kubectl neighsteer`, and its API is not stable.
 #![doc(hidden)]
 
 mod end_marker;

@@ -1,34 +1,35 @@
-//! A place is a path below the input, with slashes, in which an archive counts as a folder. The input itself is `""`.
+//! Helpers for "places": slash-separated paths relative to the input, in which archives are treated
+//! as directories. The root is `""`.
 
-/// The rest of `place` after `folder`; `None` if `place` is not at or below `folder`.
-pub(crate) fn below<'a>(place: &'a str, folder: &str) -> Option<&'a str> {
-    let rest = place.strip_prefix(folder)?;
-    if folder.is_empty() || rest.is_empty() {
+/// Returns `place` relative to `directory`, or `None` if it is outside that directory.
+pub(crate) fn below<'a>(place: &'a str, directory: &str) -> Option<&'a str> {
+    let rest = place.strip_prefix(directory)?;
+    if directory.is_empty() || rest.is_empty() {
         return Some(rest);
     }
     rest.strip_prefix('/')
 }
 
-pub(crate) fn is_below(place: &str, folder: &str) -> bool {
-    below(place, folder).is_some()
+pub(crate) fn is_below(place: &str, directory: &str) -> bool {
+    below(place, directory).is_some()
 }
 
-pub(crate) fn join(folder: &str, name: &str) -> String {
-    let slash = if folder.is_empty() || name.is_empty() {
+pub(crate) fn join(directory: &str, name: &str) -> String {
+    let slash = if directory.is_empty() || name.is_empty() {
         ""
     } else {
         "/"
     };
-    format!("{folder}{slash}{name}")
+    format!("{directory}{slash}{name}")
 }
 
-/// The folder and the last name of `place`.
+/// Splits `place` into its parent directory and file name.
 pub(crate) fn split(place: &str) -> (&str, &str) {
     place.rsplit_once('/').unwrap_or(("", place))
 }
 
-/// The ancestors of the path `place`, from its parent up to the input's root, `""`.
-pub(crate) fn folders(place: &str) -> impl Iterator<Item = &str> {
+/// Iterates over the ancestors of `place`, from its parent up to the root (`""`).
+pub(crate) fn ancestors(place: &str) -> impl Iterator<Item = &str> {
     let places = std::iter::successors(Some(place), |inner| {
         (!inner.is_empty()).then(|| split(inner).0)
     });

@@ -1,4 +1,4 @@
-//! Hands every file of an input to the caller, unpacked, in one pass.
+//! Streams every file in an input to a callback in a single pass, unpacking archives along the way.
 
 use std::{io::Read, path::Path};
 
@@ -10,17 +10,18 @@ use crate::{
     walk::{Kind, Step, Visitor, walk},
 };
 
-/// Takes the files of an input. In a path, an archive counts as a folder.
+/// Callbacks for [`Input::each_file`]. Archives appear as directories in the paths.
 pub trait PlainFiles {
-    /// Takes a file that is not an archive, and reads as much of it as it needs.
+    /// Called for each file that is not an archive. Implementations need not read all of `content`.
     fn read(&mut self, path: &Path, content: &mut dyn Read);
 
-    /// Notes that a file, folder or archive could not be read to its end, or is a link that is broken or leaves the input.
+    /// Called when a file, directory or archive cannot be read completely, and for links that are
+    /// broken or point outside the input.
     fn failed(&mut self, path: &Path, error: Error);
 }
 
 impl Input {
-    /// Hands each file of this input to `files`. The input may be a single file that is not an archive.
+    /// Passes each file in the input to `files`. The input may itself be a single plain file.
     pub fn each_file(&self, files: &mut dyn PlainFiles) {
         walk(self, &mut PlainFileVisitor { input: self, files });
     }

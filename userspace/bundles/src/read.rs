@@ -1,4 +1,4 @@
-//! Reads the files of bundles that were found.
+//! Loads the contents of the bundles returned by a search, enforcing the size and entry limits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,19 +10,21 @@ use crate::{
     error::Error,
     input::Input,
     limits::{MAX_ENTRIES, MAX_UNPACKED_BYTES},
-    place::{below, folders, is_below, join},
+    place::{ancestors, below, is_below, join},
     search::{Found, fingerprint},
     walk::{Kind, Step, Visitor, walk},
 };
 
-/// A bundle's files, by their path below its folder.
+/// File contents, keyed by path relative to the bundle root.
 pub type Files = BTreeMap<String, Vec<u8>>;
 
 impl Input {
-    /// Reads all files of a bundle. A file that the manifest lists but the bundle lacks is no error.
+    /// Reads every file in a bundle. It is not an error for a file listed in the manifest to be
+    /// missing.
     ///
     /// # Errors
-    /// If the bundle is damaged, exceeds a limit, or has anything but files and folders.
+    /// If the bundle is damaged, exceeds a limit, or contains anything other than regular files and
+    /// directories.
     pub fn read(&self, bundle: &Found) -> Result<Files, Error> {
         let mut reader = BundleReader {
             tally: Tally::new(bundle),
@@ -35,15 +37,19 @@ impl Input {
         }
     }
 
-    /// Calls `on_part` with each bundle's file `name`, one at a time, or an error if the bundle exceeds the limits of
-    /// [`read`](Self::read) or lacks a file in its manifest. Skips other bundles without `name`.
+    /// Reads the file `name` from each bundle in turn and passes it to `on_part`.
+    ///
+    /// The callback receives an error if a bundle exceeds the limits that [`read`](Self::read)
+    /// enforces or is missing a file listed in its manifest. Otherwise, bundles that don't contain
+    /// `name` are skipped.
     pub fn read_part<'a>(
         &self,
         bundles: impl IntoIterator<Item = &'a Found>,
         name: &str,
         mut on_part: impl FnMut(&Found, Result<Vec<u8>, Error>),
     ) {
-        // The entry that breaks a limit may follow the wanted file, so the check has a pass of its own.
+        // Check the limits in a separate pass, since the offending entry may come after the file we
+        // want.
         let tallies = bundles
             .into_iter()
             .map(|found| (found.place.clone(), Tally::new(found)));
@@ -70,7 +76,7 @@ impl Input {
     }
 }
 
-/// Reads a file, which must have the size that it claims.
+/// Reads a file and checks that its length matches the declared size.
 fn read_exactly(size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     content
@@ -85,12 +91,12 @@ fn read_exactly(size: u64, content: &mut dyn Read) -> Result<Vec<u8>, Error> {
 
 /// Whether `places` has a key at or below `place`.
 fn leads_to<T>(place: &str, places: &BTreeMap<String, T>) -> bool {
-    let folder = format!("{place}/");
-    let mut later = places.range::<str, _>((Bound::Included(&*folder), Bound::Unbounded));
+    let directory = format!("{place}/");
+    let mut later = places.range::<str, _>((Bound::Included(&*directory), Bound::Unbounded));
     places.contains_key(place)
         || later
             .next()
-            .is_some_and(|(next, _)| next.starts_with(&folder))
+            .is_some_and(|(next, _)| next.starts_with(&directory))
 }
 
 /// Counts the entries of one bundle against the limits.
@@ -98,9 +104,9 @@ struct Tally<'a> {
     bundle: &'a Found,
     entries: usize,
     bytes: u64,
-    /// The fingerprints of the files' names.
+    /// Hashes of the file names seen so far.
     names: BTreeSet<u64>,
-    /// The first reason to refuse the bundle.
+    /// The first error that disqualified the bundle.
     refusal: Option<Error>,
 }
 
@@ -115,8 +121,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Counts a file or folder, unless `refusal` is set. Sets it for an exceeded limit, a repeated file name, or any
-    /// other kind of entry.
+    /// Adds an entry to the tally, unless the bundle has already been rejected. Sets `refusal` if a
+    /// limit is exceeded, a file name is duplicated, or the entry is not a file or directory.
     fn count(&mut self, place: &str, kind: Kind) {
         if self.refusal.is_some() {
             return;
@@ -142,7 +148,7 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Reads all files of one bundle.
+/// A visitor that reads every file in one bundle.
 struct BundleReader<'a> {
     tally: Tally<'a>,
     files: Files,
@@ -150,11 +156,11 @@ struct BundleReader<'a> {
 
 impl Visitor for BundleReader<'_> {
     fn visit(&mut self, place: &str, kind: Kind) -> Step {
-        let folder = &self.tally.bundle.place;
-        if is_below(folder, place) {
+        let directory = &self.tally.bundle.place;
+        if is_below(directory, place) {
             return Step::Enter;
         }
-        if !is_below(place, folder) {
+        if !is_below(place, directory) {
             return Step::Skip;
         }
         self.tally.count(place, kind);
@@ -189,13 +195,14 @@ impl Visitor for BundleReader<'_> {
     }
 }
 
-/// Counts the entries of many bundles, by the bundle's place, and reads no file.
+/// A visitor that checks several bundles against the limits without reading any files. Keyed by
+/// bundle path.
 struct LimitCheck<'a>(BTreeMap<String, Tally<'a>>);
 
 impl<'a> LimitCheck<'a> {
     fn innermost(&mut self, place: &str) -> Option<&mut Tally<'a>> {
-        let folder = folders(place).find(|folder| self.0.contains_key(*folder))?;
-        self.0.get_mut(folder)
+        let directory = ancestors(place).find(|directory| self.0.contains_key(*directory))?;
+        self.0.get_mut(directory)
     }
 }
 
@@ -216,7 +223,8 @@ impl Visitor for LimitCheck<'_> {
         Ok(())
     }
 
-    /// Ignores the error: the search has reported it, and a bundle that loses a file by it is refused as incomplete.
+    /// The search has already reported this error. If a file is missing as a result, the bundle is
+    /// rejected as incomplete.
     fn failed(&mut self, _: &str, _: Error) {}
 
     fn is_done(&self) -> bool {
@@ -224,9 +232,9 @@ impl Visitor for LimitCheck<'_> {
     }
 }
 
-/// Reads one file of each of many bundles.
+/// A visitor that reads the same file from several bundles.
 struct PartReader<'a, F> {
-    /// The bundles whose file is not read yet, by the place of that file.
+    /// The files still to be read, mapped to their bundles.
     wanted: BTreeMap<String, &'a Found>,
     on_part: F,
 }

@@ -1,4 +1,4 @@
-//! Lists the bundles of an input, and whatever may be a bundle but cannot be read.
+//! Scans an input for bundles, and reports anything that looks like a bundle but cannot be read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,20 +16,20 @@ use crate::{
     format::{MANIFEST, is_macos_metadata, is_named_like_bundle, presumed_bundle},
     input::Input,
     limits::{MAX_BUNDLES, MAX_ENTRIES},
-    place::{folders, is_below, split},
+    place::{ancestors, is_below, split},
     walk::{Kind, Step, Visitor, walk},
 };
 
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
 /// The maximum number of failures that a search reports.
 const MAX_FAILURES: usize = 100;
-/// The maximum number of characters of a node's name in Kubernetes.
+/// Maximum length of a Kubernetes node name.
 const MAX_NODE_NAME_CHARS: usize = 253;
 
-/// A bundle that a search has found, as its manifest describes it.
+/// A bundle found by a search, with metadata from its manifest.
 #[derive(Debug)]
 pub struct Found {
-    /// The path by which the user can name the bundle.
+    /// The path that the user can pass to select this bundle.
     pub path: PathBuf,
     /// The bundle's format, which may be newer than [`FORMAT`](crate::FORMAT).
     pub format: u64,
@@ -37,27 +37,30 @@ pub struct Found {
     pub node: String,
     /// When the recording began, ms since the epoch.
     pub at_ms: i64,
-    /// Whether an archive around the bundle is damaged, or is cut off within the bundle.
+    /// Whether an enclosing archive is corrupt, or truncated partway through this bundle.
     pub is_damaged: bool,
     pub(crate) place: String,
     /// The hashes of the file paths that the manifest lists, to detect missing files.
     pub(crate) parts: Vec<u64>,
-    /// The fingerprint of the manifest, which has the time of each part and so identifies a recording.
+    /// A hash of the manifest. This identifies the recording, since the manifest includes a
+    /// timestamp for each part.
     recording: u64,
 }
 
 /// The result of searching an input for bundles.
 #[derive(Debug)]
 pub struct Search {
-    /// The bundles, at least one, sorted by node and time. Copies of one recording count once.
+    /// The bundles found, deduplicated and sorted by node and time. Never empty.
     pub bundles: Vec<Found>,
-    /// Why files or folders that may hold further bundles could not be read. The list is cut at about 100 errors.
+    /// Errors for unreadable files and directories that might contain more bundles. Capped at
+    /// about 100.
     pub failures: Vec<Error>,
-    /// The failures that have probably cost a node's whole bundle, each as its path and its reason.
+    /// The path and reason for each failure that probably made a whole bundle unreadable.
     pub lost: Vec<(PathBuf, String)>,
 }
 
-/// The fields that distinguish our manifest from that of another program. A newer format may give them other types.
+/// The fields that distinguish our manifest from unrelated ones. Their types may change in newer
+/// formats.
 #[derive(Deserialize)]
 struct Signature {
     format: u64,
@@ -80,22 +83,22 @@ pub(crate) fn fingerprint(value: impl Hash) -> u64 {
 struct Searcher<'a> {
     input: &'a Input,
     bundles: Vec<Found>,
-    /// The failures by their place, in the order of the walk.
+    /// Failures and their paths, in traversal order.
     failures: Vec<(String, Error)>,
-    /// The folders that look like a bundle by their name or by a typical file, with or without a manifest.
-    presumed: BTreeSet<String>,
-    /// The place of the entry that was visited last.
+    /// Directories whose name or contents suggest a bundle, whether or not they have a manifest.
+    candidates: BTreeSet<String>,
+    /// The path of the most recently visited entry.
     last_visited: String,
-    /// Whether the input has the entry that the user's path names.
+    /// Whether the path that the user requested exists in the input.
     has_entry: bool,
     /// A `manifest.json` that is not ours.
     other_manifest: Option<PathBuf>,
-    /// The failure of the input as a whole.
+    /// An error that affects the entire input.
     refusal: Option<Error>,
 }
 
 impl Input {
-    /// Lists the bundles of this input.
+    /// Finds all bundles in this input.
     ///
     /// # Errors
     /// If there is no bundle, or the input as a whole cannot be read.
@@ -104,7 +107,7 @@ impl Input {
             input: self,
             bundles: Vec::new(),
             failures: Vec::new(),
-            presumed: BTreeSet::new(),
+            candidates: BTreeSet::new(),
             last_visited: String::new(),
             has_entry: self.within.is_empty(),
             other_manifest: None,
@@ -116,7 +119,7 @@ impl Input {
 }
 
 impl Searcher<'_> {
-    /// Whether `place` is inside the path that the user has given, or on the way there.
+    /// Returns `true` if `place` is inside the requested path or is one of its ancestors.
     fn is_wanted(&self, place: &str) -> bool {
         is_below(place, &self.input.within) || is_below(&self.input.within, place)
     }
@@ -142,7 +145,7 @@ impl Searcher<'_> {
             (node.clone(), found.at_ms, found.is_damaged, place.clone())
         };
         self.bundles.sort_by_cached_key(sort_key);
-        self.remove_shared_places();
+        self.remove_path_conflicts();
         let mut recordings = BTreeSet::new();
         self.bundles
             .retain(|found| recordings.insert(found.recording));
@@ -170,7 +173,8 @@ impl Searcher<'_> {
         })
     }
 
-    /// Lists the damaged archives and bundle folders that are not already reported as a damaged [`Found`].
+    /// Lists damaged archives and bundle directories that are not already reported as a damaged
+    /// [`Found`].
     fn lost(&self) -> Vec<(PathBuf, String)> {
         let is_lost = |(place, error): &&(String, Error)| {
             let is_bundle = place.is_empty()
@@ -187,27 +191,27 @@ impl Searcher<'_> {
     }
 
     fn report_missing_manifests(&mut self) {
-        let mut presumed = std::mem::take(&mut self.presumed);
-        presumed.retain(|place| {
+        let mut candidates = std::mem::take(&mut self.candidates);
+        candidates.retain(|place| {
             !self
                 .failures
                 .iter()
                 .any(|(failed, _)| is_below(failed, place))
         });
-        // A bundle may have been unpacked into a new folder with the name of its archive.
+        // A bundle may have been extracted into a directory named after its archive.
         for found in &self.bundles {
-            for place in folders(&found.place).chain([&*found.place]) {
-                presumed.remove(place);
+            for place in ancestors(&found.place).chain([&*found.place]) {
+                candidates.remove(place);
             }
         }
-        for place in presumed {
+        for place in candidates {
             self.add_failure(&place, Error::NoManifest);
         }
     }
 
-    /// Removes the bundles that share their path in the input with a different bundle, and records a failure for that
-    /// path. Files are looked up by path, so one node's bundle would otherwise get the other node's files.
-    fn remove_shared_places(&mut self) {
+    /// Drops distinct bundles that have the same path, and records a failure for it. Files are
+    /// looked up by path, so data from different nodes would otherwise be mixed up.
+    fn remove_path_conflicts(&mut self) {
         let mut recordings = BTreeMap::new();
         let mut shared = BTreeSet::new();
         for found in &self.bundles {
@@ -230,11 +234,11 @@ impl Visitor for Searcher<'_> {
             return Step::Skip;
         }
 
-        if let Some(folder) = presumed_bundle(place)
-            && is_below(folder, &self.input.within)
-            && self.presumed.len() < MAX_BUNDLES
+        if let Some(directory) = presumed_bundle(place)
+            && is_below(directory, &self.input.within)
+            && self.candidates.len() < MAX_BUNDLES
         {
-            self.presumed.insert(folder.to_owned());
+            self.candidates.insert(directory.to_owned());
         }
 
         match kind {
@@ -265,16 +269,16 @@ impl Visitor for Searcher<'_> {
         }
 
         let recording: Recording = serde_json::from_slice(&bytes).unwrap_or_default();
-        let (folder, _) = split(place);
+        let (directory, _) = split(place);
         let listing: Listing = serde_json::from_slice(&bytes).unwrap_or_default();
         let parts = listing.parts.keys().take(MAX_ENTRIES);
         self.bundles.push(Found {
-            path: self.input.path(folder),
+            path: self.input.path(directory),
             format: signature.format,
             node: recording.node.chars().take(MAX_NODE_NAME_CHARS).collect(),
             at_ms: recording.at_ms,
             is_damaged: false,
-            place: folder.to_owned(),
+            place: directory.to_owned(),
             parts: parts.map(fingerprint).collect(),
             recording: fingerprint(&bytes),
         });

@@ -1,4 +1,5 @@
-//! Readers that unpack, and that end at a limit.
+//! Readers for gzip, deflate and xz that enforce a shared budget to guard against decompression
+//! bombs.
 
 use std::{
     cell::Cell,
@@ -19,7 +20,8 @@ use crate::{
 pub(crate) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 pub(crate) const XZ_MAGIC: &[u8] = b"\xfd7zXZ\0";
 
-/// A number of bytes or streams that may still be used; `None` once it is exceeded. Several readers can share it.
+/// A remaining quota of bytes or streams that several readers can share. Holds `None` once
+/// exceeded.
 #[derive(Debug)]
 pub(crate) struct Allowance(Cell<Option<u64>>);
 
@@ -41,7 +43,8 @@ impl Allowance {
         Ok(())
     }
 
-    /// Adds `amount` while `work` runs. What `work` uses beyond `amount` stays spent, and the rest of `amount` is lost.
+    /// Runs `work` with the allowance temporarily raised by `amount`. Usage beyond that is charged
+    /// to the base allowance, and any unused extra is discarded.
     fn with_extra<T>(&self, amount: u64, work: impl FnOnce() -> T) -> T {
         let before = self.0.get().unwrap_or(0);
         self.set(before.saturating_add(amount));
@@ -55,7 +58,7 @@ impl Allowance {
             reader,
             allowance: self,
             position: 0,
-            ending: None,
+            final_state: None,
         }
     }
 }
@@ -63,7 +66,7 @@ impl Allowance {
 /// How many more bytes and compressed streams may be unpacked from one input: the guard against decompression bombs.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    /// Unpacked bytes, in all layers together.
+    /// Decompressed bytes, summed over all layers.
     pub(crate) bytes: Allowance,
     /// gzip members, zip files and zip entries.
     pub(crate) streams: Allowance,
@@ -77,8 +80,8 @@ impl Budget {
         }
     }
 
-    /// Runs `unpack` with the budget raised in proportion to the archive's packed `size`, and fails if it exceeds that
-    /// budget. The unused part of the raise does not carry over to other archives.
+    /// Runs `unpack` with extra budget proportional to the compressed `size`, and fails if the
+    /// budget is exceeded. Unused extra budget does not carry over to other archives.
     pub(crate) fn for_file(
         &self,
         size: u64,
@@ -93,7 +96,7 @@ impl Budget {
         })
     }
 
-    /// Fails if the present file has exceeded the budget.
+    /// Fails if the current file has exceeded the budget.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.bytes.spend(0).map_err(|_| Error::Expands)?;
         self.streams.spend(0).map_err(|_| Error::EmptyStreams)
@@ -134,28 +137,33 @@ pub(crate) struct Limited<'a, R> {
     allowance: &'a Allowance,
     /// The number of bytes that were read.
     pub(crate) position: u64,
-    /// `Ok` after EOF, or the first error. Later reads repeat the error, so that an enclosing archive gets it too.
-    ending: Option<Result<(), ErrorKind>>,
+    /// `Ok` after EOF, or the first error. Later reads repeat the error so that it also reaches any
+    /// enclosing archive.
+    final_state: Option<Result<(), ErrorKind>>,
 }
 
 impl<R> Limited<'_, R> {
-    /// Whether the input has ended, even too early. `false` after invalid data or an exceeded allowance.
+    /// Returns `true` at EOF, even an unexpected one, but not after invalid data or an exceeded
+    /// allowance.
     pub(crate) const fn is_at_end(&self) -> bool {
-        matches!(self.ending, Some(Ok(()) | Err(ErrorKind::UnexpectedEof)))
+        matches!(
+            self.final_state,
+            Some(Ok(()) | Err(ErrorKind::UnexpectedEof))
+        )
     }
 }
 
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if let Some(Err(kind)) = self.ending {
+        if let Some(Err(kind)) = self.final_state {
             return Err(kind.into());
         }
         let read = self.reader.read(buffer);
         let read = read.and_then(|length| self.allowance.spend(length as u64).map(|()| length));
         match &read {
-            Ok(0) if !buffer.is_empty() => self.ending = Some(Ok(())),
+            Ok(0) if !buffer.is_empty() => self.final_state = Some(Ok(())),
             Ok(length) => self.position += *length as u64,
-            Err(error) => self.ending = Some(Err(error.kind())),
+            Err(error) => self.final_state = Some(Err(error.kind())),
         }
         read
     }
@@ -182,7 +190,7 @@ impl<R: Read> Read for Packed<'_, R> {
     }
 }
 
-/// Unpacks an entry of a zip file.
+/// Decompresses a zip entry.
 struct Inflate<'a, R>(DeflateDecoder<BufReader<Packed<'a, R>>>);
 
 impl<R: Read> Read for Inflate<'_, R> {
@@ -192,8 +200,8 @@ impl<R: Read> Read for Inflate<'_, R> {
     }
 }
 
-/// Unpacks all members of a gzip file and ignores what follows them, as `gzip` does. flate2's `MultiGzDecoder` refuses
-/// the padding that some transfers add.
+/// Decompresses all members of a gzip file and ignores trailing data, as `gzip` does. flate2's
+/// `MultiGzDecoder` rejects the padding that some transfers add.
 struct Gunzip<'a, R>(Option<GzDecoder<BufReader<Packed<'a, R>>>>);
 
 impl<R: Read> Read for Gunzip<'_, R> {
@@ -217,7 +225,7 @@ impl<R: Read> Read for Gunzip<'_, R> {
     }
 }
 
-/// Unpacks all streams of an xz file, and ignores what follows them.
+/// Decompresses all streams in an xz file and ignores trailing data.
 struct Unxz<'a, R: Read> {
     stream: Option<XzReader<BufReader<R>>>,
     streams: &'a Allowance,

@@ -1,3 +1,5 @@
+//! Tests for finding and reading bundles in nested, damaged and oversized archives.
+
 use std::{
     fs::{self, File},
     io::Write as _,
@@ -21,7 +23,7 @@ fn manifest(node: &str) -> Vec<u8> {
     format!(r#"{{"format":1,"node":"{node}","at_ms":7}}"#).into_bytes()
 }
 
-/// A tar header, also for a path that `tar` would refuse to write.
+/// Builds a tar header, bypassing the `tar` crate's path validation.
 fn header(path: &str, kind: EntryType, size: u64) -> Vec<u8> {
     let mut header = Header::new_gnu();
     header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
@@ -62,7 +64,7 @@ fn zip(entries: Entries<'_>) -> Vec<u8> {
     archive.finish().unwrap()
 }
 
-/// A packed bundle with one part, which holds the node's name and comes before the manifest.
+/// Builds a `.tar.gz` bundle with one part, containing the node name, followed by the manifest.
 fn bundle(node: &str) -> Vec<u8> {
     gzip(&tar(&[
         (&format!("{node}/{PART}"), node.as_bytes()),
@@ -70,20 +72,20 @@ fn bundle(node: &str) -> Vec<u8> {
     ]))
 }
 
-/// An archive as it is, and in each kind of wrapping.
-fn wrapped(packed: &[u8]) -> [Vec<u8>; 5] {
+/// Returns the archive both unchanged and nested in various container formats.
+fn nested_variants(packed: &[u8]) -> [Vec<u8>; 5] {
     let case = gzip(&tar(&[("case/node.tar.gz", packed)]));
-    let mailed = zip(&[("node.tar.gz", packed)]);
+    let zip_archive = zip(&[("node.tar.gz", packed)]);
     let both = tar(&[("mailed.zip", &zip(&[("case.tgz", &case)]))]);
-    [packed.to_vec(), gzip(packed), case, mailed, both]
+    [packed.to_vec(), gzip(packed), case, zip_archive, both]
 }
 
-/// The files of the input's only bundle.
+/// Reads an input that is expected to contain exactly one bundle.
 fn read_one(input: &Input) -> Result<Files, Error> {
     let search = input.search()?;
     assert_eq!(search.bundles.len(), 1, "{search:?}");
     let whole = input.read(&search.bundles[0]);
-    // Reading one part has the same limits.
+    // `read_part` must enforce the same limits as `read`.
     let mut refusal = None;
     input.read_part(&search.bundles, PART, |_, part| refusal = part.err());
     if !search.bundles[0].is_damaged
@@ -98,17 +100,17 @@ fn read_one(input: &Input) -> Result<Files, Error> {
 }
 
 #[track_caller]
-fn assert_refused(packed: Vec<u8>, expected: &str) {
+fn assert_rejected(packed: Vec<u8>, expected: &str) {
     let refusal = read_one(&Input::from_bytes(packed)).unwrap_err();
     assert!(refusal.to_string().contains(expected), "{refusal}");
 }
 
 #[test]
-fn a_bundle_is_read_in_every_wrapping() {
+fn bundle_is_read_from_nested_archives() {
     let files: Entries<'_> = &[(PART, b"a"), (MANIFEST, &manifest("a"))];
     let padded = [bundle("a"), vec![0; 100]].concat();
     for packed in [bundle("a"), padded, tar(files), zip(files)] {
-        for packed in wrapped(&packed) {
+        for packed in nested_variants(&packed) {
             let files = read_one(&Input::from_bytes(packed)).unwrap();
             assert_eq!(files.keys().collect::<Vec<_>>(), [PART, MANIFEST]);
             assert_eq!(files[PART], b"a");
@@ -117,7 +119,7 @@ fn a_bundle_is_read_in_every_wrapping() {
 }
 
 #[test]
-fn other_files_of_a_must_gather_do_not_count_against_the_bundles_limits() {
+fn unrelated_files_do_not_count_against_bundle_limits() {
     let others = [
         header("gather/link", EntryType::Symlink, 0),
         header("gather/pods/", EntryType::Directory, 0).repeat(MAX_ENTRIES + 1),
@@ -134,13 +136,13 @@ fn other_files_of_a_must_gather_do_not_count_against_the_bundles_limits() {
 }
 
 #[test]
-fn each_of_several_nodes_is_listed_with_a_path_that_leads_to_it_alone() {
-    let folder = tempfile::tempdir().unwrap();
+fn each_bundle_can_be_opened_by_its_listed_path() {
+    let dir = tempfile::tempdir().unwrap();
     let nodes = tar(&[("b.tgz", &bundle("b")), ("b.tgz.2", &bundle("c"))]);
-    fs::write(folder.path().join("case.zip"), zip(&[("nodes", &nodes)])).unwrap();
+    fs::write(dir.path().join("case.zip"), zip(&[("nodes", &nodes)])).unwrap();
     let joined = [bundle("d"), bundle("a")].concat();
-    fs::write(folder.path().join("joined"), joined).unwrap();
-    let input = Input::open(folder.path()).unwrap();
+    fs::write(dir.path().join("joined"), joined).unwrap();
+    let input = Input::open(dir.path()).unwrap();
     let bundles = input.search().unwrap().bundles;
     let names: Vec<_> = bundles.iter().map(|found| &*found.node).collect();
     assert_eq!(names, ["a", "b", "c", "d"]);
@@ -149,16 +151,16 @@ fn each_of_several_nodes_is_listed_with_a_path_that_leads_to_it_alone() {
         assert_eq!(files[PART], found.node.as_bytes());
     }
     let mut parts = 0;
-    let take = |found: &Found, part: Result<Vec<u8>, Error>| {
+    let check_part = |found: &Found, part: Result<Vec<u8>, Error>| {
         assert_eq!(part.unwrap(), found.node.as_bytes());
         parts += 1;
     };
-    input.read_part(&bundles[1..], PART, take);
+    input.read_part(&bundles[1..], PART, check_part);
     assert_eq!(parts, 3);
 }
 
 #[test]
-fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
+fn unreadable_sibling_archives_are_reported() {
     let whole = bundle("a");
     let other = bundle("b");
     let input = Input::from_bytes(tar(&[
@@ -182,7 +184,7 @@ fn an_archive_that_may_hold_another_node_and_cannot_be_read_is_reported() {
 }
 
 #[test]
-fn a_zip_file_that_is_cut_or_has_a_wrong_byte_gives_no_wrong_content() {
+fn corrupt_zip_never_yields_wrong_content() {
     let whole = zip(&[(PART, b"content"), (MANIFEST, &manifest("a"))]);
     for position in 0..whole.len() {
         read_one(&Input::from_bytes(whole[..position].to_vec())).unwrap_err();
@@ -194,28 +196,28 @@ fn a_zip_file_that_is_cut_or_has_a_wrong_byte_gives_no_wrong_content() {
 }
 
 #[test]
-fn a_link_and_too_many_entries_are_refused_in_every_wrapping() {
-    let folders = header("a/b/", EntryType::Directory, 0).repeat(MAX_ENTRIES);
+fn invalid_or_excess_entries_are_rejected_at_any_depth() {
+    let directories = header("a/b/", EntryType::Directory, 0).repeat(MAX_ENTRIES);
     let entry = |path, kind| header(path, kind, 0);
     for (entries, expected) in [
         (entry("a/b", EntryType::Symlink), "not a regular file"),
         (entry("a/b", EntryType::Link), "not a regular file"),
         (entry("a/b", EntryType::Fifo), "not a regular file"),
         (entry("a/b", EntryType::Regular).repeat(2), "a second entry"),
-        (folders, "it has more than 4096 entries"),
+        (directories, "it has more than 4096 entries"),
     ] {
         let packed = [entries, tar(&[("a/manifest.json", &manifest("a"))])].concat();
-        for packed in wrapped(&gzip(&packed)) {
-            assert_refused(packed, expected);
+        for packed in nested_variants(&gzip(&packed)) {
+            assert_rejected(packed, expected);
         }
     }
 }
 
 #[test]
-fn a_folder_has_the_limits_of_an_archive() {
-    let folder = tempfile::tempdir().unwrap();
-    let read = || read_one(&Input::open(folder.path()).unwrap());
-    let path = |name: &str| folder.path().join(name);
+fn limits_also_apply_to_directories() {
+    let dir = tempfile::tempdir().unwrap();
+    let read = || read_one(&Input::open(dir.path()).unwrap());
+    let path = |name: &str| dir.path().join(name);
     fs::write(path(MANIFEST), manifest("a")).unwrap();
     assert_eq!(read().unwrap().len(), 1);
     let large = File::create(path("large")).unwrap();
@@ -235,7 +237,7 @@ fn a_folder_has_the_limits_of_an_archive() {
 }
 
 #[test]
-fn a_packed_bundle_past_the_limit_is_refused_before_its_content_is_read() {
+fn oversized_bundle_is_rejected_before_reading() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     let size = MAX_UNPACKED_BYTES;
     let start = [
@@ -252,42 +254,45 @@ fn a_packed_bundle_past_the_limit_is_refused_before_its_content_is_read() {
 }
 
 #[test]
-fn an_archive_that_unpacks_to_far_more_than_its_size_is_refused() {
+fn decompression_bomb_is_rejected() {
     let zeros = gzip(&vec![0; 1 << 20]).repeat(140);
     let packed = [gzip(&header("zeros", EntryType::Regular, 1 << 32)), zeros].concat();
-    let mailed = zip(&[("a.tar.gz", &bundle("a")), ("zeros.tar.gz", &packed)]);
-    assert_refused(mailed, "more than 128 MiB and more than 200 times its size");
+    let zip_archive = zip(&[("a.tar.gz", &bundle("a")), ("zeros.tar.gz", &packed)]);
+    assert_rejected(
+        zip_archive,
+        "more than 128 MiB and more than 200 times its size",
+    );
 }
 
 #[test]
-fn a_long_name_is_not_read_to_its_end() {
+fn oversized_gnu_long_name_is_rejected() {
     let name = header("././@LongLink", EntryType::GNULongName, 6 << 20);
     let packed = [name, vec![b'a'; 6 << 20], tar(&[("a", b"")])].concat();
-    assert_refused(packed, "damaged");
+    assert_rejected(packed, "damaged");
 }
 
 #[test]
-fn a_large_zip_file_inside_an_archive_is_not_kept_in_memory() {
+fn oversized_nested_zip_is_rejected() {
     let mut large = vec![0; usize::try_from(MAX_PACKED_BYTES).unwrap() + 1];
     large[..4].copy_from_slice(b"PK\x03\x04");
     let mut packed = header("a.zip", EntryType::Regular, large.len() as u64);
     packed.append(&mut large);
     packed.resize(packed.len().next_multiple_of(512) + 1_024, 0);
-    assert_refused(packed, "a zip file of more than 64 MiB");
+    assert_rejected(packed, "a zip file of more than 64 MiB");
 }
 
 #[test]
-fn two_bundles_under_one_path_are_refused() {
+fn bundles_with_same_path_are_rejected() {
     let one = manifest("a");
     let other = manifest("b");
-    assert_refused(
+    assert_rejected(
         tar(&[(MANIFEST, &one), (MANIFEST, &other)]),
         "the same path",
     );
 }
 
 #[test]
-fn layers_of_any_kind_end_at_the_limit() {
+fn nesting_limit_applies_to_gzip_tar_and_zip() {
     type Layer = fn(&[u8]) -> Vec<u8>;
     let layers: [Layer; 3] = [
         gzip,
@@ -296,12 +301,13 @@ fn layers_of_any_kind_end_at_the_limit() {
     ];
     for layer in layers {
         let deepest = (2..MAX_LAYERS).fold(bundle("a"), |packed, _| layer(&packed));
-        assert_refused(layer(&deepest), "more than 8 layers");
+        assert_rejected(layer(&deepest), "more than 8 layers");
         read_one(&Input::from_bytes(deepest)).unwrap();
     }
 }
 
-/// Asserts that the only bundle is node `a`'s and is intact. Returns the search's failures, one per line.
+/// Asserts that the input holds exactly one intact bundle, for node `a`. Returns the search
+/// failures, one per line.
 #[track_caller]
 fn search_failures(input: &Input) -> String {
     assert_eq!(read_one(input).unwrap()[PART], b"a");
@@ -314,7 +320,7 @@ fn search_failures(input: &Input) -> String {
 }
 
 #[test]
-fn the_attributes_that_macos_packs_are_no_bundle() {
+fn macos_metadata_is_ignored() {
     let entries: Entries<'_> = &[
         ("a.tgz", &bundle("a")),
         ("._a.tgz", b"attributes"),
@@ -326,7 +332,7 @@ fn the_attributes_that_macos_packs_are_no_bundle() {
 }
 
 #[test]
-fn a_zip_file_that_was_made_from_a_pipe_is_read() {
+fn zip_created_from_pipe_is_readable() {
     let mut archive = ZipArchiveWriter::new(Vec::new());
     let file = archive.new_file("-").unix_permissions(0o010_600);
     let (mut entry, config) = file.start().unwrap();
@@ -339,7 +345,7 @@ fn a_zip_file_that_was_made_from_a_pipe_is_read() {
 }
 
 #[test]
-fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archive() {
+fn partial_bundles_are_reported() {
     let other = bundle("b");
     let whole = manifest("b");
     for (name, content, expected) in [
@@ -369,15 +375,15 @@ fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archiv
             "b: it looks like a bundle",
         ),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
-        fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
+        fs::write(dir.path().join("a.tgz"), bundle("a")).unwrap();
         let entries: Entries<'_> = &[(name, content), ("a.tgz", &bundle("a"))];
         let tar = Input::from_bytes(tar(entries));
         let zip = Input::from_bytes(zip(entries));
-        for input in [Input::open(folder.path()).unwrap(), tar, zip] {
+        for input in [Input::open(dir.path()).unwrap(), tar, zip] {
             let failures = search_failures(&input);
             assert!(
                 failures.contains(expected) && !failures.contains('\n'),
@@ -389,23 +395,23 @@ fn what_is_left_of_another_nodes_bundle_is_reported_in_a_folder_and_in_an_archiv
 
 #[test]
 #[cfg(unix)]
-fn a_link_that_may_point_to_another_nodes_bundle_is_reported() {
+fn symlink_to_possible_bundle_is_reported() {
     use std::os::unix::fs::symlink;
     let link = header("b.tar.gz", EntryType::Symlink, 0);
     let packed = [link, tar(&[("a.tgz", &bundle("a"))])].concat();
     assert!(search_failures(&Input::from_bytes(packed)).contains("b.tar.gz: it is a link"));
 
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
+    fs::write(dir.path().join("a.tgz"), bundle("a")).unwrap();
     fs::write(elsewhere.path().join("b"), bundle("b")).unwrap();
-    let link = folder.path().join("other");
-    let input = Input::open(folder.path()).unwrap();
+    let link = dir.path().join("other");
+    let input = Input::open(dir.path()).unwrap();
     for (target, is_reported) in [
         (elsewhere.path().join("b"), true),
         (elsewhere.path().to_owned(), true),
-        (folder.path().join("a.tgz"), false),
-        (folder.path().to_owned(), false),
+        (dir.path().join("a.tgz"), false),
+        (dir.path().to_owned(), false),
     ] {
         symlink(&target, &link).unwrap();
         let failures = search_failures(&input);
@@ -419,7 +425,7 @@ fn a_link_that_may_point_to_another_nodes_bundle_is_reported() {
 }
 
 #[test]
-fn an_archive_that_is_cut_in_its_second_bundle_gives_the_first_and_is_reported() {
+fn truncated_archive_still_yields_earlier_bundle() {
     let whole = tar(&[
         ("a/manifest.json", &manifest("a")),
         ("a/agent/status.json", b"a"),
@@ -427,11 +433,12 @@ fn an_archive_that_is_cut_in_its_second_bundle_gives_the_first_and_is_reported()
         ("b/agent/status.json", b"b"),
     ]);
     for length in (2_048..=4_096).step_by(128) {
-        let unfinished = gzip(&whole[..length]);
-        let unfinished = unfinished[..unfinished.len() - 8].to_vec();
-        for (packed, is_plain) in [(whole[..length].to_vec(), true), (unfinished, false)] {
+        let truncated_gzip = gzip(&whole[..length]);
+        let truncated_gzip = truncated_gzip[..truncated_gzip.len() - 8].to_vec();
+        for (packed, is_plain) in [(whole[..length].to_vec(), true), (truncated_gzip, false)] {
             let input = Input::from_bytes(packed);
-            // Until the next header is whole, nothing shows that the first bundle has ended.
+            // The first bundle is not known to be complete until the next header has been read in
+            // full.
             if length < 2_560 && !(is_plain && length == 2_048) {
                 assert!(matches!(input.search(), Err(Error::CutOff)), "{length}");
                 continue;
@@ -446,11 +453,11 @@ fn an_archive_that_is_cut_in_its_second_bundle_gives_the_first_and_is_reported()
 }
 
 #[test]
-fn an_entry_that_cannot_be_read_does_not_block_the_bundle_beside_it() {
+fn unreadable_entry_does_not_affect_sibling_bundle() {
     let long = "d/".repeat(600);
     let packed = zip(&[(&format!("{long}x"), b""), ("a.tgz", &bundle("a"))]);
     assert!(search_failures(&Input::from_bytes(packed)).contains("a path of more than"));
-    // The offsets of the flags and of the method in a record of the central directory.
+    // Patch the flags (offset 8) or compression method (offset 10) in the central directory record.
     for (offset, value, expected) in [(8, 1, "a password"), (10, 12, "another method")] {
         let mut packed = zip(&[("notes.txt", b"notes"), ("a.tgz", &bundle("a"))]);
         let record = packed.windows(4).position(|bytes| bytes == b"PK\x01\x02");
@@ -473,37 +480,37 @@ fn an_entry_that_cannot_be_read_does_not_block_the_bundle_beside_it() {
 }
 
 #[test]
-fn streams_and_blocks_that_hold_nothing_are_refused_early() {
+fn excess_empty_streams_and_blocks_are_rejected() {
     const EXPECTED: &str = "empty or nearly so";
     let empty = gzip(b"").repeat(100_000);
     let start = gzip(&header("a", EntryType::Regular, 1 << 20));
     let tiny = [start, gzip(b"a").repeat(100_000)].concat();
     let stored_blocks = [&gzip(b"")[..10], &b"\0\0\0\xff\xff".repeat(100_000)].concat();
     for packed in [gzip(&empty), empty, gzip(&tiny), stored_blocks] {
-        assert_refused(packed, EXPECTED);
+        assert_rejected(packed, EXPECTED);
     }
 }
 
 #[test]
-fn the_files_of_a_folder_share_what_they_may_unpack_to_and_cannot_use_up_a_bundles_share() {
-    let folder = tempfile::tempdir().unwrap();
+fn exhausted_shared_budget_does_not_starve_bundle() {
+    let dir = tempfile::tempdir().unwrap();
     let start = gzip(&header("zeros", EntryType::Regular, 70 << 20));
     let zeros = gzip(&[start, gzip(&vec![0; 1 << 20]).repeat(71)].concat());
     for name in ["1", "2", "3"] {
-        fs::write(folder.path().join(name), &zeros).unwrap();
+        fs::write(dir.path().join(name), &zeros).unwrap();
     }
-    fs::write(folder.path().join("a.tgz"), bundle("a")).unwrap();
+    fs::write(dir.path().join("a.tgz"), bundle("a")).unwrap();
     let Search {
         bundles, failures, ..
-    } = Input::open(folder.path()).unwrap().search().unwrap();
+    } = Input::open(dir.path()).unwrap().search().unwrap();
     assert_eq!((bundles.len(), failures.len()), (1, 2), "{failures:?}");
     assert!(failures[0].to_string().contains("200 times its size"));
 }
 
 #[test]
-fn no_part_is_read_of_a_bundle_that_lacks_a_listed_one() {
-    let lists = br#"{"format":1,"parts":{"agent/status.json":1,"host.json":1}}"#;
-    let input = Input::from_bytes(tar(&[(MANIFEST, lists), (PART, b"a")]));
+fn read_part_rejects_incomplete_bundle() {
+    let manifest_json = br#"{"format":1,"parts":{"agent/status.json":1,"host.json":1}}"#;
+    let input = Input::from_bytes(tar(&[(MANIFEST, manifest_json), (PART, b"a")]));
     let mut parts = Vec::new();
     input.read_part(&input.search().unwrap().bundles, PART, |_, part| {
         parts.push(part)
@@ -512,11 +519,11 @@ fn no_part_is_read_of_a_bundle_that_lacks_a_listed_one() {
 }
 
 #[test]
-fn an_archivers_form_of_paths_and_a_message_after_the_end_change_nothing() {
-    for folder in ["/tmp/a/", "../a/", "a/../../b/", "C:\\a\\"] {
+fn unusual_paths_and_trailing_text_are_tolerated() {
+    for dir in ["/tmp/a/", "../a/", "a/../../b/", "C:\\a\\"] {
         let files: Entries<'_> = &[
-            (&format!("{folder}{PART}"), b"a"),
-            (&format!("{folder}{MANIFEST}"), &manifest("a")),
+            (&format!("{dir}{PART}"), b"a"),
+            (&format!("{dir}{MANIFEST}"), &manifest("a")),
         ];
         for packed in [tar(files), gzip(&tar(files)), zip(files)] {
             for lines in [0, 1, 40] {

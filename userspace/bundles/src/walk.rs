@@ -1,4 +1,5 @@
-//! Visits the files of a folder or an archive, and those of the archives in it. An archive is read as a stream.
+//! Recursively walks a directory or archive, including nested archives, and passes each entry to a
+//! [`Visitor`]. Archives are streamed.
 
 use std::{
     fs::{self, File},
@@ -18,9 +19,10 @@ use crate::{
     streams::{Allowance, Budget, GZIP_MAGIC, XZ_MAGIC},
 };
 
-/// The maximum number of bytes of headers and padding between two entries of a tar file: `tar` reads a long name into memory.
+/// Limit on the headers and padding between two tar entries. Needed because `tar` buffers long
+/// names in memory.
 const MAX_HEADER_BYTES: u64 = 4 << 20;
-/// The bytes of a block in a tar file.
+/// The tar block size in bytes.
 const BLOCK: usize = 512;
 /// Archivers on Windows write backslashes.
 const SEPARATORS: [char; 2] = ['/', '\\'];
@@ -32,19 +34,19 @@ const UNSUPPORTED: [(&[u8], &str); 4] = [
     (b"Rar!\x1a\x07", "RAR"),
 ];
 
-/// What an entry of a folder or an archive is.
+/// The type of a directory or archive entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A regular file, with the size in bytes that it claims.
+    /// A regular file and its declared size in bytes.
     File(u64),
     Folder,
-    /// A symbolic link on the disk to a file or folder outside the input.
+    /// An on-disk symlink that points outside the input.
     LinkOut,
-    /// A symbolic link on the disk whose target is missing.
+    /// A dangling on-disk symlink.
     BrokenLink,
     /// Any other link, a device or the like.
     Other,
-    /// An entry whose path is too long. Its place has only the start of that path.
+    /// An entry whose path is too long. The visitor sees a truncated path.
     LongPath,
 }
 
@@ -52,25 +54,26 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Skip,
-    /// Visit the entries inside, if the entry is a folder or an archive.
+    /// Descend into the entry if it is a directory or archive.
     Enter,
     /// Hand the content to [`Visitor::read`], if the entry is a file.
     Read,
 }
 
 pub(crate) trait Visitor {
-    /// Notes an entry, and decides what to do with it.
+    /// Called for each entry to decide how to handle it.
     fn visit(&mut self, place: &str, kind: Kind) -> Step;
 
-    /// Takes the content of a file that claims to have `size` bytes.
+    /// Called with the contents of a file and its declared `size`.
     fn read(&mut self, place: &str, size: u64, content: &mut dyn Read) -> Result<(), Error>;
 
-    /// Takes the content of a file that was entered but is no archive. A compressed file arrives unpacked.
+    /// Called with the decompressed contents when an entered file turns out not to be an archive.
     fn read_plain(&mut self, _place: &str, _content: &mut dyn Read) -> Result<(), Error> {
         Err(Error::NoArchive)
     }
 
-    /// Notes that the file, folder or archive at `place` could not be read to its end. The walk goes on with the next entry.
+    /// Called when the entry at `place` cannot be read completely. The walk continues with the next
+    /// entry.
     fn failed(&mut self, place: &str, error: Error);
 
     /// Whether the walk can end early.
@@ -88,7 +91,7 @@ pub(crate) fn walk(input: &Input, visitor: &mut dyn Visitor) {
     };
     let result = match &input.bytes {
         Some(bytes) => walk.visit_seekable("", bytes.len() as u64, Cursor::new(bytes)),
-        None if input.root.is_dir() => walk.visit_folder("", &input.root),
+        None if input.root.is_dir() => walk.visit_directory("", &input.root),
         None => walk.visit_disk_archive("", &input.root),
     };
     walk.report("", result);
@@ -97,7 +100,7 @@ pub(crate) fn walk(input: &Input, visitor: &mut dyn Visitor) {
 struct Walk<'a> {
     visitor: &'a mut dyn Visitor,
     budget: &'a Budget,
-    /// The input's path without links.
+    /// The canonical path of the input.
     root: PathBuf,
 }
 
@@ -123,11 +126,11 @@ impl Walk<'_> {
         }
     }
 
-    /// Visits a folder of the disk, and follows no link.
-    fn visit_folder(&mut self, folder: &str, path: &Path) -> Result<(), Error> {
+    /// Walks an on-disk directory without following symlinks.
+    fn visit_directory(&mut self, directory: &str, path: &Path) -> Result<(), Error> {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            let place = join(folder, &entry.file_name().to_string_lossy());
+            let place = join(directory, &entry.file_name().to_string_lossy());
             let result = self.visit_disk_entry(&place, &entry);
             self.report(&place, result);
             if self.visitor.is_done() {
@@ -157,7 +160,7 @@ impl Walk<'_> {
             Kind::Other
         };
         match (self.visitor.visit(place, kind), kind) {
-            (Step::Enter, Kind::Folder) => self.visit_folder(place, &path),
+            (Step::Enter, Kind::Folder) => self.visit_directory(place, &path),
             (Step::Enter, Kind::File(_)) => self.visit_disk_archive(place, &path),
             (Step::Read, Kind::File(size)) => {
                 self.visitor.read(place, size, &mut File::open(path)?)
@@ -171,7 +174,7 @@ impl Walk<'_> {
         self.visit_seekable(place, file.metadata()?.len(), file)
     }
 
-    /// Visits an archive of `size` bytes that is inside no other archive.
+    /// Walks a top-level archive of `size` bytes.
     fn visit_seekable(
         &mut self,
         place: &str,
@@ -193,7 +196,8 @@ impl Walk<'_> {
         })
     }
 
-    /// Visits an archive of any format. The content decides the format, since mail programs and browsers change names.
+    /// Walks an archive of any format. The format is detected from the contents, since mail clients
+    /// and browsers rename files.
     fn visit_stream(
         &mut self,
         place: &str,
@@ -230,18 +234,23 @@ impl Walk<'_> {
 
     fn visit_tar(
         &mut self,
-        folder: &str,
+        directory: &str,
         stream: &mut dyn Read,
         limits: NestingLimits,
     ) -> Result<(), Error> {
         let entry_allowance = Allowance::new(MAX_HEADER_BYTES);
         let mut stream = entry_allowance.limit(stream);
         let mut end = 0;
-        let mut marked = EndMarker::new(&mut stream);
-        let result =
-            self.visit_tar_entries(folder, &mut marked, &entry_allowance, &mut end, limits);
+        let mut marker_reader = EndMarker::new(&mut stream);
+        let result = self.visit_tar_entries(
+            directory,
+            &mut marker_reader,
+            &entry_allowance,
+            &mut end,
+            limits,
+        );
         match result {
-            Err(Error::Damaged) if marked.has_only_text_after(end) => Ok(()),
+            Err(Error::Damaged) if marker_reader.has_only_text_after(end) => Ok(()),
             Err(Error::Damaged) if stream.is_at_end() => Err(Error::CutOff),
             Ok(()) if stream.position <= end && !self.visitor.is_done() => Err(Error::NoEndMarker),
             result => result,
@@ -251,44 +260,47 @@ impl Walk<'_> {
     /// Visits the entries of a tar file, and sets `end` to the position at which the last one ends.
     fn visit_tar_entries(
         &mut self,
-        folder: &str,
+        directory: &str,
         stream: &mut dyn Read,
         entry_allowance: &Allowance,
         end: &mut u64,
         limits: NestingLimits,
     ) -> Result<(), Error> {
         let mut archive = Archive::new(stream);
-        // This reads archives that `cat` has joined, and reaches the checksum at the end of a gzip file.
+        // Read past the end marker to support concatenated archives and to reach the gzip checksum.
         archive.set_ignore_zeros(true);
         for entry in archive.entries()? {
             let mut entry = entry?;
-            let (kind, stored) = match entry.header().entry_type() {
+            let (kind, stored_size) = match entry.header().entry_type() {
                 EntryType::Regular | EntryType::Continuous => {
                     (Some(Kind::File(entry.size())), entry.size())
                 }
                 EntryType::Directory => (Some(Kind::Folder), entry.size()),
                 EntryType::GNUSparse => {
                     // Holes take time to read, but do not count against the budget.
-                    let stored = entry.header().entry_size()?;
-                    let is_dense = entry.size() / 4 <= stored;
+                    let stored_size = entry.header().entry_size()?;
+                    let is_dense = entry.size() / 4 <= stored_size;
                     let kind = if is_dense {
                         Kind::File(entry.size())
                     } else {
                         Kind::Other
                     };
-                    (Some(kind), stored)
+                    (Some(kind), stored_size)
                 }
                 EntryType::XGlobalHeader => (None, entry.size()),
                 _ => (Some(Kind::Other), entry.size()),
             };
 
-            entry_allowance.set(stored.saturating_add(MAX_HEADER_BYTES));
-            let last = entry.raw_file_position().saturating_add(stored);
+            entry_allowance.set(stored_size.saturating_add(MAX_HEADER_BYTES));
+            let last = entry.raw_file_position().saturating_add(stored_size);
             *end = last.checked_next_multiple_of(BLOCK as u64).unwrap_or(last);
 
             let Some(kind) = kind else { continue };
-            let (place, kind) =
-                locate_entry(folder, &String::from_utf8_lossy(&entry.path_bytes()), kind);
+            let (place, kind) = locate_entry(
+                directory,
+                &String::from_utf8_lossy(&entry.path_bytes()),
+                kind,
+            );
             self.visit_archive_entry(&place, kind, limits, || Ok(&mut entry))?;
             if self.visitor.is_done() {
                 break;
@@ -299,13 +311,13 @@ impl Walk<'_> {
 
     fn visit_zip(
         &mut self,
-        folder: &str,
+        directory: &str,
         file: impl Read + Seek,
         limits: NestingLimits,
     ) -> Result<(), Error> {
         const FILE_TYPE_MASK: u32 = 0o170_000;
         const REGULAR: u32 = 0o100_000;
-        // `zip` gives this type to what it has read from a pipe.
+        // `zip` uses this file type for data that it read from a pipe.
         const FIFO: u32 = 0o010_000;
 
         let budget = self.budget;
@@ -322,13 +334,13 @@ impl Walk<'_> {
             } else {
                 Kind::Other
             };
-            let (place, kind) = locate_entry(folder, &name, kind);
+            let (place, kind) = locate_entry(directory, &name, kind);
             self.visit_archive_entry(&place, kind, limits, || {
                 if record.flags().is_encrypted() {
                     return Err(Error::Unsupported("a password"));
                 }
                 let entry = archive.get_entry(record.wayfinder())?;
-                // The packed bytes count too: many entries can share them.
+                // Charge for compressed bytes too, since many entries can point at the same data.
                 let packed = budget.bytes.limit(entry.reader());
                 let content: Box<dyn Read> = match record.compression_method() {
                     CompressionMethod::STORE => Box::new(packed),
@@ -373,7 +385,7 @@ fn read_head(stream: &mut dyn Read) -> Result<Vec<u8>, Error> {
     Ok(head)
 }
 
-/// Whether `head` is a tar header, by its checksum: the oldest format of tar has no magic number.
+/// Detects a tar header by its checksum, since the oldest tar format lacks a magic number.
 fn is_tar(head: &[u8]) -> bool {
     if head.len() != BLOCK {
         return false;
@@ -384,8 +396,8 @@ fn is_tar(head: &[u8]) -> bool {
     stored_checksum.is_some() && stored_checksum == header.cksum().ok()
 }
 
-/// The place and the kind of the entry at `path` in an archive. Nothing is written there, so a leading `/` and
-/// each `..` are just dropped.
+/// Normalises the path of an archive entry, and changes its kind if the path is too long. Nothing
+/// is extracted to disk, so a leading `/` and any `..` components are simply dropped.
 fn locate_entry(archive: &str, path: &str, kind: Kind) -> (String, Kind) {
     let (start, rest) = path.split_at(path.floor_char_boundary(MAX_PATH_BYTES));
     let names: Vec<_> = start

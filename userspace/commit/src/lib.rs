@@ -11,13 +11,14 @@ use std::{
 
 use proc_macro::TokenStream;
 
-/// The commit's hash if `git archive` has made this source tree; otherwise a placeholder.
+/// The commit hash if this tree was exported by `git archive`, otherwise a placeholder.
 const ARCHIVED: &str = include_str!("../archived");
 /// How many hex digits of the hash are shown.
 const DIGITS: usize = 12;
 
-/// Expands to the short hash of the commit, as an `Option<&'static str>`. It is `None` if the source is neither a clone nor
-/// made by `git archive`. Uncommitted changes do not show. Only for packages directly in `userspace/`.
+/// Expands to the short commit hash as an `Option<&'static str>`, or `None` if the source tree is
+/// neither a clone nor a `git archive` export. Uncommitted changes are ignored. Only works for
+/// packages directly under `userspace/`.
 #[doc(hidden)]
 #[proc_macro]
 pub fn commit(_: TokenStream) -> TokenStream {
@@ -25,8 +26,8 @@ pub fn commit(_: TokenStream) -> TokenStream {
     let root = package.join("../..");
     let head = git(&root, &["rev-parse", "HEAD"]).unwrap_or_default();
     let hash = short(ARCHIVED).or(short(&head));
-    // Cargo watches included files. The program does not contain them.
-    let includes: String = files_of_head(&root)
+    // Including these files makes Cargo rebuild when they change. They don't end up in the binary.
+    let includes: String = head_files(&root)
         .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
         .collect();
     let code = format!("{{ {includes} {hash:?} }}");
@@ -42,8 +43,8 @@ fn short(hash: &str) -> Option<&str> {
     }
 }
 
-/// The files of git that change when another commit is checked out or made.
-fn files_of_head(root: &Path) -> impl Iterator<Item = String> {
+/// Returns the git metadata files that change on commit or checkout.
+fn head_files(root: &Path) -> impl Iterator<Item = String> {
     let branch = git(root, &["symbolic-ref", "HEAD"]);
     // A packed branch has no file, but the reflog still grows.
     let names = ["HEAD", "logs/HEAD"]
@@ -57,7 +58,8 @@ fn files_of_head(root: &Path) -> impl Iterator<Item = String> {
         .filter_map(|file| file.into_os_string().into_string().ok())
 }
 
-/// The output of a git command, if `root` is the top of a clone. Unpacked sources may be inside another project's clone.
+/// Runs git and returns its output, but only if `root` is a repository root. This avoids picking up
+/// an unrelated repository that the sources were unpacked into.
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     if !root.join(".git").exists() {
         return None;

@@ -1,4 +1,5 @@
-//! Reads which of this node's TCP SYNs and echo requests got a reply.
+//! Reads the maps that track whether this node's TCP SYNs and echo requests ("attempts") were
+//! answered.
 
 use std::path::Path;
 
@@ -7,35 +8,36 @@ use neighsteer_common::abi::{self, Attempts, Expected};
 
 use crate::{error::DatapathError, read::open};
 
-/// An address that this node has sent attempts to: TCP SYNs or echo requests.
+/// An address that this node has sent TCP SYNs or echo requests to.
 #[derive(Clone, Copy, Debug)]
 pub struct Destination {
     /// All attempts since the last packet from the address.
     pub attempts: Attempts,
-    /// The attempts to ports or an echo that have answered before; all zero if no attempt is unanswered.
+    /// Attempts to services that have answered before. All zero if nothing is outstanding.
     pub expected: Expected,
-    /// Time of the first attempt since the last packet from the MAC [`Attempts::answered_by`], in ns since boot. `None`
-    /// without unanswered attempts or an earlier answer, or if that MAC has sent since.
+    /// Time of the first attempt since the last packet from [`Attempts::answered_by`], in ns since
+    /// boot. `None` if nothing is outstanding, the address has never answered, or that MAC has
+    /// since sent traffic.
     pub silent_ns: Option<u64>,
 }
 
-/// The addresses that the eBPF program on `interface` has seen this node send TCP SYNs or echo requests to, answered or
-/// not. Only one address for each hash slot is kept. Empty with XDP.
+/// Returns the destinations of the TCP SYNs and echo requests sent on `interface`, answered or not.
+/// Each hash slot holds only one address. Always empty with XDP.
 ///
 /// # Errors
-/// If nothing is attached, the program is of a release without these maps, or they cannot be read.
+/// If nothing is attached, the attached program predates these maps, or they cannot be read.
 pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, DatapathError> {
     let attempts: Array<_, Attempts> = open(interface, bpffs, abi::ATTEMPTS, TryFrom::try_from)?;
     let expected: Array<_, Expected> = open(interface, bpffs, abi::EXPECTED, TryFrom::try_from)?;
     let silent: Array<_, u64> = open(interface, bpffs, abi::SILENT, TryFrom::try_from)?;
 
-    // An earlier release's program has left IPv6 addresses in other slots.
-    let used = (0..).zip(attempts.iter()).filter_map(|(index, slot)| {
+    // Skip stale entries from earlier releases, which hashed IPv6 addresses to different slots.
+    let occupied_slots = (0..).zip(attempts.iter()).filter_map(|(index, slot)| {
         slot.ok()
             .filter(|slot| slot.last_ns > 0 && abi::attempts_slot(slot.address) == index)
     });
 
-    let destinations = used.map(|attempts| {
+    let destinations = occupied_slots.map(|attempts| {
         let mut destination = Destination {
             attempts,
             expected: Expected::default(),
@@ -43,9 +45,9 @@ pub fn destinations(interface: &str, bpffs: &Path) -> Result<Vec<Destination>, D
         };
         if attempts.count > 0 {
             let slot = abi::attempts_slot(attempts.address);
-            // An earlier release's program leaves this map as it is, so it may be about older attempts.
+            // Programs from earlier releases don't update this map, so the entry may be stale.
             let is_current =
-                |found: &Expected| found.count == 0 || found.first_ns >= attempts.first_ns;
+                |entry: &Expected| entry.count == 0 || entry.first_ns >= attempts.first_ns;
             destination.expected = expected
                 .get(&slot, 0)
                 .ok()

@@ -10,23 +10,24 @@ use nix::{
 
 use super::error::DatapathError;
 
-/// Makes sure that `path` is in a bpffs. Otherwise mounts a bpffs there, as bpftool does.
+/// Ensures that `path` is on a bpffs, mounting one there if necessary, as bpftool does.
 ///
 /// # Errors
-/// If the directory cannot be made or the mount is refused.
+/// If creating the directory or mounting fails.
 pub fn ensure(path: &Path) -> Result<(), DatapathError> {
     if is_bpffs(path) {
         return Ok(());
     }
-    let mounted = fs::create_dir_all(path).and_then(|()| {
+    let mount_result = fs::create_dir_all(path).and_then(|()| {
         if is_bpffs(path) {
             Ok(())
         } else {
             Ok(mount_at(path)?)
         }
     });
-    // Not `DatapathError::Permission`: its message names CAP_BPF, which does not allow mounting.
-    mounted.map_err(|source| DatapathError::Refused {
+    // Avoid `DatapathError::Permission` here. Its message suggests CAP_BPF, which does not allow
+    // mounting.
+    mount_result.map_err(|source| DatapathError::Refused {
         action: format!(
             "mount bpffs on {} (mount it on the node, or name another place)",
             path.display()
@@ -35,7 +36,7 @@ pub fn ensure(path: &Path) -> Result<(), DatapathError> {
     })
 }
 
-/// Whether `path` exists and lies in a bpffs.
+/// Returns `true` if `path` exists and is on a bpffs.
 #[must_use]
 pub fn is_bpffs(path: &Path) -> bool {
     statfs(path).is_ok_and(|status| status.filesystem_type() == BPF_FS_MAGIC)
@@ -43,8 +44,8 @@ pub fn is_bpffs(path: &Path) -> bool {
 
 fn mount_at(path: &Path) -> nix::Result<()> {
     let none: Option<&Path> = None;
-    // Keeps the new mount from spreading to other mount namespaces; a path that is no mount point
-    // is made one first.
+    // Stop the new mount from propagating to other mount namespaces. If `path` is not yet a mount
+    // point, bind-mount it onto itself first.
     let flags = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
     let make_private = || mount(Some("none"), path, none, flags, none);
     match make_private() {

@@ -1,4 +1,4 @@
-//! Removes an attachment with its pins.
+//! Detaches the eBPF program from an interface and cleans up its pins.
 
 use std::path::Path;
 
@@ -14,14 +14,14 @@ use super::{
     renamed,
 };
 
-/// Detaches our program from an interface, and removes its pins and counters. Returns whether anything was
-/// there. The interface may be gone already. The attachment may be of another ABI version.
+/// Detaches our program and removes its pins and counters. Returns `true` if there was anything to
+/// remove. Works for any ABI version, even if the interface no longer exists.
 ///
-/// The clsact qdisc stays: others may use it.
+/// The clsact qdisc is left in place, since other programs may be using it.
 ///
 /// # Errors
-/// If the process lacks a permission, a pin or filter cannot be removed, or another process holds the link open, so
-/// that the program stays attached. After a failed removal, the other parts are still removed; the first error is
+/// If permission is denied, a pin or filter cannot be removed, or another process keeps the program
+/// attached by holding its link open. Cleanup continues after a failure, and the first error is
 /// returned.
 pub fn detach(interface: &str, bpffs: &Path) -> Result<bool, DatapathError> {
     crate::requirements::check_capabilities()?;

@@ -1,4 +1,4 @@
-//! The errors of the datapath. Each message is one line.
+//! Error types for loading, attaching and querying the eBPF programs. All messages fit on one line.
 
 use std::{
     error::Error,
@@ -40,7 +40,8 @@ impl Display for MapShape {
     }
 }
 
-/// Why the eBPF program could not be attached or detached, or its maps read. A failed attachment leaves nothing behind.
+/// An error attaching or detaching the eBPF program, or reading its maps. A failed attach is rolled
+/// back.
 #[derive(Debug, thiserror::Error)]
 pub enum DatapathError {
     /// No such interface.
@@ -49,7 +50,7 @@ pub enum DatapathError {
         /// The name of the missing interface.
         interface: String,
     },
-    /// The process may not use BPF.
+    /// The process lacks permission to use BPF.
     #[error(
         "this needs root, or the capabilities CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN: they let it load BPF \
          programs and attach them to interfaces"
@@ -70,7 +71,7 @@ pub enum DatapathError {
         /// The name of the missing program or map.
         name: &'static str,
     },
-    /// A pinned map does not fit the program.
+    /// A pinned map is incompatible with the program.
     #[error("{} is a {pinned}, not a {wanted}: detach the interface first", path.display())]
     CountersShape {
         /// The pin.
@@ -98,7 +99,8 @@ pub enum DatapathError {
         /// The interface.
         interface: String,
     },
-    /// The kernel has no BPF links for XDP, so the attachment could not be pinned and was undone.
+    /// The kernel does not support BPF links for XDP, so the attachment could not be pinned and was
+    /// rolled back.
     #[error("the kernel has no BPF links for XDP: the XDP program needs Linux 5.18 or newer")]
     NoLinks,
     /// Nothing is attached.
@@ -109,16 +111,16 @@ pub enum DatapathError {
         /// The pin that is missing.
         path: PathBuf,
     },
-    /// The pins are removed, and the program still runs.
+    /// The pins were removed, but the program is still running.
     #[error("{interface} still has the program: another process holds its link open")]
     Held {
         /// The interface.
         interface: String,
     },
-    /// Any other failure, such as of a system call or of parsing the eBPF object.
+    /// Any other failure, such as a failed system call or an unparseable eBPF object.
     #[error("cannot {action}: {source}")]
     Refused {
-        /// The failed action, as the words after "cannot".
+        /// The action that failed, phrased to follow "cannot".
         action: String,
         /// The underlying error.
         source: Box<dyn Error + Send + Sync>,

@@ -1,4 +1,4 @@
-//! Reads the ARP/NDP events that a program has queued.
+//! Drains and decodes the ring buffer of ARP/NDP events written by the eBPF program.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use super::{error::DatapathError, read};
 /// An ARP or NDP frame that the program has reported: a neighbour's first frame, or a frame that failed a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Time of the frame, in ns since boot without suspended time.
+    /// When the frame was seen, in ns since boot, excluding time spent suspended.
     pub at_ns: u64,
     /// Whether the frame entered or left the node.
     pub direction: Direction,
@@ -30,7 +30,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// Decodes an [`abi::FrameEvent`]; `None` if it is truncated, or has a value that only a later version knows.
+    /// Decodes an [`abi::FrameEvent`]. Returns `None` if it is truncated or contains an unknown
+    /// value from a newer version.
     pub(crate) fn read(mut event: &[u8]) -> Option<Self> {
         let rest = &mut event;
         let at_ns = u64::from_ne_bytes(take(rest)?);
@@ -67,7 +68,7 @@ pub(crate) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
-/// Removes and returns the events since the last call, oldest first. Each event reaches only one process.
+/// Drains the pending events, oldest first. Each event is delivered to only one process.
 ///
 /// # Errors
 /// If nothing is attached, or the buffer cannot be read.
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_read_as_the_program_wrote_it() {
+    fn event_decodes_from_abi_layout() {
         let verdict = Verdict {
             kind: Kind::ArpReply,
             decision: Decision::SteerArp,

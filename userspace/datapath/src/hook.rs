@@ -29,7 +29,7 @@ impl fmt::Display for Hook {
 pub enum Mode {
     /// A TCX link (Linux 6.6 and newer).
     Tcx,
-    /// A filter of the clsact qdisc.
+    /// A filter on the clsact qdisc.
     Clsact,
     /// XDP in the driver.
     XdpNative,

@@ -20,15 +20,16 @@
 //!
 //! The members of a bond share the maps from `mac_changes` to `probed`.
 //!
-//! Attaching takes over the pins of an older or newer ABI version, except these maps. The existing link gets the new
-//! program, and a map with the same definition keeps its counts. So a version that changes the meaning of a key or a
-//! value must change the map's definition or the name of its pin.
+//! Apart from those maps, attaching takes over pins from older and newer ABI versions. The existing
+//! link is switched to the new program, and maps with an unchanged definition keep their contents.
+//! Any version that changes the meaning of a key or value must therefore also change the map
+//! definition or pin name.
 //!
 //! If an interface is renamed, the next attach moves its pins to a directory with the new name. If two interfaces have
 //! swapped names, one directory is temporarily called `%aside-<interface>`.
 //!
-//! Kernels before 6.6 have no TCX. On these, the program is a filter on the interface's clsact qdisc, and no link is
-//! pinned.
+//! TCX is unavailable before Linux 6.6, so on older kernels the program is attached as a clsact
+//! filter and no link is pinned.
 #![forbid(unsafe_code)]
 
 pub mod attach;

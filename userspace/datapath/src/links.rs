@@ -1,4 +1,5 @@
-//! Pinned links, and where they are attached.
+//! Opens pinned BPF links, determines which interface they are attached to, and waits for them to
+//! detach.
 
 use std::{
     fs,
@@ -63,8 +64,8 @@ impl OpenLink {
             && self.runs_on(interface_index) != Some(false)
     }
 
-    /// Whether an interface of our network namespace runs the link's program; `None` without the permission to query
-    /// that.
+    /// Checks whether the link's program runs on an interface in our network namespace. Returns
+    /// `None` if the query is not permitted.
     pub(crate) fn runs_on(&self, interface_index: u32) -> Option<bool> {
         runs_program(
             interface_index,
@@ -74,8 +75,8 @@ impl OpenLink {
         )
     }
 
-    /// Closes a link without a pin. Waits until the kernel has detached its program, which happens some time
-    /// after the last reference is gone.
+    /// Closes an unpinned link and waits for its program to detach. The kernel does this
+    /// asynchronously once the last reference is dropped.
     ///
     /// Returns `false` if the program still runs after `DETACH_TIMEOUT`: another process may hold the link. Without the
     /// permission to list TCX programs, returns `true` at once.
@@ -83,7 +84,8 @@ impl OpenLink {
         drop(self.link);
         let deadline = Instant::now() + DETACH_TIMEOUT;
         loop {
-            // Checked before the query, whose result may be outdated on a slow machine.
+            // Check the deadline first, since on a slow machine the query result may be stale by
+            // the time it returns.
             let timed_out = Instant::now() > deadline;
             let is_running = runs_program(
                 interface_index,
@@ -102,8 +104,8 @@ impl OpenLink {
     }
 }
 
-/// Whether an interface runs the program with `program_id`. `None` if the query is denied: listing TCX programs takes
-/// `CAP_SYS_ADMIN`, which an agent needs for nothing else.
+/// Checks whether `program_id` is attached to an interface. Returns `None` if permission is denied.
+/// Listing TCX programs requires `CAP_SYS_ADMIN`, which the agent does not otherwise need.
 fn runs_program(
     interface_index: u32,
     link_type: Option<LinkType>,
@@ -141,25 +143,25 @@ pub(crate) fn name_of(interface_index: u32) -> Option<String> {
 /// The interface index and tc direction of a link that this process has open, from `/proc/self/fdinfo`.
 fn attach_point(link_id: u32) -> Option<(Option<u32>, TcAttachType)> {
     for entry in fs::read_dir("/proc/self/fdinfo").ok()? {
-        // A descriptor may be closed meanwhile by another thread.
-        let Ok(text) = fs::read_to_string(entry.ok()?.path()) else {
+        // Another thread may have closed the descriptor in the meantime.
+        let Ok(fdinfo) = fs::read_to_string(entry.ok()?.path()) else {
             continue;
         };
-        if field(&text, "link_id:") == Some(link_id) {
-            let attach_type = if text.contains("egress") {
+        if field(&fdinfo, "link_id:") == Some(link_id) {
+            let attach_type = if fdinfo.contains("egress") {
                 TcAttachType::Egress
             } else {
                 TcAttachType::Ingress
             };
-            let index = field(&text, "ifindex:").filter(|index| *index != 0);
+            let index = field(&fdinfo, "ifindex:").filter(|index| *index != 0);
             return Some((index, attach_type));
         }
     }
     None
 }
 
-fn field(text: &str, name: &str) -> Option<u32> {
-    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+fn field(fdinfo: &str, name: &str) -> Option<u32> {
+    let value = fdinfo.lines().find_map(|line| line.strip_prefix(name))?;
     value.trim().parse().ok()
 }
 
@@ -168,11 +170,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_read_by_their_whole_name() {
-        let text =
+    fn fdinfo_fields_match_by_full_name() {
+        let fdinfo =
             "pos:\t0\nlink_type:\ttcx\nlink_id:\t42\nifindex:\t7\nattach_type:\ttcx_ingress\n";
-        assert_eq!(field(text, "link_id:"), Some(42));
-        assert_eq!(field(text, "ifindex:"), Some(7));
-        assert_eq!(field(text, "prog_id:"), None);
+        assert_eq!(field(fdinfo, "link_id:"), Some(42));
+        assert_eq!(field(fdinfo, "ifindex:"), Some(7));
+        assert_eq!(field(fdinfo, "prog_id:"), None);
     }
 }

@@ -1,4 +1,5 @@
-//! Loads the eBPF object.
+//! Loads the eBPF object into the kernel, after checking that its ABI version and any reused maps
+//! are compatible.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -33,11 +34,11 @@ pub static OBJECT: &[u8] = aya::include_bytes_aligned!(env!("NEIGHSTEER_BPF_OBJE
 /// Runs an uplink's program through the kernel's verifier. Nothing is attached or pinned.
 ///
 /// # Errors
-/// As [`check_preconditions`], or if the kernel refuses a map or the program.
+/// If [`check_preconditions`] fails, or the kernel rejects a map or the program.
 #[doc(hidden)]
 pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
     check_preconditions()?;
-    // The verifier skips what the settings turn off.
+    // Set a policy, because the verifier skips code that the settings disable.
     let policy = Policy {
         bridge_mac: [2, 0, 0, 0, 0, 1],
         gateway_vlan: None,
@@ -57,12 +58,13 @@ pub fn check_program(hook: Hook) -> Result<(), DatapathError> {
     }
 }
 
-/// Creates the maps of an object and makes its programs ready to be loaded.
+/// Creates an object's maps and prepares its programs for loading.
 ///
-/// `reused_maps` has names of maps with their pins from an earlier load. The programs continue counting in these maps.
+/// `reused_maps` lists the names and pin paths of existing maps to use instead of creating new
+/// ones.
 ///
 /// # Errors
-/// If the object has another ABI version, a pinned map has another shape, or a map cannot be created.
+/// If the ABI version or the shape of a pinned map does not match, or a map cannot be created.
 pub(crate) fn load(
     object: &[u8],
     settings: &Settings,
@@ -72,8 +74,8 @@ pub(crate) fn load(
     let mut loader = EbpfLoader::new();
     loader.override_global(abi::SETTINGS, settings, true);
     if settings.policy_set == 0 {
-        // Only an uplink's program reports MACs and paths. Each virtual machine's port would cost 3 MiB for nothing. aya rounds
-        // a ring buffer up to a page.
+        // Only uplinks report MACs and paths, so shrink these maps to avoid wasting 3 MiB per VM
+        // port. aya rounds ring buffers up to one page.
         for name in [
             abi::LAST_MACS,
             abi::MAC_CHANGES,
@@ -91,7 +93,7 @@ pub(crate) fn load(
     loader.load(object).map_err(cannot("load the eBPF object"))
 }
 
-/// Fails unless the object has the settings of our ABI version.
+/// Checks the object's ABI version by looking for our versioned settings symbol.
 fn check_abi(object: &[u8]) -> Result<(), DatapathError> {
     let settings = [0; size_of::<Settings>()];
     parse(object)?
@@ -110,7 +112,7 @@ pub(crate) fn check_shape(
 
 /// Fails unless the map at `pin` has the shape that the embedded object defines for `name`.
 pub(crate) fn check_own_shape(name: &'static str, pin: &Path) -> Result<(), DatapathError> {
-    // The agent reads its maps every two seconds, and an object takes a millisecond to parse.
+    // Cached because the agent reads its maps every two seconds and parsing takes a millisecond.
     static SHAPES: LazyLock<BTreeMap<String, MapShape>> = LazyLock::new(|| {
         parse(OBJECT)
             .map(|object| shapes(&object))
@@ -177,15 +179,16 @@ where
     program.try_into().map_err(refused)
 }
 
-/// Loads a program. The verifier gives up if the thread has a pending signal. The load is then tried again,
-/// as often as libbpf does.
+/// Loads a program, retrying if a pending signal interrupts the verifier. The retry limit matches
+/// libbpf.
 pub(crate) fn load_with_retries(
     hook: Hook,
     mut load: impl FnMut() -> Result<(), ProgramError>,
 ) -> Result<(), DatapathError> {
     const ATTEMPTS: usize = 5;
     let explain_error = |error| match error {
-        // `EACCES` comes from the verifier: no capability is missing.
+        // Here `EACCES` means that the verifier rejected the program, not that a capability is
+        // missing.
         ProgramError::LoadError {
             io_error,
             verifier_log,
@@ -218,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_whose_verification_was_interrupted_is_loaded_again() {
+    fn interrupted_load_is_retried() {
         let interrupted = || ProgramError::LoadError {
             io_error: Errno::EAGAIN.into(),
             verifier_log: aya_obj::VerifierLog::new(String::new()),
@@ -227,24 +230,26 @@ mod tests {
         load_with_retries(Hook::Tc, || results.pop().unwrap()).unwrap();
         assert!(results.is_empty());
         let mut calls = 0;
-        let refuse = || {
+        let failing_load = || {
             calls += 1;
             Err(interrupted())
         };
-        load_with_retries(Hook::Tc, refuse).unwrap_err();
+        load_with_retries(Hook::Tc, failing_load).unwrap_err();
         assert_eq!(calls, 5);
     }
 
     #[test]
-    fn the_verifiers_log_is_not_part_of_the_error() {
+    fn error_omits_full_verifier_log() {
         let log = "0: (b7) r0 = 0\n".repeat(10_000) + "invalid func unknown#160\n";
-        let refuse = || {
+        let failing_load = || {
             Err(ProgramError::LoadError {
                 io_error: Errno::EINVAL.into(),
                 verifier_log: aya_obj::VerifierLog::new(log.clone()),
             })
         };
-        let error = load_with_retries(Hook::Tc, refuse).unwrap_err().to_string();
+        let error = load_with_retries(Hook::Tc, failing_load)
+            .unwrap_err()
+            .to_string();
         assert!(
             error.len() < 200 && error.contains("unknown#160"),
             "{error}"
@@ -252,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_embedded_object_names_its_sources_and_no_machine() {
+    fn embedded_object_has_line_info_without_host_paths() {
         let text = String::from_utf8_lossy(OBJECT);
         assert!(text.contains("\0common/src/arp.rs\0"));
         // The verifier's log quotes these source lines.
@@ -262,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_embedded_object_is_of_our_abi_and_shape() {
+    fn embedded_object_matches_abi() {
         check_abi(OBJECT).unwrap();
         let object = parse(OBJECT).unwrap();
         let counters = object.maps.get(abi::COUNTERS).unwrap();
@@ -282,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_of_another_version_is_refused() {
+    fn mismatched_abi_version_is_rejected() {
         let name = abi::SETTINGS.as_bytes();
         let mut object = OBJECT.to_vec();
         let starts = 0..object.len() - name.len();

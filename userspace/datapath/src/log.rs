@@ -1,13 +1,13 @@
-//! The log messages of the programs, if they were built with the feature `log`.
+//! Forwards log messages from eBPF programs built with the `log` feature.
 
 use std::{convert::Infallible, time::Duration};
 
 use aya_log::EbpfLogger;
 
-/// The interval at which the ring buffer of log messages is read.
+/// How often to poll the log ring buffer.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The program is gone, or it does not log.
+/// The program no longer exists or was built without logging.
 #[derive(Debug, thiserror::Error)]
 #[error("program {program_id} has no log")]
 pub struct LogError {
@@ -15,11 +15,11 @@ pub struct LogError {
     source: aya_log::Error,
 }
 
-/// Hands the messages of an attached program to the `log` crate's logger, which is `tracing`'s once
-/// a subscriber is installed. Ends only with an error.
+/// Forwards an attached program's messages to the `log` crate, and from there to `tracing` once a
+/// subscriber is installed. Only returns on error.
 ///
 /// # Errors
-/// If the program has no log.
+/// If the program's log cannot be opened.
 pub async fn drain(program_id: u32) -> Result<Infallible, LogError> {
     let mut logger =
         EbpfLogger::init_from_id(program_id).map_err(|source| LogError { program_id, source })?;

@@ -1,7 +1,8 @@
-//! The frames whose sender is new or has another MAC, as an uplink's programs report them.
+//! Reads the reports that an uplink's eBPF programs emit when a sender is new or has changed its
+//! MAC.
 //!
-//! The members of a bond share these maps. With maps of their own, a MAC that goes from A to B on one member and back to
-//! A on another would not be reported, and reports of two members would have no order.
+//! Bond members share these maps. With separate maps, we would miss a MAC that changes from A to B
+//! on one member and back to A on another, and reports could not be ordered across members.
 
 use std::{
     fmt,
@@ -20,7 +21,8 @@ use crate::{
     read,
 };
 
-/// The names of the maps that the members of a bond share. The objects of earlier releases lack some or all.
+/// The maps shared between bond members. Objects from earlier releases may lack some or all of
+/// them.
 pub(crate) const MAPS: [&str; 7] = [
     abi::MAC_CHANGES,
     abi::MAC_LOSSES,
@@ -34,13 +36,15 @@ pub(crate) const MAPS: [&str; 7] = [
 /// The offset of a VLAN tag in a frame: after the two MACs.
 const TAG_OFFSET: usize = 12;
 
-/// A valid ARP frame, NS or NA that came in by the uplink, and whose sender is new or has another MAC.
+/// A valid ARP frame, NS or NA received on the uplink from a sender that is new or has changed its
+/// MAC.
 ///
 /// The same MAC may be reported again, for example after each attachment.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MacChange {
-    /// The frame's first [`abi::EVENT_BYTES`] bytes from the Ethernet header on, with a stripped VLAN tag put back.
+    /// The first [`abi::EVENT_BYTES`] bytes of the Ethernet frame, with any stripped VLAN tag
+    /// reinserted.
     pub frame: Vec<u8>,
     /// Time since the frame arrived. It can be long, because reports survive a restart of the agent.
     pub age: Duration,
@@ -60,10 +64,11 @@ pub struct MacChanges {
 }
 
 impl MacChanges {
-    /// Opens the reports of the uplink that `interface` belongs to.
+    /// Opens a reader for the uplink that `interface` belongs to.
     ///
     /// # Errors
-    /// If nothing is attached, the program has no policy or is of an earlier release, or a map cannot be read.
+    /// If nothing is attached, the program lacks a policy or predates these maps, or a map cannot
+    /// be read.
     pub fn open(interface: &str, bpffs: &Path) -> Result<Self, DatapathError> {
         Ok(Self {
             ring: read::open(interface, bpffs, abi::MAC_CHANGES, RingBuf::try_from)?,
@@ -99,8 +104,8 @@ impl MacChanges {
         })
     }
 
-    /// Makes the program report the next frame of this report's sender, whatever its MAC. Call this for a report that
-    /// is discarded. `None` if the program has no MAC for that sender.
+    /// Forgets the sender's MAC so that its next frame is always reported. Call this when
+    /// discarding a report. Returns `None` if no MAC was stored for the sender.
     pub fn report_again(&mut self, change: &MacChange) -> Option<()> {
         let frame = Bytes::from(&*change.frame);
         let recognised = Recognised::in_frame(&frame);
@@ -137,7 +142,7 @@ impl fmt::Debug for MacChanges {
     }
 }
 
-/// The kernel's IDs of the maps that an interface's program reports through.
+/// Kernel IDs of the maps in which an interface reports MAC changes.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MacChangeMaps {
@@ -160,10 +165,12 @@ impl MacChangeMaps {
     }
 }
 
-/// The pinned maps that an uplink's new program reuses. `bond` is as for [`crate::attach::attach_member`].
+/// Selects the pinned maps that a new uplink program should reuse. See
+/// [`crate::attach::attach_member`] for `bond`.
 ///
-/// Unread reports are kept, unless a former bond member still shares the ring buffer. The last MACs are only shared
-/// with a bond's first member: those of an earlier program may have become wrong, which would hide a change.
+/// Unread reports are kept unless a former bond member still shares the ring buffer. `LAST_MACS` is
+/// only ever inherited from the first bond member. Entries left by a previous program may be stale
+/// and could mask a change.
 pub(crate) fn reusable_maps(
     object: &[u8],
     interface: &str,
@@ -175,7 +182,7 @@ pub(crate) fn reusable_maps(
         return Vec::new();
     };
 
-    // A former member keeps its program, whose frames are not this uplink's any more.
+    // A former member still runs its program, but its traffic no longer belongs to this uplink.
     let is_former_member = |other: &String| {
         other != interface
             && !bond.contains(other)
@@ -192,11 +199,11 @@ pub(crate) fn reusable_maps(
         &[abi::MAC_CHANGES, abi::MAC_LOSSES]
     };
     let pins = Pins::new(bpffs, first);
-    let kept: Vec<_> = names.iter().map(|name| (*name, pins.map(name))).collect();
+    let candidates: Vec<_> = names.iter().map(|name| (*name, pins.map(name))).collect();
     let has_shape =
         |(name, pin): &(&'static str, PathBuf)| load::check_shape(object, name, pin).is_ok();
-    if kept.iter().all(has_shape) {
-        kept
+    if candidates.iter().all(has_shape) {
+        candidates
     } else {
         Vec::new()
     }

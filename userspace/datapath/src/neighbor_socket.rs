@@ -1,4 +1,5 @@
-//! Receives the ARP and ICMPv6 frames of all interfaces, with their VLAN tags.
+//! A packet socket that captures ARP and ICMPv6 frames on all interfaces, preserving their VLAN
+//! tags.
 
 use std::{
     io::{self, IoSliceMut},
@@ -13,7 +14,7 @@ use nix::{
 };
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
-/// Bytes received of each frame: enough for any ARP or NDP header with its link-layer option.
+/// The capture length, enough for any ARP or NDP header and its link-layer option.
 const MAX_BYTES: u16 = 256;
 /// `TP_STATUS_VLAN_VALID` in the status of `tpacket_auxdata`.
 const HAS_TAG: u32 = 1 << 4;
@@ -30,7 +31,8 @@ const FILTER: [SockFilter; 7] = [
     SockFilter::new(0x06, 0, 0, 0),
 ];
 
-/// `PACKET_AUXDATA`: the kernel takes a VLAN tag off before a packet socket gets the frame, and reports it only here.
+/// The `PACKET_AUXDATA` socket option. The kernel strips the VLAN tag before delivering a frame,
+/// and this is the only way to recover it.
 #[derive(Clone, Copy, Debug)]
 struct AuxiliaryData;
 setsockopt_impl!(
@@ -49,7 +51,7 @@ impl NeighborSocket {
     /// Opens the socket in the current thread's network namespace.
     ///
     /// # Errors
-    /// Without CAP_NET_RAW.
+    /// If the process lacks CAP_NET_RAW.
     pub fn open() -> io::Result<Self> {
         // `ETH_P_ALL`, in network byte order.
         let all = Protocol::from(i32::from(0x0003_u16.to_be()));
@@ -59,7 +61,8 @@ impl NeighborSocket {
         Ok(Self(socket))
     }
 
-    /// The next incoming frame, cut after 256 bytes, with its interface's index; `None` once `deadline` has passed.
+    /// Returns the interface index and first 256 bytes of the next incoming frame, or `None` once
+    /// `deadline` has passed.
     ///
     /// # Errors
     /// If the socket fails.
@@ -80,11 +83,11 @@ impl NeighborSocket {
     #[doc(hidden)]
     pub fn next_either_way(&self, deadline: Instant) -> io::Result<Option<(usize, bool, Vec<u8>)>> {
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left < Duration::from_millis(1) {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining < Duration::from_millis(1) {
                 return Ok(None);
             }
-            self.0.set_read_timeout(Some(left))?;
+            self.0.set_read_timeout(Some(remaining))?;
             match self.receive() {
                 Ok(Some(received)) => return Ok(Some(received)),
                 Ok(None) | Err(Errno::EAGAIN | Errno::EINTR) => {}
@@ -119,7 +122,7 @@ impl NeighborSocket {
     }
 }
 
-/// The tag control information of a `tpacket_auxdata`, in network byte order.
+/// Extracts the VLAN TCI from a `tpacket_auxdata`, in network byte order.
 fn tag(data: &[u8]) -> Option<[u8; 2]> {
     let status = u32::from_ne_bytes(*data.first_chunk()?);
     let tci = u16::from_ne_bytes(*data.get(16..)?.first_chunk()?);

@@ -1,7 +1,8 @@
-//! Pinned maps and links of an older or newer ABI version: what an upgrade or a rollback finds.
+//! Handles maps and links pinned by a different ABI version, as found after an upgrade or rollback.
 //!
-//! The next attachment takes them over. Their link gets our program, and a map with the same shape keeps its
-//! content. So a version that changes the meaning of a key or a number must change the map's shape or pin.
+//! The next attach takes them over. The link is switched to our program, and maps with a matching
+//! shape keep their contents. Any version that changes the meaning of a key or number must
+//! therefore also change the map's shape or pin name.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +15,7 @@ use crate::{
     pins::{self, Pins},
 };
 
-/// The interfaces that have pins under any ABI version, by their current names.
+/// Returns the current names of all interfaces that have pins under any ABI version.
 ///
 /// # Errors
 /// If they cannot be listed.
@@ -27,7 +28,7 @@ pub fn interfaces_of_every_version(bpffs: &Path) -> io::Result<BTreeSet<String>>
     Ok(interfaces)
 }
 
-/// The directory of another ABI version that holds an attachment of `interface`.
+/// Returns the pin directory if a different ABI version is attached to `interface`.
 ///
 /// # Errors
 /// If the versions cannot be listed.
@@ -37,26 +38,27 @@ pub fn other_version(bpffs: &Path, interface: &str) -> io::Result<Option<PathBuf
     Ok(attached.map(|pins| pins.directory().to_owned()))
 }
 
-/// The pins of `interface` under every ABI version but ours.
+/// Finds the pins that other ABI versions created for `interface`.
 pub(crate) fn find(bpffs: &Path, interface: &str) -> io::Result<Vec<Pins>> {
     owners::of_interface(bpffs, interface, |version| version != pins::own_version())
 }
 
-/// The maps that the new program reuses: ours, and those of another ABI version with the same shape.
+/// Selects the pinned maps to reuse. Prefers our own, and falls back to another version's map if
+/// the shape matches.
 pub(crate) fn reusable_maps(
     object: &[u8],
     pins: &Pins,
     others: &[Pins],
 ) -> Vec<(&'static str, PathBuf)> {
     let has_shape = |name, pin: &PathBuf| load::check_shape(object, name, pin).is_ok();
-    let kept = pins.maps().into_iter().filter_map(|(name, pin)| {
+    let reusable = pins.maps().into_iter().filter_map(|(name, pin)| {
         if pin.exists() && (!Pins::is_optional(name) || has_shape(name, &pin)) {
             return Some((name, pin));
         }
         let mut maps = others.iter().flat_map(Pins::maps);
         maps.find(|(other, pin)| *other == name && pin.exists() && has_shape(name, pin))
     });
-    kept.collect()
+    reusable.collect()
 }
 
 /// Removes the pins of other versions, once our program is attached.
@@ -66,7 +68,7 @@ pub(crate) fn remove(others: &[Pins]) {
         match pins.remove_all() {
             Ok(true) => tracing::info!(%directory, "another version's program is replaced"),
             Ok(false) => {}
-            // Harmless: its link was removed first.
+            // This is harmless, because the link is removed first.
             Err(error) => tracing::warn!(%error, "cannot remove a pin of another version"),
         }
     }

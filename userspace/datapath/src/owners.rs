@@ -1,5 +1,5 @@
-//! Finds the interface that each directory of pins belongs to. The interface may have been renamed since its program
-//! was attached.
+//! Works out which interface owns each pin directory. The directory name is not enough, since the
+//! interface may have been renamed after the program was attached.
 
 use std::{collections::BTreeSet, io, path::Path};
 
@@ -10,12 +10,12 @@ use super::{
     pins::{self, Pins},
 };
 
-/// One directory of pins, and the interface that it belongs to.
+/// A pin directory and the interface that owns it.
 pub(super) struct PinDirectory {
     pub(super) pins: Pins,
     /// The interface that the directory is named after.
     pub(super) name: String,
-    /// Whether the directory is set aside until another interface's pins have moved.
+    /// Whether the directory was temporarily moved aside during a rename.
     pub(super) is_aside: bool,
     /// The current name of the interface that the pinned link is attached to, if it is in our network namespace.
     pub(super) attached_to: Option<String>,
@@ -28,7 +28,8 @@ impl PinDirectory {
     }
 }
 
-/// All directories of pins of one ABI version, sorted by name. Directories that are set aside come last.
+/// Lists the pin directories for one ABI version, sorted by name, with any that were moved aside
+/// last.
 pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<PinDirectory>> {
     let names = pins::entries(&pins::versions(bpffs).join(version))?;
     let directories = names.iter().filter_map(|directory| {
@@ -39,7 +40,7 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
     directories.sort();
 
     let mut found = Vec::new();
-    // For each directory, whether it is unknown if the interface runs the link's program.
+    // Parallel to `found`. True if we could not confirm that the interface runs the link's program.
     let mut unconfirmed = Vec::new();
     let mut linked_indexes = BTreeSet::new();
     for (is_aside, name) in directories {
@@ -65,8 +66,9 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
     }
 
     for (directory, is_unconfirmed) in found.iter_mut().zip(unconfirmed) {
-        // Without confirmation, the pins stay with an existing interface of the directory's name,
-        // unless a pinned link is attached to that interface: then the name was reassigned.
+        // If the attachment is unconfirmed, assume that the pins belong to the interface matching
+        // the directory name, provided it exists. The exception is when a pinned link is attached
+        // to that interface, which means the name was reassigned.
         if is_unconfirmed
             && if_nametoindex(&*directory.name).is_ok_and(|index| !linked_indexes.contains(&index))
         {
@@ -76,22 +78,23 @@ pub(super) fn list_directories(bpffs: &Path, version: &str) -> io::Result<Vec<Pi
     Ok(found)
 }
 
-/// The interface of the pinned link: its index, its name, and whether it is known to run the link's program. `None`
-/// without a link, or if the interface is gone or known to be in another namespace.
+/// Returns `(index, name, is_confirmed)` for the pinned link's interface, where `is_confirmed`
+/// means it is known to run the link's program. Returns `None` if there is no link, or the
+/// interface was deleted or is known to be in another namespace.
 fn interface_of(pins: &Pins) -> Option<(u32, String, bool)> {
     let link = links::ingress(pins)?;
     let index = link.interface_index?;
     let name = links::name_of(index)?;
-    let runs = link.runs_on(index);
-    if runs != Some(false) {
-        Some((index, name, runs.is_some()))
+    let is_running = link.runs_on(index);
+    if is_running != Some(false) {
+        Some((index, name, is_running.is_some()))
     } else {
         None
     }
 }
 
-/// An interface's pins in the ABI versions that `is_wanted` accepts, whatever their directories are called. If no
-/// interface has the name now, the pins in the directories of that name.
+/// Finds the pins owned by `interface`, regardless of directory name, in the ABI versions selected
+/// by `is_wanted`. If the interface no longer exists, falls back to matching by directory name.
 pub(super) fn of_interface(
     bpffs: &Path,
     interface: &str,

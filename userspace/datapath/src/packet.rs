@@ -1,4 +1,4 @@
-//! Sends and receives whole Ethernet frames on one interface, through packet(7).
+//! Sends and receives raw Ethernet frames on one interface using packet(7).
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use nix::{
 /// Size of the receive buffer: the longest frame, in bytes.
 const MAX_FRAME_BYTES: usize = 65_536;
 
-/// A socket on one interface, in the network namespace that the thread which opened it was in.
+/// A packet socket bound to one interface. It stays in the network namespace where it was opened.
 #[derive(Debug)]
 pub struct PacketSocket {
     socket: OwnedFd,
@@ -31,7 +31,7 @@ impl PacketSocket {
     /// Opens a socket that sends on `interface`, and receives all of its frames.
     ///
     /// # Errors
-    /// If there is no such interface, or without CAP_NET_RAW.
+    /// If the interface does not exist or the process lacks CAP_NET_RAW.
     pub fn open(interface: &str) -> io::Result<Self> {
         let address = link_address(interface)?;
         let socket = socket(
@@ -44,18 +44,19 @@ impl PacketSocket {
         Ok(Self { socket, address })
     }
 
-    /// The next frame that the interface receives, or that another sender sends on it; `None` at `deadline`.
+    /// Waits for the next frame on the interface, including outgoing frames from other senders.
+    /// Returns `None` once `deadline` has passed.
     ///
     /// # Errors
     /// If the interface is gone.
     pub fn next_until(&self, deadline: Instant) -> io::Result<Option<Vec<u8>>> {
         let mut frame = vec![0; MAX_FRAME_BYTES];
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left < Duration::from_millis(1) {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining < Duration::from_millis(1) {
                 return Ok(None);
             }
-            let ms = i64::try_from(left.as_millis()).unwrap_or(i64::MAX);
+            let ms = i64::try_from(remaining.as_millis()).unwrap_or(i64::MAX);
             let timeout = TimeVal::milliseconds(ms);
             setsockopt(&self.socket, sockopt::ReceiveTimeout, &timeout)?;
             match recv(self.socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
@@ -85,7 +86,7 @@ impl PacketSocket {
     /// Sends a frame.
     ///
     /// # Errors
-    /// As [`PacketSocket::try_send`], and if the queue is full.
+    /// If [`PacketSocket::try_send`] fails or the queue is full.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
         if self.try_send(frame)? {
             Ok(())
@@ -100,7 +101,7 @@ fn link_address(interface: &str) -> io::Result<LinkAddr> {
         .filter(|address| address.interface_name == interface)
         .find_map(|address| address.address?.as_link_addr().copied())
         .ok_or_else(|| {
-            let what = format!("no link address on {interface}");
-            io::Error::new(io::ErrorKind::NotFound, what)
+            let message = format!("no link address on {interface}");
+            io::Error::new(io::ErrorKind::NotFound, message)
         })
 }

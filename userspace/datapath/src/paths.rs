@@ -1,4 +1,5 @@
-//! The evidence for healing on one uplink: unanswered paths, and the replies to probes.
+//! Userspace access to an uplink's reachability maps. Healing uses these to learn about unanswered
+//! traffic and replies to its probes.
 
 use std::{
     collections::BTreeMap,
@@ -17,26 +18,28 @@ use neighsteer_common::{
 
 use crate::{DatapathError, error::cannot, events::take, read};
 
-/// A report of the eBPF program. A neighbour's unspecified address stands for all off-link addresses of its family.
+/// A report from the eBPF program. An unspecified neighbour address represents all off-link
+/// destinations in that family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathReport {
-    /// Packets go to this address and MAC, and none comes back from there.
+    /// Traffic sent to this address and MAC is unanswered.
     Unanswered(IpAddr, Mac),
-    /// Packets leave from the first address, the last one for this neighbour, and none comes back to that address.
+    /// Traffic from this local address is unanswered. The second field is the neighbour that the
+    /// latest packet was sent to.
     UnansweredSource(IpAddr, (IpAddr, Mac)),
-    /// A reply for a probed address names this MAC.
+    /// A reply mapped a probed address to this MAC.
     Reply(IpAddr, Mac),
-    /// An announcement of a probed address names this MAC.
+    /// An announcement mapped a probed address to this MAC.
     Announcement(IpAddr, Mac),
 }
 
-/// The open maps of an uplink. There must be only one reader at a time.
+/// Handles to an uplink's reachability maps. There must be only one reader at a time.
 pub struct Paths {
     reports: RingBuf<MapData>,
     sets: Array<MapData, PathSet>,
     scope: Array<MapData, Scope>,
     probed: HashMap<MapData, [u8; 16], u64>,
-    /// The content of `probed`.
+    /// A local copy of what has been written to `probed`.
     written: BTreeMap<IpAddr, Mac>,
     seed: u64,
 }
@@ -45,7 +48,8 @@ impl Paths {
     /// Opens the maps of the uplink that `interface` belongs to.
     ///
     /// # Errors
-    /// If nothing is attached, the program has no policy or is of an earlier release, or a map cannot be read.
+    /// If nothing is attached, the program lacks a policy or predates these maps, or a map cannot
+    /// be read.
     pub fn open(interface: &str, bpffs: &Path) -> Result<Self, DatapathError> {
         let mut paths = Self {
             reports: read::open(interface, bpffs, abi::PATH_REPORTS, TryFrom::try_from)?,
@@ -65,8 +69,8 @@ impl Paths {
         Ok(paths)
     }
 
-    /// Makes the program track EgressIPs, and with `has_neighbours` also neighbours. `subnets` has the node's address and
-    /// its prefix length for each family.
+    /// Enables tracking of EgressIPs and, if `has_neighbours` is set, neighbours. `subnets` holds
+    /// the node address and prefix length for each family.
     ///
     /// # Errors
     /// If the map cannot be written.
@@ -96,30 +100,32 @@ impl Paths {
             .map_err(cannot("write the node's subnets to the eBPF program"))
     }
 
-    /// Makes the program report the replies for these addresses, and no others. Each has the MAC that gets the probe.
+    /// Replaces the set of addresses whose replies are reported. Each address maps to the MAC being
+    /// probed.
     ///
     /// # Errors
     /// If the map cannot be written.
     pub fn set_probed(&mut self, probed: &BTreeMap<IpAddr, Mac>) -> Result<(), DatapathError> {
-        let failed = || cannot("write the probed addresses to the eBPF program");
+        let write_error = || cannot("write the probed addresses to the eBPF program");
         for (ip, _) in self
             .written
             .extract_if(.., |ip, _| !probed.contains_key(ip))
         {
-            self.probed.remove(&octets(ip)).map_err(failed())?;
+            self.probed.remove(&octets(ip)).map_err(write_error())?;
         }
         for (&ip, &mac) in probed {
             if self.written.get(&ip) != Some(&mac) {
                 self.probed
                     .insert(octets(ip), mac_to_u64(mac), 0)
-                    .map_err(failed())?;
+                    .map_err(write_error())?;
                 self.written.insert(ip, mac);
             }
         }
         Ok(())
     }
 
-    /// The traffic to an address at a MAC, as for [`PathKey::new`]; `None` if the path has no slot.
+    /// Returns the traffic state for a path (see [`PathKey::new`]), or `None` if it is not being
+    /// tracked.
     #[must_use]
     pub fn slot(&self, ip: IpAddr, mac: Mac) -> Option<PathSlot> {
         let key = PathKey::new(self.seed, abi::address(octets(ip)), mac_to_u64(mac));

@@ -1,4 +1,5 @@
-//! The paths of an interface's pins in bpffs.
+//! Defines where each interface's maps, program and links are pinned in bpffs, and provides helpers
+//! to list and remove the pins.
 
 use std::{
     fs, io,
@@ -14,8 +15,8 @@ pub use super::other_versions::{interfaces_of_every_version, other_version};
 /// Where bpffs is mounted by convention.
 pub const DEFAULT_BPFFS: &str = "/sys/fs/bpf";
 
-/// The prefix of a directory that is set aside until another interface's pins have moved. No interface's own directory
-/// has this prefix, because [`escape`] puts hex digits after every `%`.
+/// Prefix for directories that are temporarily moved aside during a rename. It cannot clash with an
+/// interface name, because [`escape`] always follows `%` with two hex digits.
 pub(crate) const ASIDE: &str = "%aside-";
 
 /// Both tc hooks, ingress first.
@@ -40,7 +41,7 @@ impl Pins {
         Self { directory }
     }
 
-    /// The directory where the pins of `interface` wait until another interface's pins have moved.
+    /// Returns the temporary location used to move these pins out of the way during a rename.
     pub(crate) fn aside(bpffs: &Path, version: &str, interface: &str) -> Self {
         let name = format!("{ASIDE}{}", escape(interface));
         let directory = versions(bpffs).join(version).join(name);
@@ -53,7 +54,7 @@ impl Pins {
         &self.directory
     }
 
-    /// The path of a map's pin, which has the map's `name` in lower case.
+    /// Returns the pin path for a map. The file name is `name` in lower case.
     #[must_use]
     pub fn map(&self, name: &str) -> PathBuf {
         self.directory.join(name.to_ascii_lowercase())
@@ -75,7 +76,7 @@ impl Pins {
         .map(|name| (name, self.map(name)))
     }
 
-    /// Whether the map `name` may be missing, as in the objects of earlier releases.
+    /// Returns `true` for maps that objects from earlier releases may lack.
     pub(crate) fn is_optional(name: &str) -> bool {
         [
             abi::REQUESTS,
@@ -92,7 +93,8 @@ impl Pins {
         self.directory.join("program")
     }
 
-    /// The temporary pin of a program, before it is renamed to [`Self::program`]. A leftover is from a killed process.
+    /// Returns the temporary path that a program is pinned at before it is renamed to
+    /// [`Self::program`]. A killed process may leave this behind.
     pub(crate) fn next_program(&self) -> PathBuf {
         self.directory.join("program-next")
     }
@@ -132,9 +134,9 @@ impl Pins {
         result
     }
 
-    /// Removes the pins' directory and its two parents, as far as they are empty.
+    /// Removes the pin directory and its two parents if they are empty.
     pub(crate) fn remove_empty_directories(&self) {
-        // <interface>, v<ABI>, neighsteer: the first one that is in use ends the walk.
+        // Try `<interface>`, `v<ABI>` and `neighsteer`, stopping at the first that is still in use.
         for directory in self.directory.ancestors().take(3) {
             match fs::remove_dir(directory) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => break,
@@ -158,7 +160,7 @@ pub(crate) fn versions(bpffs: &Path) -> PathBuf {
     bpffs.join("neighsteer")
 }
 
-/// The names of the ABI versions' directories.
+/// Lists the ABI version directories by name.
 pub(crate) fn version_names(bpffs: &Path) -> io::Result<Vec<String>> {
     let versions = versions(bpffs);
     let mut names = entries(&versions)?;
@@ -166,7 +168,7 @@ pub(crate) fn version_names(bpffs: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The name of our own ABI version's directory.
+/// Returns the directory name for the current ABI version.
 pub(crate) fn own_version() -> String {
     format!("v{}", abi::VERSION)
 }
@@ -183,8 +185,8 @@ pub(crate) fn entries(directory: &Path) -> io::Result<Vec<String>> {
         .collect()
 }
 
-/// The name of an interface's directory: bpffs refuses dots (`eth0.5`), so every byte that is not a
-/// letter, a digit, `_` or `-` becomes `%` and two hex digits.
+/// Percent-encodes every byte except letters, digits, `_` and `-`. This is needed because bpffs
+/// rejects names containing dots, such as `eth0.5`.
 fn escape(interface: &str) -> String {
     interface
         .bytes()
@@ -214,7 +216,8 @@ mod tests {
     use super::*;
     use crate::{owners, renamed::rename};
 
-    /// The interfaces with pins of our own version that are not set aside.
+    /// Lists the interfaces pinned under the current ABI version, ignoring directories that were
+    /// moved aside.
     fn interfaces(bpffs: &Path) -> io::Result<Vec<String>> {
         let found = owners::list_directories(bpffs, &own_version())?.into_iter();
         let in_place = found.filter(|entry| !entry.is_aside);
@@ -222,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_name_survives_its_escape() {
+    fn interface_name_escaping_round_trips() {
         for (name, escaped) in [
             ("eth0", "eth0"),
             ("eth0.5", "eth0%2e5"),
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_of_another_version_are_found_and_ours_are_not_taken_for_them() {
+    fn other_version_lookup_ignores_current_version() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
         let directory_of = |version: &str| {
@@ -261,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pins_of_an_interface_are_removed_in_every_version() {
+    fn pins_are_removed_across_all_versions() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
         for version in [&ours, "v2"] {
@@ -278,13 +281,13 @@ mod tests {
         assert_eq!(pins.len(), 2);
         for pins in &pins {
             assert!(pins.remove_all().unwrap());
-            assert!(!pins.remove_all().unwrap(), "twice");
+            assert!(!pins.remove_all().unwrap(), "should be a no-op");
         }
         assert_eq!(all(), BTreeSet::from(["eth1".into()]));
     }
 
     #[test]
-    fn a_rename_moves_the_pins() {
+    fn rename_moves_pins() {
         let bpffs = tempfile::tempdir().unwrap();
         let old = Pins::new(bpffs.path(), "pf0hpf");
         fs::create_dir_all(old.directory()).unwrap();
@@ -304,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn other_pins_are_removed_after_a_failure() {
+    fn removal_continues_after_failure() {
         let bpffs = tempfile::tempdir().unwrap();
         let pins = Pins::new(bpffs.path(), "eth0");
         let inner = pins.directory().join("a");
@@ -316,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_that_are_set_aside_are_still_found_by_interface_name() {
+    fn pins_moved_aside_are_found_by_interface_name() {
         let bpffs = tempfile::tempdir().unwrap();
         let ours = own_version();
         let aside = Pins::aside(bpffs.path(), &ours, "eth0.5");

@@ -1,4 +1,4 @@
-//! Reads counters and attachments back.
+//! Reads counters, neighbour statistics and attachment state from the objects pinned in bpffs.
 
 use std::{
     net::{IpAddr, Ipv6Addr},
@@ -42,7 +42,7 @@ pub struct Counter {
     /// Whether the frames entered or left the node.
     #[serde(serialize_with = "as_text")]
     pub direction: Direction,
-    /// The frames' type of ARP or NDP message.
+    /// The ARP or NDP message type.
     #[serde(serialize_with = "as_text")]
     pub kind: Kind,
     /// What the flow table does with the frames.
@@ -50,9 +50,10 @@ pub struct Counter {
     pub decision: Decision,
     /// Number of frames.
     pub packets: u64,
-    /// Bytes of the frames, from the Ethernet header on.
+    /// Total bytes, including Ethernet headers.
     pub bytes: u64,
-    /// Time of the last frame, in ns since boot without suspended time, at the resolution of the kernel's tick.
+    /// When the last frame was seen, in ns since boot (excluding suspend), at kernel tick
+    /// resolution.
     pub last_seen_ns: u64,
 }
 
@@ -86,8 +87,8 @@ fn as_text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok,
     serializer.serialize_str(&value.to_string())
 }
 
-/// The counters of an interface, sorted by interface index, direction, kind and decision. Those of an earlier interface
-/// with the same name are included.
+/// Reads an interface's counters, sorted by interface index, direction, kind and decision. Includes
+/// counters left by a previous interface with the same name.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -106,7 +107,8 @@ pub fn counters(interface: &str, bpffs: &Path) -> Result<Vec<Counter>, DatapathE
     Ok(counters)
 }
 
-/// Sums a counter over the CPUs; `None` if its key has a number that only a later version knows.
+/// Sums a counter across CPUs. Returns `None` if the key contains an unknown value from a newer
+/// version.
 fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
     Some(Counter {
         interface_index: key.interface_index,
@@ -123,7 +125,7 @@ fn sum(key: CounterKey, values: &[CounterValue]) -> Option<Counter> {
     })
 }
 
-/// How many frames of an interface failed which check.
+/// Reads the per-check failure counts for an interface.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -131,7 +133,7 @@ pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
     let mut failed = Vec::new();
     let mut dropped = 0;
     for (key, values) in entries::<CheckKey, CheckCounts>(interface, bpffs, abi::CHECKS)? {
-        // Skip a direction that only a later version knows.
+        // Skip unknown directions written by a newer version.
         let Some(direction) = Direction::from_number(key.direction) else {
             continue;
         };
@@ -154,7 +156,7 @@ pub fn checks(interface: &str, bpffs: &Path) -> Result<Checks, DatapathError> {
     Ok(Checks { failed, dropped })
 }
 
-/// A pair of IP and MAC address that ARP or NDP frames claim, with the counts of these frames.
+/// An IP-to-MAC binding claimed by ARP or NDP frames, with its frame counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Sender {
     /// Whether the sender's frames entered or left the node.
@@ -174,16 +176,18 @@ pub struct Sender {
     pub answered: u64,
     /// Number of gratuitous ARP frames, and of broadcast or multicast ARP replies, NAs and RAs.
     pub announced: u64,
-    /// Time of the sender's first frame, on the clock of [`now_ns`].
+    /// When the sender was first seen, comparable with [`now_ns`].
     pub first_seen_ns: u64,
-    /// Time of the sender's last frame, on the clock of [`now_ns`].
+    /// When the sender was last seen, comparable with [`now_ns`].
     pub last_seen_ns: u64,
-    /// Time of the last unicast ARP reply, NA or RA, on the clock of [`now_ns`]; 0 for never.
+    /// When the last unicast ARP reply, NA or RA was seen, comparable with [`now_ns`]. Zero if
+    /// there was none.
     pub last_answer_ns: u64,
 }
 
-/// The senders of valid ARP and NDP on an interface, in no order; an eviction during the read can cause duplicates.
-/// Beyond [`abi::NEIGHBOURS_MAX_ENTRIES`], the least recently seen are evicted.
+/// Lists the senders of valid ARP and NDP frames on an interface, in arbitrary order. The map keeps
+/// the [`abi::NEIGHBOURS_MAX_ENTRIES`] most recently seen, and an eviction during the read can
+/// cause duplicates.
 ///
 /// # Errors
 /// If nothing is attached, or its map cannot be read.
@@ -225,20 +229,20 @@ pub struct Requested {
     pub address: IpAddr,
     /// Number of requests sent.
     pub requests: u64,
-    /// Time of the last request, on the clock of [`now_ns`].
+    /// When the last request was sent, comparable with [`now_ns`].
     pub last_seen_ns: u64,
 }
 
-/// The last [`abi::REQUESTS_MAX_ENTRIES`] addresses for which requests with the bridge's MAC have left by an
-/// interface, in no order. Empty with XDP, which sees nothing leave.
+/// Lists the last [`abi::REQUESTS_MAX_ENTRIES`] addresses that the bridge MAC tried to resolve on
+/// an interface, in arbitrary order. Always empty with XDP, which does not see egress traffic.
 ///
 /// # Errors
-/// If nothing is attached, the program is of a release without this map, or the map cannot be read.
+/// If nothing is attached, the attached program predates this map, or the map cannot be read.
 pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, DatapathError> {
     let map: HashMap<_, RequestKey, RequestCounts> =
         open(interface, bpffs, abi::REQUESTS, TryFrom::try_from)?;
     let index = if_nametoindex(interface).unwrap_or_default();
-    // The same two precautions as in `senders`.
+    // Bound the iteration and filter by index for the same reasons as in `senders`.
     let entries = map
         .iter()
         .take(2 * abi::REQUESTS_MAX_ENTRIES)
@@ -257,7 +261,7 @@ pub fn requested(interface: &str, bpffs: &Path) -> Result<Vec<Requested>, Datapa
 /// since the last packet from [`abi::Attempts::answered_by`], if there is one. Empty with XDP.
 ///
 /// # Errors
-/// If nothing is attached, the program is of a release without these maps, or they cannot be read.
+/// If nothing is attached, the attached program predates these maps, or they cannot be read.
 pub fn unanswered(
     interface: &str,
     bpffs: &Path,
@@ -316,7 +320,7 @@ pub fn answered(
     Ok(macs.iter().copied().filter(has_answered).collect())
 }
 
-/// The keys of a pinned map of an interface, with a value for each CPU.
+/// Reads all entries from a pinned per-CPU hash map.
 fn entries<K: Pod, V: Pod>(
     interface: &str,
     bpffs: &Path,
@@ -346,7 +350,7 @@ pub(crate) fn open<T>(
     map.and_then(convert).map_err(cannot(&action))
 }
 
-/// The current time on the eBPF programs' clock: ns since boot, without suspended time.
+/// Reads the clock used by the eBPF programs, in ns since boot, excluding time spent suspended.
 #[must_use]
 pub fn now_ns() -> u64 {
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).map_or(Duration::ZERO, Duration::from);
@@ -374,7 +378,7 @@ pub struct Attachment {
     pub mode: Option<Mode>,
     /// The program's ID; `None` if `state` is `Stale`.
     pub program_id: Option<u32>,
-    /// The present name of the interface that runs the program, if it was renamed.
+    /// The interface's current name, if it was renamed after attaching.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renamed: Option<String>,
 }
@@ -395,14 +399,14 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
         entry.pins.program().exists() || entry.pins.link(TcAttachType::Ingress).exists()
     });
     let attachments = found.into_iter().map(|entry| {
-        let running = running(&entry);
+        let running_program = running_program(&entry);
         Attachment {
-            state: match running {
+            state: match running_program {
                 Some(_) => State::Attached,
                 None => State::Stale,
             },
-            mode: running.map(|(mode, _)| mode),
-            program_id: running.map(|(_, program_id)| program_id),
+            mode: running_program.map(|(mode, _)| mode),
+            program_id: running_program.map(|(_, program_id)| program_id),
             renamed: entry
                 .attached_to
                 .filter(|attached_to| *attached_to != entry.name),
@@ -413,7 +417,7 @@ pub fn attachments(bpffs: &Path) -> Result<Vec<Attachment>, DatapathError> {
 }
 
 /// The mode and ID of our program on the interface that a directory is named after; `None` if it does not run there.
-fn running(found: &PinDirectory) -> Option<(Mode, u32)> {
+fn running_program(found: &PinDirectory) -> Option<(Mode, u32)> {
     let interface_index = if_nametoindex(&*found.name).ok()?;
     if let Some(link) = links::ingress(&found.pins)
         && link.is_on(interface_index)

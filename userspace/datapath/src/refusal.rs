@@ -1,4 +1,5 @@
-//! Why the kernel refuses a program, in one line. The verifier's log may have a hundred thousand characters.
+//! Summarises a program load failure in one line, since the full verifier log can run to a hundred
+//! thousand characters.
 
 use std::io;
 
@@ -7,9 +8,9 @@ use super::hook::Hook;
 /// The maximum number of characters quoted from the verifier's log.
 const MAX_REASON_CHARS: usize = 120;
 
-/// The oldest Linux version with all that a hook's program needs: `bpf_ktime_get_coarse_ns`, and for XDP
-/// `bpf_xdp_load_bytes` and frames in several buffers. A vendor's older kernel may have backports, so this only
-/// explains a refusal.
+/// Returns the minimum Linux version for a hook. Both programs need `bpf_ktime_get_coarse_ns`, and
+/// XDP also needs `bpf_xdp_load_bytes` and multi-buffer support. Vendor kernels may backport these,
+/// so this is only used to explain a failure.
 const fn min_kernel(hook: Hook) -> (u32, u32) {
     match hook {
         Hook::Tc => (5, 11),
@@ -61,25 +62,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_one_short_line_with_the_kernel_that_is_needed() {
+    fn load_error_is_short_and_states_minimum_kernel() {
         let log = "17: (85) call bpf_skb_load_bytes#26\n".repeat(3_000)
             + "912: (85) call unknown#160\ninvalid func unknown#160\nverification time 412 usec\n\
                stack depth 152\nprocessed 301 insns (limit 1000000) max_states_per_insn 0\n";
-        let explained = |hook, release, log| explain(hook, release, &Errno::EINVAL.into(), log);
+        let message_for = |hook, release, log| explain(hook, release, &Errno::EINVAL.into(), log);
         assert_eq!(
-            explained(Hook::Tc, "5.10.0-32-amd64", &log),
+            message_for(Hook::Tc, "5.10.0-32-amd64", &log),
             "tc needs Linux 5.11 or newer, and this is 5.10.0-32-amd64 (invalid func unknown#160)"
         );
-        // A kernel before 5.18 refuses the flag for several buffers before it verifies anything.
+        // Kernels before 5.18 reject the multi-buffer flag without running the verifier.
         assert_eq!(
-            explained(Hook::Xdp, "5.15.0", ""),
+            message_for(Hook::Xdp, "5.15.0", ""),
             "XDP needs Linux 5.18 or newer, and this is 5.15.0 (Invalid argument (os error 22))"
         );
         assert_eq!(
-            explained(Hook::Tc, "5.15.0", &log),
+            message_for(Hook::Tc, "5.15.0", &log),
             "Linux 5.15.0 refuses it for tc: invalid func unknown#160"
         );
         let long = "x".repeat(100_000);
-        assert!(explained(Hook::Tc, "", &long).len() < 200);
+        assert!(message_for(Hook::Tc, "", &long).len() < 200);
     }
 }

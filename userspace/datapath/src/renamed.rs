@@ -1,4 +1,4 @@
-//! Interfaces that were renamed after their program was attached.
+//! Moves pin directories to follow interfaces that were renamed after their program was attached.
 
 use std::{
     collections::BTreeSet,
@@ -20,18 +20,20 @@ use super::{
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Moves the pins of an interface to its new name. The link and the counters are kept. Returns whether there were any
-/// pins. Pins under the new name are removed, unless they have a link that is attached.
+/// Moves an interface's pins to its new name, preserving the link and counters. Returns `true` if
+/// there were any. Existing pins at the destination are removed unless their link is still
+/// attached.
 ///
 /// # Errors
-/// If the pins cannot be moved, for example because the pins of an existing interface have the new name.
+/// If the pins cannot be moved, for example because another interface is using the destination.
 pub fn rename(bpffs: &Path, from: &str, to: &str) -> Result<bool, DatapathError> {
     let _lock = lock(bpffs);
     move_pins(&Pins::new(bpffs, from), &Pins::new(bpffs, to))
 }
 
-/// Keeps other threads and processes from moving pins until the result is dropped. Waits for threads without a
-/// deadline, but for processes only `LOCK_TIMEOUT`, and then continues without the file lock.
+/// Prevents other threads and processes from moving pins until the guards are dropped. Waits
+/// indefinitely for other threads, but gives up on the cross-process file lock after `LOCK_TIMEOUT`
+/// and continues without it.
 pub(super) fn lock(bpffs: &Path) -> (Option<File>, MutexGuard<'static, ()>) {
     static THREADS: Mutex<()> = Mutex::new(());
     let threads = THREADS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -44,7 +46,7 @@ fn lock_file(bpffs: &Path) -> Option<File> {
     let directory = File::open(bpffs).ok()?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     while directory.try_lock().is_err() {
-        // With the kernel's own mode any user can open a bpffs, and could hold its lock for ever.
+        // With the default mount mode, any user can open a bpffs and hold its lock indefinitely.
         if Instant::now() > deadline {
             tracing::warn!(bpffs = %bpffs.display(), "another process holds the lock of bpffs; continuing without it");
             return None;
@@ -54,12 +56,12 @@ fn lock_file(bpffs: &Path) -> Option<File> {
     Some(directory)
 }
 
-/// Moves pins to the present names of their interfaces, and removes an interface's second set of pins. Otherwise the
-/// old program would keep running beside the next one, with other settings.
+/// Renames pin directories to match the current interface names and removes duplicates. Otherwise
+/// the old program would keep running alongside the new one, with different settings.
 ///
 /// # Errors
-/// If pins cannot be listed, or those of `attaching` cannot be moved. For other interfaces there is only a
-/// warning.
+/// If listing fails or the pins for `attaching` cannot be moved. Failures on other interfaces are
+/// only logged.
 pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError> {
     let _lock = lock(bpffs);
     let version = pins::own_version();
@@ -67,9 +69,9 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
     let in_place = |entry: &owners::PinDirectory| {
         !entry.is_aside && entry.attached_to.as_ref() == Some(&entry.name)
     };
-    let (settled, others): (Vec<_>, Vec<_>) = found.into_iter().partition(in_place);
+    let (up_to_date, others): (Vec<_>, Vec<_>) = found.into_iter().partition(in_place);
 
-    let mut has_pins: BTreeSet<_> = settled.into_iter().map(|entry| entry.name).collect();
+    let mut has_pins: BTreeSet<_> = up_to_date.into_iter().map(|entry| entry.name).collect();
     let mut moves = Vec::new();
     for entry in others {
         let Some(interface) = entry.attached_to else {
@@ -98,7 +100,8 @@ pub(super) fn follow(bpffs: &Path, attaching: &str) -> Result<(), DatapathError>
         }
     };
 
-    // Renames may form a cycle: pins that block another's directory move aside first.
+    // Renames may form a cycle, so first move aside any directory that is the destination of
+    // another move.
     for (from, aside, _, interface) in &mut moves {
         if destinations.contains(from.directory()) {
             match move_pins(from, aside) {
@@ -141,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_waits_for_a_slow_one_past_the_deadline_for_processes() {
+    fn lock_timeout_does_not_apply_between_threads() {
         let bpffs = tempfile::tempdir().unwrap();
         let (sender, receiver) = mpsc::channel();
         thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! What the eBPF programs need of the kernel and the process: BTF and capabilities.
+//! Checks for the process capabilities and kernel BTF support that the eBPF programs require.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use super::error::DatapathError;
 const CAP_NET_ADMIN: u32 = 12;
 /// `CAP_SYS_ADMIN`, which implies `CAP_PERFMON` and `CAP_BPF`.
 const CAP_SYS_ADMIN: u32 = 21;
-/// `CAP_PERFMON`: without it the verifier refuses sums of a packet pointer and a variable.
+/// `CAP_PERFMON`, without which the verifier rejects adding a variable offset to a packet pointer.
 const CAP_PERFMON: u32 = 38;
 /// `CAP_BPF`.
 const CAP_BPF: u32 = 39;
@@ -25,7 +25,8 @@ pub fn check_preconditions() -> Result<(), DatapathError> {
     }
 }
 
-/// Fails if the thread lacks the capabilities for BPF. Succeeds if they cannot be read: a later system call then fails.
+/// Checks that this thread has the capabilities needed for BPF. If they cannot be read, succeeds
+/// and leaves it to a later system call to fail.
 pub(crate) fn check_capabilities() -> Result<(), DatapathError> {
     let status = fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let effective = effective_capabilities(&status).unwrap_or(u64::MAX);
@@ -37,7 +38,7 @@ pub(crate) fn check_capabilities() -> Result<(), DatapathError> {
     }
 }
 
-/// The bits of `CapEff` in a status file of `/proc`.
+/// Parses the `CapEff` bitmask from a `/proc` status file.
 fn effective_capabilities(status: &str) -> Option<u64> {
     let digits = status
         .lines()
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn effective_capabilities_are_read_from_the_status_file() {
+    fn parses_effective_capabilities() {
         let status = "Name:\tx\nCapInh:\t0000000000000000\nCapEff:\t000001ffffffffff\n";
         assert_eq!(effective_capabilities(status), Some(0x1ff_ffff_ffff));
         assert_eq!(effective_capabilities("Name:\tx\n"), None);

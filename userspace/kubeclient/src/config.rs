@@ -1,5 +1,5 @@
-//! Converts kubeconfigs to the settings of one client. kube's own conversion fails at some values of `NO_PROXY`, and takes an
-//! empty string for a value.
+//! Builds a client [`Config`] from kubeconfig files. We avoid kube's own conversion because it
+//! fails on some `NO_PROXY` values and does not treat empty strings as unset.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ use crate::{credential_plugin::has_credentials, error::Error, warning::Warn};
 /// Merges kubeconfigs as kubectl does: the first file that defines a name or the current context wins.
 ///
 /// # Errors
-/// If kube refuses to merge the files.
+/// If kube cannot merge the files.
 pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, KubeconfigError> {
     let mut merged = Kubeconfig::default();
     for mut file in files {
@@ -28,11 +28,11 @@ pub fn merge(files: impl IntoIterator<Item = Kubeconfig>) -> Result<Kubeconfig, 
     Ok(merged)
 }
 
-/// The settings of the current context, without credentials unless the server's URL is `https`. Reads the file of the
-/// certificate authority.
+/// Builds the configuration for the current context, reading the CA file if needed. Credentials are
+/// omitted unless the server uses `https`.
 ///
 /// # Errors
-/// If the context leads to no server, or its settings are invalid.
+/// If the context does not resolve to a server or its settings are invalid.
 pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     let name = kubeconfig
         .current_context
@@ -41,25 +41,25 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     let context = kubeconfig
         .contexts
         .into_iter()
-        .find(|named| named.name == name)
-        .and_then(|named| named.context)
+        .find(|entry| entry.name == name)
+        .and_then(|entry| entry.context)
         .ok_or(KubeconfigError::LoadContext(name))?;
     let mut cluster = kubeconfig
         .clusters
         .into_iter()
-        .find(|named| named.name == context.cluster)
-        .and_then(|named| named.cluster)
+        .find(|entry| entry.name == context.cluster)
+        .and_then(|entry| entry.cluster)
         .ok_or(KubeconfigError::LoadClusterOfContext(context.cluster))?;
     let mut user = kubeconfig
         .auth_infos
         .into_iter()
-        .find(|named| Some(&named.name) == context.user.as_ref())
-        .and_then(|named| named.auth_info)
+        .find(|entry| Some(&entry.name) == context.user.as_ref())
+        .and_then(|entry| entry.auth_info)
         .unwrap_or_default();
 
     normalize(&mut cluster, &mut user);
-    warn_of_contradictions(&cluster, &user, warn);
-    // kubectl sends `token` only if `tokenFile` gives none.
+    warn_about_conflicts(&cluster, &user, warn);
+    // kubectl prefers `tokenFile` and only uses `token` as a fallback.
     let token_file = user
         .token_file
         .as_ref()
@@ -85,7 +85,7 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
         return Err(Error::Setting("the certificate authority is not valid PEM"));
     }
 
-    // Like kubectl, send no credentials to a server without TLS.
+    // Like kubectl, never send credentials over plain HTTP.
     if !has_tls {
         if has_credentials(&user) || user.exec.is_some() {
             warn("the kubeconfig's server has no TLS, so it gets no credentials: use an https URL");
@@ -109,8 +109,8 @@ pub fn config(kubeconfig: Kubeconfig, warn: Warn) -> Result<Config, Error> {
     Ok(config)
 }
 
-/// Warns of the pairs of settings that kubectl refuses, and of which kube ignores one.
-fn warn_of_contradictions(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
+/// Warns about conflicting settings. kubectl rejects these, whereas kube ignores one of the two.
+fn warn_about_conflicts(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
     let has_ca_file = cluster.certificate_authority.is_some();
     let has_ca_data = cluster.certificate_authority_data.is_some();
     let has_username = user.username.is_some();
@@ -158,10 +158,11 @@ fn warn_of_contradictions(cluster: &Cluster, user: &AuthInfo, warn: Warn) {
     }
 }
 
-/// The certificates of a PEM file, in DER. A block that is commented out or cannot be decoded is skipped, as in Go.
+/// Decodes the certificates in a PEM file to DER. Like Go, this skips blocks that are commented out
+/// or malformed.
 fn authorities(pem: &[u8], warn: Warn) -> Vec<Vec<u8>> {
     let pem = String::from_utf8_lossy(pem);
-    // Each block is parsed alone, so that a block without an end does not hide the next one.
+    // Parse each block separately so that a missing END marker does not swallow the next one.
     let parts = pem.split("-----BEGIN CERTIFICATE-----");
     parts
         .clone()
@@ -211,7 +212,7 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
     for secret in [&mut user.token, &mut user.client_key_data] {
         secret.take_if(|secret| secret.expose_secret().is_empty());
     }
-    // An empty password counts only if the user name is the only other login.
+    // Keep an empty password only if a username is the sole other credential.
     if user.username.is_none()
         || user.token.is_some()
         || user.token_file.is_some()
@@ -226,7 +227,7 @@ fn normalize(cluster: &mut Cluster, user: &mut AuthInfo) {
         user.client_key_data = None;
     }
 
-    // Go's base64 skips the line breaks that the program `base64` writes.
+    // Go's decoder ignores the line breaks that the `base64` tool inserts, so strip them here.
     let join_lines = |data: &str| data.replace(['\r', '\n'], "");
     let data = [
         &mut cluster.certificate_authority_data,
@@ -251,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_server_with_tls_gets_the_token() {
+    fn token_is_only_sent_over_tls() {
         for (scheme, has_token) in [("https://", true), ("http://", false), ("", false)] {
             let text = format!(
                 "current-context: a\n\

@@ -1,4 +1,5 @@
-//! Connects to the API server: TCP, then a proxy's tunnel, then TLS.
+//! Establishes connections to the API server. Opens a TCP stream, tunnels through a proxy if one is
+//! configured, and then performs the TLS handshake.
 
 use std::{
     future::{Ready, ready},
@@ -31,7 +32,7 @@ use crate::{
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The time between two TCP keepalives.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// The number of unanswered TCP keepalives that end a connection.
+/// The number of unanswered TCP keepalives after which a connection is dropped.
 const KEEPALIVE_RETRIES: u32 = 3;
 /// How long a pod waits for the proxy before it also tries a direct connection.
 const PROXY_HEAD_START: Duration = Duration::from_secs(2);
@@ -49,7 +50,8 @@ pub(crate) struct Connector {
     pub(crate) timeout: Option<Duration>,
     /// Whether the client uses a pod's service account.
     pub(crate) is_in_pod: bool,
-    /// The end of a failed connection's error: how to choose the other route. Empty if no variable names a proxy.
+    /// A hint appended to connection errors that explains how to enable or bypass the proxy. Empty
+    /// if the environment does not configure one.
     pub(crate) advice: &'static str,
     pub(crate) warn: Warn,
 }
@@ -80,24 +82,25 @@ impl Connector {
     }
 
     async fn route(&self, server: Uri) -> io::Result<Stream> {
-        let mut proxied = match &self.proxy {
+        let mut via_proxy = match &self.proxy {
             None => return self.connect_directly(&server).await,
             Some(proxy) => Box::pin(self.connect_via_proxy(proxy, &server)),
         };
         if !self.is_in_pod {
-            return proxied.await;
+            return via_proxy.await;
         }
-        // In a pod, 0.1.0 ignored HTTPS_PROXY and 0.2.0 used it. Clusters depend on either route.
+        // Inside a pod, release 0.1.0 ignored HTTPS_PROXY while 0.2.0 honoured it. Clusters rely on
+        // both behaviours, so try both routes.
         let mut direct = pin!(async {
             self.connect_directly(&server)
                 .await
                 .inspect(|_| (self.warn)(DIRECT_IN_POD))
         });
-        let result = match timeout(PROXY_HEAD_START, &mut proxied).await {
+        let result = match timeout(PROXY_HEAD_START, &mut via_proxy).await {
             Ok(result) => result,
             Err(_) => tokio::select! {
-                result = &mut proxied => result,
-                result = &mut direct => return if result.is_ok() { result } else { proxied.await },
+                result = &mut via_proxy => result,
+                result = &mut direct => return if result.is_ok() { result } else { via_proxy.await },
             },
         };
         match result {
@@ -123,7 +126,8 @@ impl Connector {
         self.start_tls_if_https(io, server).await
     }
 
-    /// An error with the innermost cause and the advice: hyper's outer errors have no useful detail.
+    /// Builds an error from the root cause and the proxy hint. hyper's outer errors add nothing
+    /// useful.
     fn connection_error(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
         let causes = std::iter::successors(Some(error), |&error| error.source());
         let cause = match TlsRefusal::of(error) {
@@ -135,9 +139,9 @@ impl Connector {
 
     async fn open_proxy_stream(&self, proxy: &Proxy, server: Uri) -> io::Result<Stream> {
         let io = connect_tcp(proxy.url.clone()).await?;
-        // kubectl verifies a proxy with the settings of the cluster too.
+        // Like kubectl, use the cluster's TLS settings to verify the proxy too.
         let io = self.start_tls_if_https(io, &proxy.url).await?;
-        if proxy.gets_requests(&server) {
+        if proxy.forwards_without_tunnel(&server) {
             return Ok(Stream {
                 is_to_proxy: true,
                 ..io
@@ -175,7 +179,7 @@ async fn connect_tcp(peer: Uri) -> io::Result<Stream> {
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);
     connector.set_nodelay(true);
-    // A watch may be silent for long; only the kernel can tell that from a server that is gone.
+    // Watches can be idle for a long time, so rely on TCP keepalives to detect a dead server.
     connector.set_keepalive(Some(KEEPALIVE));
     connector.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
     connector.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
@@ -183,7 +187,8 @@ async fn connect_tcp(peer: Uri) -> io::Result<Stream> {
     Ok(Stream::new(stream))
 }
 
-/// Adds port 80 to an `http` URL without a port: hyper's SOCKS client would take 443 for every scheme.
+/// Makes port 80 explicit in `http` URLs, because hyper's SOCKS client defaults to 443 for every
+/// scheme.
 fn with_port(server: Uri) -> Uri {
     if server.port().is_some() || server.scheme_str() == Some("https") {
         return server;

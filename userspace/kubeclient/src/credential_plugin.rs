@@ -21,7 +21,7 @@ use tower::BoxError;
 
 use crate::warning::Warn;
 
-/// The plugin's output. It has no `Debug`, which would print the secrets.
+/// The plugin's output. Does not implement `Debug`, to avoid leaking secrets.
 #[derive(Deserialize)]
 struct ExecCredential {
     status: Status,
@@ -38,7 +38,7 @@ struct Status {
 
 #[derive(Clone)]
 struct Token {
-    /// The header `Authorization`; `None` if the plugin gives only a certificate.
+    /// The `Authorization` header, or `None` if the plugin only returned a certificate.
     header: Option<HeaderValue>,
     expiry: Option<Timestamp>,
 }
@@ -50,8 +50,11 @@ pub(crate) struct CredentialPlugin {
 }
 
 impl CredentialPlugin {
-    /// Takes the plugin out of `user`, runs it, and puts its client certificate into `user`. Blocks. `None` without a
-    /// plugin, or if the user has other credentials: the plugin is then removed, but not run.
+    /// Removes the plugin configuration from `user`, runs the plugin, and stores any client
+    /// certificate it returns in `user`. This call blocks.
+    ///
+    /// Returns `None` if no plugin is configured or the user has other credentials, in which case
+    /// the plugin is removed without being run.
     pub(crate) fn start(user: &mut AuthInfo, warn: Warn) -> Result<Option<Self>, AuthError> {
         let Some(exec) = user.exec.take() else {
             return Ok(None);
@@ -92,8 +95,8 @@ impl CredentialPlugin {
         Ok(Some(Self { exec, token }))
     }
 
-    /// The header `Authorization` for the next request; `None` if the plugin gives only a certificate. Runs the plugin
-    /// again if the token has expired.
+    /// Returns the `Authorization` header for the next request, rerunning the plugin if the token
+    /// has expired. Returns `None` if the plugin only provides a certificate.
     pub(crate) async fn authorization(&self) -> Result<Option<HeaderValue>, BoxError> {
         let mut token = self.token.lock().await;
         let has_expired = token
@@ -101,11 +104,11 @@ impl CredentialPlugin {
             .is_some_and(|expiry| expiry <= Timestamp::now());
         if has_expired && token.header.is_some() {
             let exec = Arc::clone(&self.exec);
-            let renewed = spawn_blocking(move || run(&exec)?.token()).await??;
-            if renewed.header.is_none() {
+            let new_token = spawn_blocking(move || run(&exec)?.token()).await??;
+            if new_token.header.is_none() {
                 return Err(AuthError::ExecPluginFailed.into());
             }
-            *token = renewed;
+            *token = new_token;
         }
         Ok(token.header.clone())
     }
@@ -180,7 +183,7 @@ fn run(exec: &ExecConfig) -> Result<Status, AuthError> {
     command.stderr(Stdio::inherit());
 
     let output = command.output().map_err(|error| {
-        // Arguments that were put into `command` by mistake may be secret.
+        // Report only the first word, in case secret arguments were put in `command` by mistake.
         let name = program.split_whitespace().next().unwrap_or_default();
         let hint = non_empty(exec.install_hint.as_deref()).map(|hint| format!(". {hint}"));
         let text = format!("{name}: {error}{}", hint.unwrap_or_default());

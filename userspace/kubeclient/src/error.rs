@@ -1,18 +1,18 @@
-//! Why no client can be made.
+//! Errors that can occur while building a Kubernetes client.
 
 use kube::config::KubeconfigError;
 use tower::BoxError;
 
-/// Why no client can be made. The errors of kube inside may quote a secret.
+/// An error building a client. The wrapped kube errors may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// kube refuses the kubeconfig.
+    /// kube rejected the kubeconfig.
     #[error("the kubeconfig cannot be used")]
     Kubeconfig(#[from] KubeconfigError),
-    /// The credential plugin has failed, or kube refuses the credentials or the TLS settings.
+    /// The credential plugin failed, or kube rejected the credentials or TLS settings.
     #[error("the credentials cannot be used")]
     Credentials(#[source] BoxError),
-    /// A setting is wrong. The text quotes nothing from the kubeconfig.
+    /// A setting is invalid. The message never includes kubeconfig contents.
     #[error("{0}")]
     Setting(&'static str),
 }

@@ -1,7 +1,7 @@
-//! A Kubernetes API client that connects as kubectl does. The crate `kube` alone has other rules for proxies,
-//! certificates and credential plugins.
+//! A Kubernetes API client that connects the same way kubectl does. By default, `kube` handles
+//! proxies, certificates and credential plugins differently.
 //!
-//! This crate is for the agent and `kubectl neighsteer` only, and promises no stable interface.
+//! This crate is internal to the agent and `kubectl neighsteer`, and its API is not stable.
 #![doc(hidden)]
 
 mod config;
@@ -42,18 +42,18 @@ use self::{
     tls::Tls,
 };
 
-/// Makes a client of the API server that retries no request. The call blocks while it reads files or runs a credential
-/// plugin, and needs a tokio runtime.
+/// Creates an API client that does not retry requests. Requires a tokio runtime, and blocks while
+/// reading files or running a credential plugin.
 ///
 /// # Errors
 /// If the proxy, the certificates or the credentials cannot be used.
 pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
     // kube sets this file only for a pod's service account.
     let is_in_pod = config.root_cert_file.is_some();
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let proxy = match &config.proxy_url {
         Some(url) => Some(Proxy::new(url)?),
-        None => match Proxy::from_environment(&config.cluster_url, variable) {
+        None => match Proxy::from_environment(&config.cluster_url, env_var) {
             Err(_) if is_in_pod => {
                 warn(DIRECT_IN_POD);
                 None
@@ -61,9 +61,7 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
             proxy => proxy?,
         },
     };
-    let has_https_proxy = variable("HTTPS_PROXY")
-        .or(variable("https_proxy"))
-        .is_some();
+    let has_https_proxy = env_var("HTTPS_PROXY").or(env_var("https_proxy")).is_some();
     let advice = match (&proxy, &config.proxy_url) {
         (Some(_), None) => "; to connect directly, add the API server to NO_PROXY",
         (None, _) if has_https_proxy && !is_in_pod => {
@@ -83,7 +81,7 @@ pub fn client(mut config: Config, warn: Warn) -> Result<Client, Error> {
         None
     };
     if let Some(proxy) = &proxy
-        && proxy.gets_requests(&config.cluster_url)
+        && proxy.forwards_without_tunnel(&config.cluster_url)
         && let Some(value) = proxy.authorization()
     {
         config.headers.push((PROXY_AUTHORIZATION, value));

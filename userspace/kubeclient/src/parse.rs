@@ -1,4 +1,4 @@
-//! Parses a kubeconfig's text as kubectl does.
+//! Parses kubeconfig files, including ones that kubectl accepts but kube rejects.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -8,7 +8,7 @@ use serde_saphyr::DuplicateKeyPolicy;
 
 use crate::{error::Error, warning::Warn};
 
-/// Parses the text of the kubeconfig at `path`, and resolves its relative paths against that file's directory.
+/// Parses `text` as a kubeconfig, resolving relative paths against the directory containing `path`.
 ///
 /// # Errors
 /// If the text is not YAML, or has a value of the wrong type.
@@ -16,18 +16,18 @@ pub fn parse(text: &str, path: &Path, warn: Warn) -> Result<Kubeconfig, Error> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
     let documents: Vec<Value> =
         serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default();
-    // The strict parser goes first, because only its error has a line number.
+    // Try the strict parser first, since only its errors include line numbers.
     let strict = Kubeconfig::from_yaml(text);
     let mut kubeconfig = strict.or_else(|error| parse_leniently(&documents).ok_or(error))?;
     for document in &documents {
-        warn_of_oddities(document, warn);
+        warn_about_incompatibilities(document, warn);
     }
     resolve_paths(&mut kubeconfig, path.parent().unwrap_or(path));
     Ok(kubeconfig)
 }
 
-/// Warns of what kube accepts in a YAML document, but kubectl does not.
-fn warn_of_oddities(document: &Value, warn: Warn) {
+/// Warns about constructs that kube accepts but kubectl rejects.
+fn warn_about_incompatibilities(document: &Value, warn: Warn) {
     let entries = |list| {
         document
             .get(list)
@@ -65,8 +65,8 @@ fn warn_of_oddities(document: &Value, warn: Warn) {
     }
 }
 
-/// Parses a kubeconfig that kube refuses but kubectl accepts: `null` and missing fields count as empty, and the last of
-/// two equal keys wins.
+/// Parses with kubectl's more lenient rules: `null` and missing fields are treated as empty, and
+/// the last duplicate key wins.
 fn parse_leniently(documents: &[Value]) -> Option<Kubeconfig> {
     let [document] = documents else { return None };
     let mut value = document.clone();
@@ -83,7 +83,7 @@ fn fill_defaults(value: &mut Value, key: &str) {
                 fill_defaults(item, key);
             }
         }
-        // Only the program that owns an extension knows its fields.
+        // Extensions are opaque to us, so leave their fields untouched.
         Value::Object(fields) if key != "extension" => {
             fields.retain(|name, value| {
                 !value.is_null() && (name != "interactiveMode" || *value != "")

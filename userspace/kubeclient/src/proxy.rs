@@ -1,4 +1,4 @@
-//! Which proxy leads to a server, by the rules of Go's `http.ProxyFromEnvironment`.
+//! Selects the proxy for a server, following the rules of Go's `http.ProxyFromEnvironment`.
 
 use std::net::IpAddr;
 
@@ -9,11 +9,11 @@ use percent_encoding::percent_decode_str;
 
 use crate::error::Error;
 
-/// An HTTP or SOCKS5 proxy. The type has no `Debug`, which would print the password.
+/// An HTTP or SOCKS5 proxy. Does not implement `Debug`, to avoid leaking the password.
 pub(crate) struct Proxy {
-    /// The proxy's URL, always with a port and never with a user.
+    /// The proxy URL, with an explicit port and without credentials.
     pub(crate) url: Uri,
-    /// The user and the password for the proxy.
+    /// The proxy username and password.
     pub(crate) login: Option<(String, String)>,
 }
 
@@ -29,10 +29,10 @@ impl Proxy {
         let authority = url.authority().ok_or_else(unsupported)?;
         let host = authority.host();
         let port = authority.port_u16().unwrap_or(port);
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
-            (decoded(user), decoded(password))
+            (decode(user), decode(password))
         });
         let url = format!("{scheme}://{host}:{port}")
             .parse()
@@ -40,8 +40,9 @@ impl Proxy {
         Ok(Self { url, login })
     }
 
-    /// The proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or their lower-case forms, choose for this server.
-    /// `None` means a direct connection, which a loopback server always gets.
+    /// Selects a proxy for `server` based on `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or their
+    /// lower-case forms. Returns `None` for a direct connection. Loopback servers are never
+    /// proxied.
     pub(crate) fn from_environment(
         server: &Uri,
         variable: impl Fn(&str) -> Option<String>,
@@ -60,7 +61,7 @@ impl Proxy {
             .unwrap_or_default()
             .to_ascii_lowercase();
         let mut exceptions = exceptions.split(',').map(str::trim);
-        let is_local = host == "localhost" || address(&host).is_some_and(|ip| ip.is_loopback());
+        let is_local = host == "localhost" || parse_ip(&host).is_some_and(|ip| ip.is_loopback());
         if is_local || exceptions.any(|entry| matches(entry, &host, port)) {
             return Ok(None);
         }
@@ -71,7 +72,7 @@ impl Proxy {
         if !url.contains("://") {
             url.insert_str(0, "http://");
         }
-        // Go ignores a variable that is no URL.
+        // Like Go, ignore values that are not valid URLs.
         let proxy = url.parse().ok().as_ref().map(Self::new).transpose();
         proxy.map_err(|_| {
             Error::Setting(
@@ -85,8 +86,9 @@ impl Proxy {
         self.url.scheme_str() == Some("socks5")
     }
 
-    /// Whether the requests for this server go to the proxy itself, and not through a tunnel.
-    pub(crate) fn gets_requests(&self, server: &Uri) -> bool {
+    /// Returns `true` if requests for `server` are sent straight to the proxy instead of being
+    /// tunnelled.
+    pub(crate) fn forwards_without_tunnel(&self, server: &Uri) -> bool {
         !self.is_socks() && server.scheme_str() != Some("https")
     }
 
@@ -100,22 +102,22 @@ impl Proxy {
     }
 }
 
-/// The host of a URL, without the brackets of an IPv6 address.
+/// Returns the host part of a URL, stripping the brackets from an IPv6 literal.
 pub(crate) fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_ip(text: &str) -> Option<IpAddr> {
     text.parse().ok().map(|ip: IpAddr| ip.to_canonical())
 }
 
-/// Whether an entry of `NO_PROXY` names this server. A malformed entry names no server.
+/// Returns `true` if a `NO_PROXY` entry matches the server. Malformed entries never match.
 fn matches(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
         return true;
     }
     if let Ok(network) = entry.parse::<IpNet>() {
-        return address(host).is_some_and(|ip| network.contains(&ip));
+        return parse_ip(host).is_some_and(|ip| network.contains(&ip));
     }
     let with_port = match entry.strip_prefix('[') {
         Some(rest) => rest.split_once("]:"),
@@ -127,8 +129,8 @@ fn matches(entry: &str, host: &str, port: u16) -> bool {
     if name.is_empty() || !(entry_port.is_empty() || entry_port == port.to_string()) {
         return false;
     }
-    if address(name).or(address(host)).is_some() {
-        return address(name) == address(host);
+    if parse_ip(name).or(parse_ip(host)).is_some() {
+        return parse_ip(name) == parse_ip(host);
     }
     match name.strip_prefix("*.").or(name.strip_prefix('.')) {
         Some(domain) => host.ends_with(&format!(".{domain}")),
@@ -140,7 +142,7 @@ fn matches(entry: &str, host: &str, port: u16) -> bool {
 mod tests {
     use super::*;
 
-    fn chosen(server: &str, variables: &[(&str, &str)]) -> Option<String> {
+    fn select_proxy(server: &str, variables: &[(&str, &str)]) -> Option<String> {
         let variable = |name: &str| {
             let found = variables.iter().find(|(set, _)| *set == name);
             found.map(|(_, value)| (*value).to_owned())
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_is_compared_with_the_server() {
+    fn no_proxy_matches_hosts_domains_and_subnets() {
         for (server, exceptions, is_direct) in [
             ("api.example", "", false),
             ("api.example", ",,", false),
@@ -176,22 +178,22 @@ mod tests {
             ("[::1]", "", true),
         ] {
             let variables = [("HTTPS_PROXY", "proxy.example"), ("no_proxy", exceptions)];
-            let proxy = chosen(&format!("https://{server}"), &variables);
+            let proxy = select_proxy(&format!("https://{server}"), &variables);
             assert_eq!(proxy.is_none(), is_direct, "{server}, {exceptions}");
         }
     }
 
     #[test]
-    fn the_scheme_of_the_server_chooses_the_variable() {
+    fn server_scheme_selects_proxy_variable() {
         let variables = [
             ("HTTPS_PROXY", ""),
             ("https_proxy", "socks5://user:password@a.example"),
             ("HTTP_PROXY", "b.example:3128"),
             ("http_proxy", "c.example"),
         ];
-        let proxy_for = |server| chosen(server, &variables).unwrap();
+        let proxy_for = |server| select_proxy(server, &variables).unwrap();
         assert_eq!(proxy_for("https://api.example"), "socks5://a.example:1080/");
         assert_eq!(proxy_for("http://api.example"), "http://b.example:3128/");
-        assert_eq!(chosen("https://api.example", &variables[2..]), None);
+        assert_eq!(select_proxy("https://api.example", &variables[2..]), None);
     }
 }

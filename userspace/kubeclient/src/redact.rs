@@ -1,4 +1,4 @@
-//! Messages for kube's errors, whose own texts may quote a kubeconfig's secrets.
+//! Provides safe replacements for kube error messages, which can leak secrets from the kubeconfig.
 
 use std::error::Error;
 
@@ -7,8 +7,8 @@ use kube::{
     config::{KubeconfigError, LoadDataError},
 };
 
-/// A message without secrets for a kube error that may quote the kubeconfig, a key or a credential plugin's output;
-/// `None` for any other error.
+/// Returns a safe message if `error` is a kube error that might quote the kubeconfig, a key or
+/// credential plugin output. Returns `None` for other errors.
 pub fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
     let mut causes = std::iter::successors(Some(error), |&error| error.source());
     causes.find_map(|error| {
@@ -18,17 +18,17 @@ pub fn redacted(error: &(dyn Error + 'static)) -> Option<String> {
         if let Some(error) = error.downcast_ref() {
             return Some(describe_auth(error));
         }
-        let text = match error.downcast_ref()? {
+        let message = match error.downcast_ref()? {
             kube::Error::RustlsTls(RustlsTlsError::InvalidIdentityPem(_)) => {
                 "the client certificate or key is not valid PEM"
             }
             _ => return None,
         };
-        Some(text.to_owned())
+        Some(message.to_owned())
     })
 }
 
-/// What is wrong with a kubeconfig, in words that quote none of its content.
+/// Describes a kubeconfig error without quoting the file's contents.
 #[must_use]
 pub fn describe(error: &KubeconfigError) -> String {
     let load = |field: &str, error: &LoadDataError| match error {
@@ -59,7 +59,8 @@ pub fn describe(error: &KubeconfigError) -> String {
         KubeconfigError::ParseCertificates(_) => {
             "the certificate authority is not valid PEM".to_owned()
         }
-        // These have fixed texts. The list has no wildcard, so that a new error of kube gets reviewed.
+        // These messages are fixed strings. Avoid a wildcard arm so that new kube variants have to
+        // be reviewed.
         KubeconfigError::KindMismatch
         | KubeconfigError::ApiVersionMismatch
         | KubeconfigError::FindPath

@@ -1,4 +1,4 @@
-//! The pinning steps that attachments to tc and XDP share, and their rollback.
+//! Pinning and rollback logic shared by the tc and XDP attach paths.
 
 use std::{
     fs,
@@ -19,8 +19,8 @@ use crate::{
 
 /// An attachment in progress. Dropping it removes the new pins, unless [`Self::keep`] was called.
 ///
-/// Maps and program are pinned before anything is attached, the link last: a process that is
-/// killed in between leaves at most pins that the next one takes over.
+/// The maps and program are pinned before attaching, and the link is pinned last. If the process is
+/// killed partway through, it leaves only pins that the next process can take over.
 pub(super) struct Attempt<'a> {
     pub(super) options: &'a AttachOptions,
     pub(super) interface_index: u32,
@@ -28,9 +28,9 @@ pub(super) struct Attempt<'a> {
     pub(super) is_offloaded: bool,
     pub(super) warnings: Vec<Warning>,
     pub(super) pins: &'a Pins,
-    /// The pins of other ABI versions. They are removed once the program is attached.
+    /// Pins left by other ABI versions, to be removed once the program is attached.
     pub(super) other_version_pins: Vec<Pins>,
-    /// The maps of the new program, each with the path of its pin.
+    /// The new program's maps and their pin paths.
     pub(super) maps: Vec<(Map, PathBuf)>,
     /// Maps that replace the existing pin at their path once the program is attached. `None` if the object lacks the
     /// map.
@@ -70,15 +70,15 @@ impl Attempt<'_> {
                 self.new_pins.push(pin.clone());
             }
         }
-        let next = self.pins.next_program();
-        pins::remove(&next).map_err(cannot_pin(&next))?;
-        pin_program(&next).map_err(cannot_pin(&next))?;
-        self.new_pins.push(next);
+        let temp_pin = self.pins.next_program();
+        pins::remove(&temp_pin).map_err(cannot_pin(&temp_pin))?;
+        pin_program(&temp_pin).map_err(cannot_pin(&temp_pin))?;
+        self.new_pins.push(temp_pin);
         Ok(())
     }
 
-    /// Renames the attached program's pin to its final name, pins the replacing maps, and removes the pins of other ABI
-    /// versions.
+    /// Moves the program pin to its final name, pins the replacement maps, and removes pins left by
+    /// other ABI versions.
     pub(super) fn finish(&mut self) -> Result<(), DatapathError> {
         self.move_pin(&self.pins.next_program(), self.pins.program())?;
         for (map, pin) in &self.replacement_maps {
@@ -100,33 +100,33 @@ impl Attempt<'_> {
         link: FdLink,
         destination: PathBuf,
     ) -> Result<(), DatapathError> {
-        let next = self.pins.next_link();
-        pins::remove(&next).map_err(cannot_pin(&next))?;
-        link.pin(&next).map_err(cannot_pin(&next))?;
-        self.new_pins.push(next.clone());
-        self.move_pin(&next, destination)
+        let temp_pin = self.pins.next_link();
+        pins::remove(&temp_pin).map_err(cannot_pin(&temp_pin))?;
+        link.pin(&temp_pin).map_err(cannot_pin(&temp_pin))?;
+        self.new_pins.push(temp_pin.clone());
+        self.move_pin(&temp_pin, destination)
     }
 
-    fn move_pin(&mut self, next: &Path, destination: PathBuf) -> Result<(), DatapathError> {
+    fn move_pin(&mut self, temp_pin: &Path, destination: PathBuf) -> Result<(), DatapathError> {
         let is_new = !destination.exists();
-        fs::rename(next, &destination).map_err(cannot_pin(&destination))?;
+        fs::rename(temp_pin, &destination).map_err(cannot_pin(&destination))?;
         if is_new {
             self.new_pins.push(destination);
         }
         Ok(())
     }
 
-    /// Waits until the kernel has detached the unpinned link `former`, so that no later frame counts twice. Adds a
-    /// warning on timeout.
-    pub(super) fn wait_for_detach(&mut self, former: Option<OpenLink>) {
-        if former.is_some_and(|former| !former.wait_until_gone(self.interface_index)) {
+    /// Waits for the kernel to detach the unpinned `old_link`, so that frames are no longer counted
+    /// twice. Adds a warning on timeout.
+    pub(super) fn wait_for_detach(&mut self, old_link: Option<OpenLink>) {
+        if old_link.is_some_and(|old_link| !old_link.wait_until_gone(self.interface_index)) {
             self.warnings.push(Warning::FormerLinkHeld {
                 interface: self.options.interface.clone(),
             });
         }
     }
 
-    /// Converts the kernel's refusal to attach into an error that names the interface.
+    /// Converts a kernel attach failure into an error that includes the interface name.
     pub(super) fn refused(&self, source: impl Into<BoxedError>) -> DatapathError {
         let interface = self.options.interface.clone();
         let hook = self.options.hook;

@@ -9,7 +9,7 @@ use crate::{
     pins::Pins,
 };
 
-/// What an earlier process left attached to an interface, for one direction.
+/// An attachment left behind by a previous process, for one direction.
 pub(super) struct EarlierAttachment {
     pub(super) link: Option<OpenLink>,
     pub(super) has_filter: bool,

@@ -37,21 +37,22 @@ pub struct Attached {
     pub mode: Mode,
     /// The program's ID.
     pub program_id: u32,
-    /// Whether the program replaced an earlier program of ours.
+    /// Whether an existing neighsteer program was replaced.
     pub replaced: bool,
-    /// Whether the program continues the counters of an earlier program.
+    /// Whether the counters were carried over from the previous program.
     pub counters_kept: bool,
-    /// The attachment's limitations, for the operator to know.
+    /// Non-fatal problems to show to the operator.
     pub warnings: Vec<Warning>,
 }
 
 /// Attaches the embedded program to an interface.
 ///
-/// An earlier attachment of ours is replaced atomically, whatever its ABI version. The counters are kept, and no
-/// frame is missed. When the hook changes, a few frames may count twice.
+/// Any existing neighsteer attachment is replaced atomically, regardless of its ABI version.
+/// Counters are preserved and no frames are missed, although a few may be counted twice when
+/// switching hooks.
 ///
 /// # Errors
-/// Each error is one line that says what to do. A failed attempt adds nothing.
+/// Errors are single-line messages that suggest a fix. A failed attempt is rolled back.
 pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
     attach_object(options, load::OBJECT)
 }
@@ -59,13 +60,14 @@ pub fn attach(options: &AttachOptions) -> Result<Attached, DatapathError> {
 /// Attaches the embedded program to a member of an Open vSwitch bond, so that all members report through one
 /// [`MacChanges`](crate::MacChanges).
 ///
-/// `bond` names all members, and is empty for an interface on its own. Later members use the first member's maps:
-/// attach them after the first, and again whenever the first is re-attached.
+/// `bond` lists all members, and is empty for a standalone interface. The other members use the
+/// first member's maps, so attach them after it, and again whenever it is re-attached.
 ///
-/// `is_offloaded` says that Open vSwitch offloads the interface through tc. No qdisc is created then.
+/// Set `is_offloaded` if Open vSwitch offloads the interface through tc, in which case no qdisc is
+/// created.
 ///
 /// # Errors
-/// As [`attach`].
+/// See [`attach`].
 #[doc(hidden)]
 pub fn attach_member(
     options: &AttachOptions,
@@ -75,10 +77,10 @@ pub fn attach_member(
     load_and_attach(options, load::OBJECT, bond, is_offloaded)
 }
 
-/// Like [`attach`], with the program of the ELF file `object` in place of the embedded one.
+/// Like [`attach`], but loads the ELF file `object` instead of the embedded one.
 ///
 /// # Errors
-/// As [`attach`].
+/// See [`attach`].
 pub fn attach_object(options: &AttachOptions, object: &[u8]) -> Result<Attached, DatapathError> {
     load_and_attach(options, object, &[], false)
 }

@@ -1,4 +1,4 @@
-//! The parameters of an attachment.
+//! Options that control where the eBPF program is attached and how it is configured.
 
 use std::path::PathBuf;
 
@@ -13,17 +13,18 @@ pub struct AttachOptions {
     pub interface: String,
     /// The kernel hook: tc for ingress and egress, or XDP for ingress only.
     pub hook: Hook,
-    /// The direction that the interface's received frames count for. Frames that a DPU's representor of the host
-    /// receives are leaving the node.
+    /// The direction to record for frames received on this interface. On a DPU's host representor,
+    /// received frames are actually leaving the node.
     pub direction: Direction,
-    /// The bridge's MAC, VLAN and addresses, for an uplink. With `None` every frame counts as `Undecided`, and the
-    /// program tracks no ARP or NS targets, TCP SYNs, echo requests or MAC changes.
+    /// The bridge MAC, VLAN and addresses, set for uplinks. If `None`, all frames are counted as
+    /// `Undecided`, and ARP/NS targets, TCP SYNs, echo requests and MAC changes are not tracked.
     pub policy: Option<Policy>,
-    /// Sets `skb->mark` of received ARP and NDP to this number plus the decision's (tc only); `None` sets no mark.
+    /// If set, `skb->mark` on received ARP and NDP frames is set to this value plus the decision
+    /// number (tc only).
     pub tag: Option<u32>,
-    /// What the program does with frames that every receiver must discard.
+    /// How to handle invalid frames.
     pub validate: Validate,
-    /// Where bpffs is, or is to be mounted: [`crate::DEFAULT_BPFFS`].
+    /// The bpffs mount point, usually [`crate::DEFAULT_BPFFS`]. Mounted if necessary.
     pub bpffs: PathBuf,
     /// Whether to use clsact even if the kernel has TCX.
     pub clsact: bool,

@@ -1,4 +1,5 @@
-//! tc ingress and egress: TCX, and clsact if the kernel has no TCX (before 6.6).
+//! Attaches the program to tc ingress and egress using TCX, falling back to clsact on kernels that
+//! lack it (before 6.6).
 
 use aya::{
     Ebpf,
@@ -36,12 +37,13 @@ impl Attempt<'_> {
         let program_id = program.info().map_err(load::refused)?.id();
         self.begin(|pin| program.pin(pin))?;
 
-        // The program reads the direction from the frame.
-        let (mode, former) = self.attach_direction(program, earlier, TcAttachType::Ingress)?;
-        // An `ingress` qdisc, such as Open vSwitch makes for hardware offload, has no egress hook.
-        let former_egress =
+        // One program serves both hooks, since it infers the direction from the frame.
+        let (mode, old_link) = self.attach_direction(program, earlier, TcAttachType::Ingress)?;
+        // This fails on an `ingress` qdisc, which lacks an egress hook. Open vSwitch creates one
+        // for hardware offload.
+        let old_egress_link =
             match self.attach_direction(program, earlier_egress, TcAttachType::Egress) {
-                Ok((_, former)) => former,
+                Ok((_, old_link)) => old_link,
                 Err(error) => {
                     let reason = error.to_string();
                     self.warnings.push(Warning::LeavingNotCounted { reason });
@@ -49,19 +51,20 @@ impl Attempt<'_> {
                 }
             };
         self.finish()?;
-        self.wait_for_detach(former);
-        self.wait_for_detach(former_egress);
+        self.wait_for_detach(old_link);
+        self.wait_for_detach(old_egress_link);
         Ok((mode, program_id))
     }
 
-    /// Attaches the program for one direction. Returns the mode, and a former link that has yet to be detached.
+    /// Attaches the program in one direction. Returns the mode and any old link that still has to
+    /// be detached.
     fn attach_direction(
         &mut self,
         program: &mut SchedClassifier,
         mut earlier: EarlierAttachment,
         attach_type: TcAttachType,
     ) -> Result<(Mode, Option<OpenLink>), DatapathError> {
-        let (mode, former) = match earlier.link.take() {
+        let (mode, old_link) = match earlier.link.take() {
             Some(link) if !self.options.clsact && link.link_type == Some(LinkType::Tcx) => {
                 let link = SchedClassifierLink::try_from(link.link)
                     .map_err(|error| self.refused(error))?;
@@ -71,9 +74,9 @@ impl Attempt<'_> {
                 self.pin_tcx_link(program, id, attach_type)?;
                 (Mode::Tcx, None)
             }
-            former => (
+            old_link => (
                 self.attach_tcx_or_clsact(program, earlier.has_filter, attach_type)?,
-                former,
+                old_link,
             ),
         };
         // An earlier attachment through the other mechanism would count each frame twice.
@@ -82,7 +85,7 @@ impl Attempt<'_> {
         } else {
             self.remove_earlier_filter(&earlier, attach_type)?;
         }
-        Ok((mode, former))
+        Ok((mode, old_link))
     }
 
     /// Removes our filter, if an earlier process left one.
@@ -142,13 +145,14 @@ impl Attempt<'_> {
         attach_type: TcAttachType,
     ) -> Result<Mode, DatapathError> {
         let interface = &self.options.interface;
-        let attached = if has_filter {
+        let result = if has_filter {
             let link = filter::link(interface, attach_type).map_err(|error| self.refused(error))?;
             program.attach_to_link(link)
         } else {
             if self.is_offloaded {
-                // A starting ovs-vswitchd probes tc's features by adding and deleting an ingress qdisc. It cannot
-                // delete a clsact qdisc, and would take conntrack offload as unsupported.
+                // At startup, ovs-vswitchd probes for tc features by adding and deleting an ingress
+                // qdisc. It cannot delete a clsact qdisc, so adding one would make it conclude that
+                // conntrack offload is unsupported.
                 let qdisc =
                     filter::qdisc(self.interface_index).map_err(cannot("list the qdiscs"))?;
                 qdisc
@@ -166,7 +170,7 @@ impl Attempt<'_> {
             };
             program.attach_with_options(interface, attach_type, TcAttachOptions::Netlink(options))
         };
-        let id = attached.map_err(|error| self.refused(error))?;
+        let id = result.map_err(|error| self.refused(error))?;
         let link = program.take_link(id).map_err(|error| self.refused(error))?;
         // Dropping the link would remove the filter.
         std::mem::forget(link);

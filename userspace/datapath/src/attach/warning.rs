@@ -1,12 +1,12 @@
-//! The limitations that a successful attachment can have.
+//! Warnings for attachments that succeeded but have limitations.
 
 use serde::Serialize;
 
-/// A limitation of a successful attachment, for the operator to know.
+/// A non-fatal attach problem that should be shown to the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case", tag = "warning")]
 pub enum Warning {
-    /// XDP does not see tags that were stripped before it.
+    /// VLAN offload strips tags before XDP can see them.
     #[error(
         "rx-vlan-offload is on: XDP sees tagged frames without their tag, and judges them as \
          untagged; `ethtool -K {interface} rxvlan off` ends that"
@@ -21,7 +21,8 @@ pub enum Warning {
         /// The error message.
         reason: String,
     },
-    /// Our previous program still runs beside the new one, because another process holds its BPF link open.
+    /// The previous program is still running alongside the new one, because another process holds
+    /// its BPF link open.
     #[error(
         "another process holds the link of the program that ran on {interface} before: every frame \
          counts twice until that process ends (`bpftool link` names it)"

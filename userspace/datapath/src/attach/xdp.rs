@@ -1,4 +1,4 @@
-//! XDP: in the driver, and in the network stack if the driver refuses.
+//! Attaches the program with native XDP, falling back to generic XDP if the driver rejects it.
 
 use aya::{
     Ebpf,
@@ -30,16 +30,16 @@ impl Attempt<'_> {
         let program_id = program.info().map_err(load::refused)?.id();
         self.begin(|pin| program.pin(pin))?;
 
-        let former = match earlier.link.take() {
+        let old_link = match earlier.link.take() {
             Some(link) if link.link_type == Some(LinkType::Xdp) => {
                 let link = XdpLink::try_from(link.link).map_err(|error| self.refused(error))?;
-                let attached = program.attach_to_link(link);
-                self.pin_xdp_link(program, attached.map_err(|error| self.refused(error))?)?;
+                let result = program.attach_to_link(link);
+                self.pin_xdp_link(program, result.map_err(|error| self.refused(error))?)?;
                 None
             }
-            former => {
+            old_link => {
                 self.attach_native_or_generic(program)?;
-                former
+                old_link
             }
         };
         self.finish()?;
@@ -48,7 +48,7 @@ impl Attempt<'_> {
         self.remove_earlier_filter(&earlier_egress, TcAttachType::Egress)?;
         let egress_link = self.pins.link(TcAttachType::Egress);
         pins::remove(&egress_link).map_err(cannot("remove the former link"))?;
-        self.wait_for_detach(former);
+        self.wait_for_detach(old_link);
         self.wait_for_detach(earlier_egress.link);
 
         self.check_rx_vlan_offload();
@@ -57,21 +57,21 @@ impl Attempt<'_> {
     }
 
     fn attach_native_or_generic(&mut self, program: &mut Xdp) -> Result<(), DatapathError> {
-        let attached = match program.attach_to_if_index(self.interface_index, XdpMode::Driver) {
+        let result = match program.attach_to_if_index(self.interface_index, XdpMode::Driver) {
             Err(error) if !fails_in_every_mode(&error) => {
                 let errno = errno_of(&error);
                 let reason = errno.map_or_else(|| error.to_string(), |errno| errno.to_string());
                 self.warnings.push(Warning::GenericXdp { reason });
                 program.attach_to_if_index(self.interface_index, XdpMode::Skb)
             }
-            attached => attached,
+            result => result,
         };
-        self.pin_xdp_link(program, attached.map_err(|error| self.refused(error))?)
+        self.pin_xdp_link(program, result.map_err(|error| self.refused(error))?)
     }
 
     fn pin_xdp_link(&mut self, program: &mut Xdp, id: XdpLinkId) -> Result<(), DatapathError> {
         let link = program.take_link(id).map_err(|error| self.refused(error))?;
-        // A link without a file descriptor was made by netlink, and is detached when it is dropped.
+        // A link without a file descriptor was created through netlink, and detaches on drop.
         let link = FdLink::try_from(link).map_err(|_| DatapathError::NoLinks)?;
         self.pin_link(link, self.pins.link(TcAttachType::Ingress))
     }
@@ -89,7 +89,7 @@ impl Attempt<'_> {
     }
 }
 
-/// Whether generic XDP would be refused for the same reason.
+/// Returns `true` if generic XDP would fail for the same reason.
 fn fails_in_every_mode(error: &ProgramError) -> bool {
     matches!(
         errno_of(error),

@@ -1,4 +1,4 @@
-//! ethtool's feature bits, by generic netlink (Linux 5.7 and newer).
+//! Queries ethtool feature flags over generic netlink (Linux 5.7 and newer).
 
 use std::io;
 
@@ -34,8 +34,7 @@ const BIT_NAME: u16 = 2;
 /// What `ethtool -k` calls rx-vlan-offload.
 const RX_VLAN_OFFLOAD: &str = "rx-vlan-hw-parse";
 
-/// Whether an interface takes VLAN tags out of the frames that it receives (`ethtool -k`:
-/// rx-vlan-offload).
+/// Returns `true` if the interface strips VLAN tags on receive (rx-vlan-offload in `ethtool -k`).
 pub(crate) fn rx_vlan_offload(interface: &str) -> io::Result<bool> {
     let name = [interface.as_bytes(), &[0]].concat();
     let request = Request::new(family()?)
@@ -57,7 +56,8 @@ fn family() -> io::Result<u16> {
     bodies.iter().find_map(id).ok_or_else(malformed)
 }
 
-/// Whether a reply lists `feature` as active. That list has no mask, and holds only the bits that are set.
+/// Checks whether a reply lists `feature` as active. The bitset is sent without a mask, so it only
+/// contains enabled features.
 fn is_active(body: &[u8], feature: &str) -> Option<bool> {
     let active = attribute(body.get(GENERIC_HEADER..)?, FEATURES_ACTIVE)?;
     let mut bits = attributes(attribute(active, BITSET_BITS)?);

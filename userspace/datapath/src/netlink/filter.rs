@@ -1,5 +1,5 @@
-//! Our filter on kernels without TCX, in an interface's clsact qdisc: known by priority, handle and name, so
-//! that a later process finds it without a pin.
+//! Finds and removes the clsact filter that we use on kernels without TCX. The filter is identified
+//! by its priority, handle and name, so a later process can find it without a pin.
 
 use std::io;
 
@@ -16,7 +16,8 @@ use super::{
     socket::query,
 };
 
-/// Our filter's tc priority. It runs before the filters that tc numbers itself, from 49152 down.
+/// Our filter's tc priority. It runs ahead of auto-assigned priorities, which count down
+/// from 49152.
 pub(crate) const PRIORITY: u16 = 110;
 /// Our filter's tc handle: "ns" in ASCII.
 pub(crate) const HANDLE: TcHandle = TcHandle::new(0, 0x6e73);
@@ -42,8 +43,8 @@ const BPF_NAME: u16 = 7;
 /// `TCA_BPF_ID`.
 const BPF_ID: u16 = 11;
 
-/// The ID of the program that our filter on an interface runs; `None` if there is no such filter, or no
-/// clsact qdisc.
+/// Returns the ID of the program attached to our filter, or `None` if the filter or the clsact
+/// qdisc does not exist.
 pub(crate) fn program_id(
     interface_index: u32,
     attach_type: TcAttachType,
@@ -78,7 +79,7 @@ pub(crate) fn program_id(
     Ok(bodies.iter().find_map(program))
 }
 
-/// The kind of the qdisc for an interface's received frames: `ingress`, `clsact` or none.
+/// Returns the type of the ingress qdisc (`ingress` or `clsact`), if there is one.
 pub(crate) fn qdisc(interface_index: u32) -> io::Result<Option<String>> {
     let request = Request::new(GET_QDISC)
         .dump()

@@ -1,4 +1,5 @@
-//! The interfaces of this network namespace, and the XDP programs that they run.
+//! Queries rtnetlink for the interfaces in this network namespace, including their VLAN, carrier
+//! and XDP state.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -21,7 +22,7 @@ const ADDRESS: u16 = 1;
 const NAME: u16 = 3;
 /// `IFLA_LINK`.
 const PARENT: u16 = 5;
-/// `IFLA_LINKINFO`, and in it `IFLA_INFO_KIND` and `IFLA_INFO_DATA`.
+/// `IFLA_LINKINFO` and its nested `IFLA_INFO_KIND` and `IFLA_INFO_DATA` attributes.
 const INFO: u16 = 18;
 const INFO_KIND: u16 = 1;
 const INFO_DATA: u16 = 2;
@@ -37,8 +38,8 @@ const RUNNING: u32 = 0x40;
 const XDP: u16 = 43;
 /// `IFLA_XDP_ATTACHED`.
 const XDP_ATTACHED: u16 = 2;
-/// `IFLA_XDP_PROG_ID`, and the attributes for each mode, such as `IFLA_XDP_DRV_PROG_ID`, if several modes have a
-/// program.
+/// `IFLA_XDP_PROG_ID`, followed by the per-mode attributes (such as `IFLA_XDP_DRV_PROG_ID`) needed
+/// when programs are attached in several modes.
 const XDP_PROGRAMS: [u16; 4] = [4, 5, 6, 7];
 
 /// A network interface.
@@ -71,10 +72,10 @@ fn read_link(body: &[u8]) -> Option<(u32, Link)> {
     Some((index, link))
 }
 
-/// The parent's index and the VLAN ID of each VLAN interface in this network namespace.
+/// Returns `(parent index, VLAN ID)` for each VLAN interface in this network namespace.
 ///
 /// # Errors
-/// If the kernel fails the netlink dump.
+/// If the netlink dump fails.
 pub fn vlans() -> io::Result<Vec<(u32, u16)>> {
     let request = Request::new(GET_LINK).dump().header(&[&[0; HEADER]]);
     let request = request.nested(INFO, &[(INFO_KIND, b"vlan\0")]);
@@ -85,7 +86,7 @@ pub fn vlans() -> io::Result<Vec<(u32, u16)>> {
 fn read_vlan(body: &[u8]) -> Option<(u32, u16)> {
     let attributes = body.get(HEADER..)?;
     let info = attribute(attributes, INFO)?;
-    // Without the module 8021q, the kernel ignores the request's filter.
+    // The kernel ignores our filter if the 8021q module is not loaded, so check the kind again.
     if read_text(attribute(info, INFO_KIND)?) != "vlan"
         || attribute(attributes, PARENT_NAMESPACE).is_some()
     {
@@ -95,7 +96,7 @@ fn read_vlan(body: &[u8]) -> Option<(u32, u16)> {
     Some((read_u32(attribute(attributes, PARENT)?)?, id))
 }
 
-/// Whether an interface is up and has a carrier, and how often it has lost the carrier.
+/// Returns whether the interface is up with carrier, and how many times it has lost carrier.
 ///
 /// # Errors
 /// If there is no such interface in this network namespace.
@@ -111,7 +112,7 @@ pub fn carrier(interface: &str) -> io::Result<(bool, u32)> {
     bodies.iter().find_map(read).ok_or_else(malformed)
 }
 
-/// An interface's XDP mode and the IDs of its XDP programs; `None` if it has none.
+/// Returns the XDP mode and program IDs, or `None` if no XDP program is attached.
 pub(crate) fn xdp(interface_index: u32) -> io::Result<Option<(Mode, Vec<u32>)>> {
     let request =
         Request::new(GET_LINK).header(&[&[0; 4], &interface_index.to_ne_bytes(), &[0; 8]]);

@@ -1,8 +1,9 @@
-//! Netlink messages and attributes, in the host's byte order.
+//! Encodes and decodes netlink messages and attributes. All integers are in host byte order.
 
 use std::io;
 
-/// `NLM_F_REQUEST | NLM_F_ACK`: every request ends with an acknowledgement or the end of a dump.
+/// `NLM_F_REQUEST | NLM_F_ACK`, so that every reply is terminated by an ACK or an end-of-dump
+/// message.
 const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
 /// `NLM_F_ROOT | NLM_F_MATCH`.
 const DUMP: u16 = 0x100 | 0x200;
@@ -12,7 +13,7 @@ const HEADER: usize = 16;
 const ATTRIBUTE_HEADER: usize = 4;
 /// `NLMSG_NOOP`.
 const NOOP: u16 = 1;
-/// `NLMSG_ERROR`: an acknowledgement when its number is 0.
+/// `NLMSG_ERROR`. An error code of 0 is an acknowledgement.
 const ERROR: u16 = 2;
 /// `NLMSG_DONE`.
 const DONE: u16 = 3;
@@ -43,7 +44,7 @@ impl Request {
         self
     }
 
-    /// Overwrites an existing object, and creates none.
+    /// Replaces an existing object, without creating it if it is missing.
     pub(super) fn replace(mut self) -> Self {
         self.flags |= REPLACE;
         self
@@ -61,7 +62,7 @@ impl Request {
         self
     }
 
-    /// Appends an attribute that holds attributes.
+    /// Appends a nested attribute.
     pub(super) fn nested(self, kind: u16, attributes: &[(u16, &[u8])]) -> Self {
         let mut value = Vec::new();
         for (kind, bytes) in attributes {
@@ -76,7 +77,8 @@ impl Request {
             &length.to_ne_bytes()[..],
             &self.kind.to_ne_bytes(),
             &self.flags.to_ne_bytes(),
-            // Sequence number and port: a socket has one request.
+            // The sequence number and port can be zero, since each socket is used for a single
+            // request.
             &[0; 8],
             &self.body,
         ]
@@ -110,7 +112,7 @@ pub(super) fn parse_datagram(mut datagram: &[u8], bodies: &mut Vec<Vec<u8>>) -> 
     Ok(false)
 }
 
-/// Type and body of the first message, and the rest of the datagram.
+/// Splits off the first message, returning `(type, body, remainder)`.
 fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(read_u32(datagram)?).ok()?;
     let kind = read_u16(datagram.get(4..)?)?;
@@ -119,7 +121,8 @@ fn split_message(datagram: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     Some((kind, body, rest))
 }
 
-/// Types (without flags) and values of the attributes in `bytes`, as far as they are well formed.
+/// Iterates over `(type, value)` pairs with the flag bits masked out, stopping at the first
+/// malformed attribute.
 pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(read_u16(bytes)?);
@@ -130,7 +133,7 @@ pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     })
 }
 
-/// The first attribute of a type.
+/// Returns the first attribute with the given type.
 pub(super) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
     attributes(bytes)
         .find(|(kind, _)| *kind == wanted)
@@ -145,7 +148,7 @@ pub(super) fn read_u32(bytes: &[u8]) -> Option<u32> {
     bytes.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
-/// A text up to its NUL.
+/// Reads a NUL-terminated string.
 pub(super) fn read_text(bytes: &[u8]) -> String {
     let text = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(text).into_owned()
@@ -167,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_reads_back_as_a_message_with_its_attributes() {
+    fn request_round_trips() {
         let bytes = Request::new(20)
             .header(&[&[1, 2, 3, 4]])
             .attribute(7, b"abc\0")
@@ -188,25 +191,25 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_errors_and_ends_are_distinguished() {
+    fn ack_done_and_error_terminate_reply() {
         let message = |kind, body: &[u8]| Request::new(kind).header(&[body]).bytes();
         let objects = [message(NOOP, &[]), message(16, &[8, 8, 8, 8])].concat();
         let bodies = vec![vec![8, 8, 8, 8]];
-        let (ended, read) = parse(&objects);
-        assert_eq!((ended.unwrap(), &read), (false, &bodies));
+        let (is_complete, parsed_bodies) = parse(&objects);
+        assert_eq!((is_complete.unwrap(), &parsed_bodies), (false, &bodies));
         for end in [message(ERROR, &0i32.to_ne_bytes()), message(DONE, &[])] {
-            let (ended, read) = parse(&[&objects[..], &end].concat());
-            assert_eq!((ended.unwrap(), &read), (true, &bodies));
+            let (is_complete, parsed_bodies) = parse(&[&objects[..], &end].concat());
+            assert_eq!((is_complete.unwrap(), &parsed_bodies), (true, &bodies));
         }
-        let (refused, _) = parse(&message(ERROR, &(-2i32).to_ne_bytes()));
-        assert_eq!(refused.unwrap_err().raw_os_error(), Some(2));
+        let (result, _) = parse(&message(ERROR, &(-2i32).to_ne_bytes()));
+        assert_eq!(result.unwrap_err().raw_os_error(), Some(2));
     }
 
     #[test]
-    fn malformed_messages_and_attributes_end_the_walk() {
+    fn parsing_stops_at_malformed_input() {
         for bytes in [&[1, 2, 3][..], &[200, 0, 0, 0, 1, 0, 0, 0], &[0; 16]] {
-            let (refused, bodies) = parse(bytes);
-            assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::InvalidData);
+            let (result, bodies) = parse(bytes);
+            assert_eq!(result.unwrap_err().kind(), io::ErrorKind::InvalidData);
             assert!(bodies.is_empty(), "{bytes:?}");
         }
         for bytes in [&[1][..], &[9, 0, 1, 0], &[0, 0, 1, 0], &[3, 0, 1, 0]] {

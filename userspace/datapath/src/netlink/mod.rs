@@ -1,6 +1,7 @@
-//! The part of netlink that is needed: XDP state, tc filters, ethtool features, interfaces and neighbours.
+//! A minimal netlink client covering XDP state, tc filters, ethtool features, interfaces and
+//! neighbours.
 //!
-//! Messages and attributes: RFC 3549 and the kernel's `Documentation/userspace-api/netlink`.
+//! See RFC 3549 and the kernel's `Documentation/userspace-api/netlink` for the wire format.
 
 mod ethtool;
 pub(crate) mod filter;

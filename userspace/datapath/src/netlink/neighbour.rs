@@ -1,4 +1,4 @@
-//! The kernel's neighbour table.
+//! Reads and updates the kernel's neighbour (ARP/NDP) table over rtnetlink.
 
 use std::{collections::BTreeMap, io, net::IpAddr};
 
@@ -25,30 +25,32 @@ const DESTINATION: u16 = 1;
 const LINK_ADDRESS: u16 = 2;
 /// `NDA_IFINDEX`.
 const INTERFACE: u16 = 8;
-/// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: the states of an entry that the kernel is using. A stale
-/// entry is not among them.
+/// `NUD_REACHABLE | NUD_DELAY | NUD_PROBE | NUD_PERMANENT`: entries in active use, which excludes
+/// stale ones.
 const IN_USE: u16 = 0x02 | 0x08 | 0x10 | 0x80;
 /// `NUD_STALE`.
 const STALE: u16 = 0x04;
 
-/// The MAC addresses in the kernel's neighbour table for an interface, by IP address. Only entries in the states
-/// REACHABLE, DELAY, PROBE and PERMANENT are included, so STALE entries are not.
+/// Returns the kernel's IP-to-MAC mappings for an interface. Includes REACHABLE, DELAY, PROBE and
+/// PERMANENT entries, but not STALE ones.
 ///
 /// # Errors
-/// If there is no such interface, or the kernel fails the netlink dump.
+/// If the interface does not exist or the netlink dump fails.
 pub fn neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
-    in_states(interface, IN_USE)
+    neighbours_in_states(interface, IN_USE)
 }
 
-/// Like [`neighbours`], with the STALE entries. The kernel makes such an entry for each host that it answers.
+/// Like [`neighbours`], but includes STALE entries. The kernel creates one for every host that it
+/// replies to.
 ///
 /// # Errors
-/// If there is no such interface, or the kernel fails the netlink dump.
+/// If the interface does not exist or the netlink dump fails.
 pub fn all_neighbours(interface: &str) -> io::Result<BTreeMap<IpAddr, Mac>> {
-    in_states(interface, IN_USE | STALE)
+    neighbours_in_states(interface, IN_USE | STALE)
 }
 
-/// Gives an existing entry another MAC. The entry becomes STALE, so the kernel confirms the MAC when it uses it.
+/// Changes the MAC of an existing entry and marks it STALE, so that the kernel revalidates it on
+/// next use.
 ///
 /// # Errors
 /// If there is no such interface or entry, or the process lacks the capability `NET_ADMIN`.
@@ -66,7 +68,7 @@ pub fn replace_neighbour(interface: &str, address: IpAddr, mac: Mac) -> io::Resu
     query(SockProtocol::NetlinkRoute, &request).map(drop)
 }
 
-fn in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> {
+fn neighbours_in_states(interface: &str, states: u16) -> io::Result<BTreeMap<IpAddr, Mac>> {
     let interface_index = if_nametoindex(interface)?;
     let request = Request::new(GET_NEIGHBOUR)
         .dump()

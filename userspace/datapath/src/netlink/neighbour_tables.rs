@@ -1,4 +1,4 @@
-//! How full the kernel's neighbour tables are (rtnetlink(7), `linux/neighbour.h`).
+//! Measures how full the kernel's neighbour tables are. See rtnetlink(7) and `linux/neighbour.h`.
 
 use std::{collections::BTreeMap, io};
 
@@ -39,14 +39,14 @@ pub struct InterfaceEntries {
 /// `/proc`, this works in any namespace.
 ///
 /// # Errors
-/// If the kernel has no table of this family.
+/// If there is no neighbour table for this address family.
 pub fn size(family: AddressFamily) -> io::Result<(u64, u64)> {
     // `struct ndtmsg`.
     let request = Request::new(GET_TABLE)
         .dump()
         .header(&[&[family as u8, 0, 0, 0]]);
     let bodies = query(SockProtocol::NetlinkRoute, &request)?;
-    // The other messages have the parameters of each interface.
+    // Skip the messages that only carry per-interface parameters.
     let size = bodies.iter().find_map(|body| {
         let attributes = body.get(4..)?;
         let entries = read_u32(attribute(attributes, CONFIG)?.get(4..)?)?;
@@ -56,10 +56,10 @@ pub fn size(family: AddressFamily) -> io::Result<(u64, u64)> {
     size.ok_or_else(malformed)
 }
 
-/// A family's entries in this network namespace, by the index of their interface.
+/// Counts the entries for `family` in this network namespace, grouped by interface index.
 ///
 /// # Errors
-/// If the kernel fails the netlink dump.
+/// If the netlink dump fails.
 pub fn by_interface(family: AddressFamily) -> io::Result<BTreeMap<u32, InterfaceEntries>> {
     // `struct ndmsg`.
     let request = Request::new(GET_NEIGHBOUR)

@@ -1,4 +1,4 @@
-//! Properties of netlink messages and attributes.
+//! Property tests that feed truncated and corrupted datagrams to the netlink parser.
 
 use proptest::{collection::vec, prelude::*, sample::Index};
 
@@ -23,30 +23,30 @@ fn decode(body: &[u8]) -> Attributes {
 
 proptest! {
     #[test]
-    fn a_datagram_gives_its_whole_messages_and_an_error_if_it_is_cut(
+    fn truncation_errors_but_keeps_complete_messages(
         messages in messages(),
         end in any::<Index>(),
-        is_cut: bool,
+        is_truncated: bool,
     ) {
         let encoded: Vec<_> = messages.iter().map(encode).collect();
         let datagram = encoded.concat();
-        let end = if is_cut { end.index(datagram.len()) } else { datagram.len() };
+        let end = if is_truncated { end.index(datagram.len()) } else { datagram.len() };
         let ends = encoded.iter().scan(0, |sum, message| {
             *sum += message.len();
             Some(*sum)
         });
-        let whole: Vec<_> = ends.filter(|message_end| *message_end <= end).collect();
+        let complete_ends: Vec<_> = ends.filter(|message_end| *message_end <= end).collect();
         let mut bodies = Vec::new();
-        let ended = parse_datagram(&datagram[..end], &mut bodies).ok();
-        let is_at_boundary = whole.last().unwrap_or(&0) == &end;
+        let result = parse_datagram(&datagram[..end], &mut bodies).ok();
+        let is_at_boundary = complete_ends.last().unwrap_or(&0) == &end;
         let expected = if is_at_boundary { Some(false) } else { None };
-        prop_assert_eq!(ended, expected);
+        prop_assert_eq!(result, expected);
         let decoded: Vec<_> = bodies.iter().map(|body| decode(body)).collect();
-        prop_assert_eq!(&decoded[..], &messages[..whole.len()]);
+        prop_assert_eq!(&decoded[..], &messages[..complete_ends.len()]);
     }
 
     #[test]
-    fn a_damaged_datagram_gives_no_more_bytes_than_it_has(
+    fn corrupt_datagram_output_is_bounded_by_input(
         messages in messages(),
         changes in vec((any::<Index>(), prop_oneof![any::<u8>(), 0..20_u8]), 1..8),
     ) {

@@ -1,4 +1,4 @@
-//! Opens netlink sockets, and exchanges one request for its reply.
+//! Opens netlink sockets and performs blocking request/response exchanges.
 
 use std::{
     io,
@@ -12,7 +12,7 @@ use nix::{
 
 use super::message::{self, Request};
 
-/// Size of the receive buffer: more than the kernel puts into one datagram of a dump (32 KiB).
+/// Receive buffer size. This exceeds the kernel's largest dump datagram (32 KiB).
 const RECEIVE_BUFFER_BYTES: usize = 65536;
 
 /// Sends one request, and returns the bodies of the reply's messages without their netlink headers.

@@ -1,4 +1,5 @@
-//! Follows the interfaces by the kernel's notifications (rtnetlink(7), `RTMGRP_LINK`).
+//! Keeps a table of network interfaces up to date by subscribing to kernel link notifications
+//! (rtnetlink(7), `RTMGRP_LINK`).
 
 use std::{io, os::fd::AsRawFd as _, time::Duration};
 
@@ -14,38 +15,39 @@ use super::{LinkTable, link::links, socket::open};
 
 /// `RTMGRP_LINK`.
 const LINK_GROUP: u32 = 1;
-/// The delay from a notification to the next listing of interfaces, which covers all notifications until then. A
-/// listing takes the kernel's RTNL lock.
+/// How long to batch notifications before listing the interfaces again. Each listing takes the
+/// kernel's RTNL lock.
 const MIN_LIST_INTERVAL: Duration = Duration::from_millis(50);
 
-/// An up-to-date table of this network namespace's interfaces. Dropping it ends its background task.
+/// A live view of the interfaces in this network namespace. Dropping it aborts the background task.
 #[derive(Debug)]
 pub struct LinkWatch {
     table: watch::Receiver<LinkTable>,
     task: JoinHandle<()>,
 }
 
-/// No more link notifications will come.
+/// The background task has exited, so there will be no further updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the task that follows the interfaces has ended")]
 pub struct LinkWatchEnded;
 
 impl LinkWatch {
-    /// Lists the interfaces and follows them from then on: nothing between the two is missed.
+    /// Starts watching the interfaces. Subscribes before the initial listing so that no change is
+    /// missed.
     ///
     /// # Errors
-    /// If the kernel refuses the netlink socket or the dump.
+    /// If opening the netlink socket or the initial dump fails.
     pub async fn start() -> io::Result<Self> {
         let socket = open(SockProtocol::NetlinkRoute, SockFlag::SOCK_NONBLOCK)?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, LINK_GROUP))?;
         // tokio's pipe type works for any readable descriptor, including this socket.
         let notifications = pipe::Receiver::from_owned_fd_unchecked(socket)?;
         let (sender, table) = watch::channel(spawn_blocking(links).await??);
-        let task = tokio::spawn(follow(notifications, sender));
+        let task = tokio::spawn(watch_links(notifications, sender));
         Ok(Self { table, task })
     }
 
-    /// The current interfaces. [`Self::changed`] waits for a change from this table.
+    /// Returns the current interfaces and marks them as seen for [`Self::changed`].
     #[must_use]
     pub fn table(&mut self) -> LinkTable {
         self.table.borrow_and_update().clone()
@@ -54,7 +56,7 @@ impl LinkWatch {
     /// Waits for a change since [`Self::table`] or this method last returned, even one that was undone. Cancel-safe.
     ///
     /// # Errors
-    /// If the background task has ended.
+    /// If the background task has exited.
     pub async fn changed(&mut self) -> Result<(), LinkWatchEnded> {
         self.table.changed().await.map_err(|_| LinkWatchEnded)
     }
@@ -66,9 +68,9 @@ impl Drop for LinkWatch {
     }
 }
 
-/// Lists the interfaces after any notification. A notification's content does not matter, and neither do lost
-/// notifications.
-async fn follow(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>) {
+/// Lists all interfaces again whenever a notification arrives. The payload is ignored, so dropped
+/// notifications are harmless.
+async fn watch_links(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>) {
     let mut is_up_to_date = true;
     loop {
         if is_up_to_date && let Err(error) = notifications.readable().await {
@@ -81,8 +83,8 @@ async fn follow(notifications: pipe::Receiver, sender: watch::Sender<LinkTable>)
             .try_read(&mut [0; 16])
             .is_ok_and(|length| length > 0)
         {}
-        let listed = spawn_blocking(links).await.map_err(io::Error::other);
-        is_up_to_date = match listed.flatten() {
+        let result = spawn_blocking(links).await.map_err(io::Error::other);
+        is_up_to_date = match result.flatten() {
             Ok(links) => {
                 sender.send_if_modified(|table| {
                     let changed = *table != links;
@@ -105,14 +107,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_loopback_interface_is_listed() {
+    async fn table_includes_loopback() {
         let mut watch = LinkWatch::start().await.unwrap();
         let table = watch.table();
         assert!(table.values().any(|link| &*link.name == "lo"), "{table:?}");
     }
 
     #[tokio::test]
-    async fn the_task_ends_with_the_watch() {
+    async fn dropping_watch_aborts_task() {
         let watch = LinkWatch::start().await.unwrap();
         let task = watch.task.abort_handle();
         drop(watch);

@@ -1,7 +1,8 @@
-//! Makes the copy of a certificate that webpki verifies.
+//! Builds a normalised copy of a certificate for webpki to verify.
 //!
-//! webpki has the rules of browsers, and no options. It refuses some certificates that clusters have and kubectl accepts,
-//! so the copy lacks what webpki would object to. [`Certificate::relax`] lists the changes to extensions.
+//! webpki enforces browser rules and is not configurable, so it rejects some real cluster
+//! certificates that kubectl accepts. The copy omits the parts that webpki would object to. See
+//! [`Certificate::relax`] for how extensions are changed.
 
 use std::net::Ipv6Addr;
 
@@ -45,9 +46,9 @@ pub(super) struct Certificate {
     pub(super) signed_in_copy: Vec<u8>,
     pub(super) issuer: Any,
     pub(super) subject: Any,
-    /// The first and the last second of the validity, since the epoch.
+    /// `[notBefore, notAfter]` as inclusive Unix timestamps in seconds.
     pub(super) validity: [u64; 2],
-    /// Whether it has `CA:TRUE`, or is of a version without extensions.
+    /// Whether the certificate has `CA:TRUE` or uses an X.509 version that predates extensions.
     pub(super) is_authority: bool,
     /// Whether the key usage allows `keyCertSign`.
     pub(super) may_sign: bool,
@@ -56,7 +57,9 @@ pub(super) struct Certificate {
 }
 
 impl Certificate {
-    /// Parses a certificate and makes its copy; `None` if the certificate is malformed. The copy has version 3, no unique identifiers, and no date before 1970.
+    /// Parses a certificate and builds the normalised copy, or returns `None` if it is malformed.
+    /// The copy is upgraded to version 3, with unique identifiers removed and dates clamped to 1970
+    /// or later.
     pub(super) fn parse(original: &[u8], role: Role<'_>) -> Option<Self> {
         let [signed, algorithm, signature] = decode_sequence(original)?.try_into().ok()?;
         let signed = signed.to_der().ok()?;
@@ -117,7 +120,7 @@ impl Certificate {
         Some(certificate)
     }
 
-    /// Notes what an extension allows, and returns how the copy differs in it.
+    /// Records what an extension permits and decides how to rewrite it in the copy.
     fn relax(
         &mut self,
         id: &[u8],
@@ -148,7 +151,7 @@ impl Certificate {
                 self.may_serve &= has(SERVER_AUTH);
                 Change::Keep
             }
-            // Every policy is accepted, but webpki refuses a list that is marked critical.
+            // We accept any policy, but webpki rejects this extension if it is marked critical.
             (CERTIFICATE_POLICIES, _) => Change::Remove,
             (SUBJECT_ALT_NAME, _) => {
                 let names = decode_sequence(value)?.into_iter();
@@ -167,7 +170,8 @@ enum Change {
     Replace(Vec<Any>),
 }
 
-/// An alternative name in a form that webpki compares; `None` if it names no host.
+/// Normalises a subject alternative name so that webpki can match it. Returns `None` if it does not
+/// identify a host.
 fn host_name(name: Any, role: Role<'_>) -> Option<Any> {
     if name.tag() == IP {
         let octets = <[u8; 16]>::try_from(name.value()).ok();
@@ -180,10 +184,10 @@ fn host_name(name: Any, role: Role<'_>) -> Option<Any> {
         return None;
     }
 
-    let text = str::from_utf8(name.value()).ok()?;
-    let domain = text.strip_prefix("*.");
-    DnsName::try_from(domain.unwrap_or(text)).ok()?;
-    // webpki refuses a wildcard under a single label, such as `*.svc`.
+    let dns_name = str::from_utf8(name.value()).ok()?;
+    let domain = dns_name.strip_prefix("*.");
+    DnsName::try_from(domain.unwrap_or(dns_name)).ok()?;
+    // webpki rejects wildcards directly under a single label, such as `*.svc`, so expand them here.
     match (domain.filter(|domain| !domain.contains('.')), role) {
         (None, _) => Some(name),
         (Some(domain), Role::Server(ServerName::DnsName(server))) => {
@@ -194,8 +198,9 @@ fn host_name(name: Any, role: Role<'_>) -> Option<Any> {
     }
 }
 
-/// The permitted and the excluded subtrees, without those that limit no host name or address. webpki refuses every
-/// chain below a constraint on directory names, even if it is not critical.
+/// Filters the permitted and excluded subtrees, dropping constraints that don't restrict host names
+/// or addresses. webpki rejects any chain with a directory name constraint, even a non-critical
+/// one.
 fn constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
     let mut lists = Vec::new();
     for subtrees in decode_sequence(value)? {
@@ -213,7 +218,8 @@ fn constraints(value: &[u8], is_critical: bool) -> Option<Vec<Any>> {
     Some(lists)
 }
 
-/// A time as seconds since the epoch. An earlier time, which the crate `der` refuses, is 0.
+/// Converts a time to Unix seconds. Times before the epoch, which the `der` crate rejects, are
+/// clamped to 0.
 fn unix_seconds(time: &Any) -> Option<u64> {
     let century = match (time.tag(), time.value().first()?) {
         (Tag::GeneralizedTime, _) => "",

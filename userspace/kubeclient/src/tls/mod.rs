@@ -1,4 +1,5 @@
-//! TLS settings: the trusted certificate authorities, and the client certificate.
+//! Builds the rustls configuration from the trusted certificate authorities and the client
+//! certificate.
 
 mod certificate;
 mod refusal;
@@ -52,7 +53,8 @@ impl Tls {
         };
         let has_own_verifier = roots.is_some() || !is_verified;
         if has_own_verifier {
-            // kube then loads no CA itself. After a CA rotation, requests fail until the caller creates a new client.
+            // Stop kube from loading CAs itself. This means that after a CA rotation, requests fail
+            // until the caller creates a new client.
             config.root_cert = Some(Vec::new());
             config.root_cert_file = None;
         }
@@ -67,7 +69,7 @@ impl Tls {
         Ok(Self { connector, name })
     }
 
-    /// The name that this peer's certificate must have.
+    /// Returns the name to verify the peer's certificate against.
     pub(crate) fn name(&self, peer: &Uri) -> io::Result<ServerName<'static>> {
         match &self.name {
             Some(name) => Ok(name.clone()),
@@ -88,8 +90,9 @@ fn system_roots() -> Option<Vec<Vec<u8>>> {
     None
 }
 
-/// The TLS settings with the client certificate, even one of X.509 version 1. rustls alone refuses that version, which
-/// `openssl x509 -req` makes and the API server accepts.
+/// Builds a TLS configuration that includes the client certificate. Also supports X.509 v1, which
+/// rustls normally rejects even though `openssl x509 -req` produces it and the API server accepts
+/// it.
 fn with_identity(mut config: Config) -> Result<ClientConfig, Error> {
     let refusal = match config.rustls_client_config() {
         Err(

@@ -1,26 +1,27 @@
-//! Sentences for a refused TLS handshake. rustls prints many of its reasons as Rust values.
+//! Turns TLS handshake failures into readable messages, since rustls formats many of them as raw
+//! Rust values.
 
 use std::{error::Error, io, iter::successors};
 
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError, OtherError};
 
-/// Why one side has refused a TLS connection.
+/// The reason a TLS handshake was rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsRefusal {
-    /// This client refuses the server's certificate, for this reason.
+    /// The client rejected the server's certificate.
     #[error("the server's certificate is refused: {0}")]
     ByClient(String),
-    /// The server has sent a fatal alert, with this meaning.
+    /// The server sent a fatal alert.
     #[error("the server refuses the TLS connection: {0}")]
     ByServer(String),
 }
 
 impl TlsRefusal {
-    /// The refusal among an error's causes, if any.
+    /// Searches an error's source chain for a rejected handshake.
     pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut causes = successors(Some(error), |&error| cause(error));
         match causes.find_map(|cause| cause.downcast_ref())? {
-            rustls::Error::InvalidCertificate(fault) => Some(Self::ByClient(describe(fault))),
+            rustls::Error::InvalidCertificate(reason) => Some(Self::ByClient(describe(reason))),
             rustls::Error::AlertReceived(alert) => Some(Self::ByServer(describe_alert(*alert))),
             _ => None,
         }
@@ -35,8 +36,8 @@ fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'stati
     }
 }
 
-fn describe(fault: &CertificateError) -> String {
-    let sentence = match fault {
+fn describe(reason: &CertificateError) -> String {
+    let message = match reason {
         CertificateError::UnknownIssuer => "no trusted certificate authority has signed it",
         CertificateError::BadSignature => {
             "a signature does not verify, so the trusted certificate authority may have the \
@@ -51,17 +52,17 @@ fn describe(fault: &CertificateError) -> String {
             "its chain has a key type or signature algorithm that is not supported"
         }
         CertificateError::Other(OtherError(other)) => match other.downcast_ref() {
-            Some(fault) => return describe_chain(fault),
+            Some(reason) => return describe_chain(reason),
             None => return other.to_string(),
         },
-        // rustls has sentences for wrong names and dates.
-        _ => return fault.to_string(),
+        // rustls already has readable messages for name and date errors.
+        _ => return reason.to_string(),
     };
-    sentence.to_owned()
+    message.to_owned()
 }
 
-fn describe_chain(fault: &webpki::Error) -> String {
-    let sentence = match fault {
+fn describe_chain(reason: &webpki::Error) -> String {
+    let message = match reason {
         webpki::Error::EndEntityUsedAsCa => {
             "an issuer in its chain lacks CA:TRUE, and so may not sign certificates"
         }
@@ -74,18 +75,18 @@ fn describe_chain(fault: &webpki::Error) -> String {
         webpki::Error::UnsupportedCriticalExtension => {
             "its chain has a critical extension that is not supported"
         }
-        _ => return format!("its chain fails the check {fault}"),
+        _ => return format!("its chain fails the check {reason}"),
     };
-    sentence.to_owned()
+    message.to_owned()
 }
 
 fn describe_alert(alert: AlertDescription) -> String {
-    let sentence = match alert {
+    let message = match alert {
         AlertDescription::CertificateRequired => "it requires a client certificate",
         AlertDescription::CertificateExpired => "the client certificate has expired",
         AlertDescription::UnknownCA => "it does not trust the issuer of the client certificate",
         AlertDescription::BadCertificate => "it does not accept the client certificate",
         _ => return format!("it has sent the alert {alert:?}"),
     };
-    sentence.to_owned()
+    message.to_owned()
 }

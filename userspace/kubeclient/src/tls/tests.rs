@@ -1,4 +1,5 @@
-//! The verifier's reasons. The suite `kubectl` has whole connections, and compares them with a real kubectl.
+//! Tests which certificate chains the verifier rejects, and why. The `kubectl` suite covers full
+//! connections and compares the results with a real kubectl.
 
 use std::io;
 
@@ -25,7 +26,7 @@ const EXPIRED: Change = |params| {
     params.not_after = date_time_ymd(2001, 1, 1);
 };
 
-/// Certificates, each signed by the one before it.
+/// Builds a chain in which each certificate is signed by the previous one.
 fn chain(changes: &[Change]) -> Vec<Vec<u8>> {
     let mut issuer = None;
     let certificates = changes.iter().enumerate().map(|(level, change)| {
@@ -45,8 +46,8 @@ fn chain(changes: &[Change]) -> Vec<Vec<u8>> {
     certificates.collect()
 }
 
-/// Why the last certificate is refused for `host`, if the first is trusted.
-fn refusal(chain: &[Vec<u8>], host: &str) -> Option<CertificateError> {
+/// Verifies the last certificate for `host`, trusting only the first. Returns the error, if any.
+fn verify_error(chain: &[Vec<u8>], host: &str) -> Option<CertificateError> {
     let verifier = Verifier {
         roots: Some(chain[..1].to_vec()),
         algorithms: default_provider().signature_verification_algorithms,
@@ -64,14 +65,14 @@ fn refusal(chain: &[Vec<u8>], host: &str) -> Option<CertificateError> {
 }
 
 #[test]
-fn an_expired_certificate_is_refused_in_each_place() {
+fn expired_certificate_is_rejected_anywhere_in_chain() {
     for changes in [
         &[EXPIRED][..],
         &[EXPIRED, LEAF],
         &[CA, EXPIRED],
         &[CA, EXPIRED, LEAF],
     ] {
-        let reason = refusal(&chain(changes), HOST);
+        let reason = verify_error(&chain(changes), HOST);
         assert!(
             matches!(reason, Some(CertificateError::ExpiredContext { .. })),
             "{reason:?}"
@@ -80,11 +81,11 @@ fn an_expired_certificate_is_refused_in_each_place() {
 }
 
 #[test]
-fn a_wrong_name_is_refused() {
+fn name_mismatch_is_rejected() {
     for changes in [&[CA][..], &[CA, LEAF], &[CA, CA, CA]] {
-        assert_eq!(refusal(&chain(changes), HOST), None);
+        assert_eq!(verify_error(&chain(changes), HOST), None);
         for host in ["10.0.0.2", "api.invalid"] {
-            let reason = refusal(&chain(changes), host);
+            let reason = verify_error(&chain(changes), host);
             assert!(
                 matches!(
                     reason,
@@ -97,26 +98,27 @@ fn a_wrong_name_is_refused() {
 }
 
 #[test]
-fn an_unknown_authority_is_refused_even_with_the_name_of_a_trusted_one() {
+fn unknown_ca_is_rejected_even_with_trusted_name() {
     let other = chain(&[CA, CA, CA]);
-    let served = chain(&[CA, LEAF]);
-    let trusting = |level: usize| refusal(&[&other[level..=level], &served].concat(), HOST);
-    assert_eq!(trusting(2), Some(CertificateError::UnknownIssuer));
-    assert_eq!(trusting(0), Some(CertificateError::BadSignature));
+    let server_chain = chain(&[CA, LEAF]);
+    let verify_with_root =
+        |level: usize| verify_error(&[&other[level..=level], &server_chain].concat(), HOST);
+    assert_eq!(verify_with_root(2), Some(CertificateError::UnknownIssuer));
+    assert_eq!(verify_with_root(0), Some(CertificateError::BadSignature));
 }
 
 #[test]
-fn a_chain_through_an_ordinary_leaf_is_refused() {
-    assert_eq!(refusal(&chain(&[CA, CA, LEAF]), HOST), None);
+fn leaf_certificate_cannot_act_as_issuer() {
+    assert_eq!(verify_error(&chain(&[CA, CA, LEAF]), HOST), None);
     for leaf in [LEAF, |_| {}] {
-        assert!(refusal(&chain(&[CA, leaf, LEAF]), HOST).is_some());
-        assert!(refusal(&chain(&[leaf, LEAF]), HOST).is_some());
+        assert!(verify_error(&chain(&[CA, leaf, LEAF]), HOST).is_some());
+        assert!(verify_error(&chain(&[leaf, LEAF]), HOST).is_some());
     }
 }
 
 #[test]
-fn a_refusal_is_explained_in_a_sentence() {
-    let sentence = |error: Error| {
+fn handshake_errors_have_readable_messages() {
+    let message = |error: Error| {
         let wrapped = io::Error::other(io::Error::other(error));
         TlsRefusal::of(&wrapped).unwrap().to_string()
     };
@@ -135,12 +137,12 @@ fn a_refusal_is_explained_in_a_sentence() {
         (chain(&[CA, EXPIRED]), "certificate expired"),
         (unrelated, "no trusted certificate authority"),
     ] {
-        let sentence = sentence(refusal(&chain, HOST).unwrap().into());
+        let message = message(verify_error(&chain, HOST).unwrap().into());
         let start = format!("the server's certificate is refused: {reason}");
-        assert!(sentence.starts_with(&start), "{sentence}");
+        assert!(message.starts_with(&start), "{message}");
     }
     assert_eq!(
-        sentence(Error::AlertReceived(AlertDescription::CertificateRequired)),
+        message(Error::AlertReceived(AlertDescription::CertificateRequired)),
         "the server refuses the TLS connection: it requires a client certificate"
     );
     assert_eq!(
@@ -150,34 +152,37 @@ fn a_refusal_is_explained_in_a_sentence() {
 }
 
 #[test]
-fn every_byte_is_signed_even_if_the_copy_lacks_it() {
-    let whole = chain(&[CA, CA, CA]);
-    assert_eq!(refusal(&whole, HOST), None);
+fn tampering_is_detected_even_in_stripped_fields() {
+    let original = chain(&[CA, CA, CA]);
+    assert_eq!(verify_error(&original, HOST), None);
     for level in [1, 2] {
-        for index in 0..whole[level].len() {
-            let mut changed = whole.clone();
-            changed[level][index] ^= 1;
-            assert!(refusal(&changed, HOST).is_some(), "{level}, {index}");
+        for index in 0..original[level].len() {
+            let mut tampered_chain = original.clone();
+            tampered_chain[level][index] ^= 1;
+            assert!(
+                verify_error(&tampered_chain, HOST).is_some(),
+                "{level}, {index}"
+            );
         }
     }
 }
 
 #[test]
-fn a_validity_may_begin_in_the_year_1_and_end_in_9999() {
-    let always: Change = |params| {
+fn validity_may_span_years_1_to_9999() {
+    let max_validity: Change = |params| {
         CA(params);
         params.not_before = date_time_ymd(1, 1, 1);
         params.not_after = date_time_ymd(9999, 12, 31);
     };
-    assert_eq!(refusal(&chain(&[always; 3]), HOST), None);
+    assert_eq!(verify_error(&chain(&[max_validity; 3]), HOST), None);
 }
 
 #[test]
-fn a_mapped_ipv4_address_names_the_host_and_does_not_escape_a_constraint() {
+fn ipv4_mapped_san_matches_host_and_obeys_constraints() {
     let mapped: Change = |params| {
         params.subject_alt_names = vec![SanType::IpAddress("::ffff:10.0.0.1".parse().unwrap())];
     };
-    let excluding: Change = |params| {
+    let constrained_ca: Change = |params| {
         CA(params);
         let network = CidrSubnet::from_v4_prefix([10, 0, 0, 0], 8);
         params.name_constraints = Some(NameConstraints {
@@ -185,6 +190,6 @@ fn a_mapped_ipv4_address_names_the_host_and_does_not_escape_a_constraint() {
             excluded_subtrees: vec![GeneralSubtree::IpAddress(network)],
         });
     };
-    assert_eq!(refusal(&chain(&[CA, mapped]), HOST), None);
-    assert!(refusal(&chain(&[excluding, mapped]), HOST).is_some());
+    assert_eq!(verify_error(&chain(&[CA, mapped]), HOST), None);
+    assert!(verify_error(&chain(&[constrained_ca, mapped]), HOST).is_some());
 }

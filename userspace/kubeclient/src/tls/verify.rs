@@ -1,7 +1,7 @@
 //! Verifies the API server's certificate with rustls and webpki.
 //!
-//! webpki builds the chain, and checks its signatures, dates, CA flags, path lengths, purposes and names. It checks
-//! nothing of a trusted certificate, and no `keyCertSign`, so this file does.
+//! webpki builds the chain and checks signatures, dates, CA flags, path lengths, purposes and
+//! names. It does not validate trust anchors or check `keyCertSign`, so we do that here.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -24,7 +24,7 @@ use super::certificate::{Certificate, Role};
 const NO_AUTHORITY: &str = "the certificate authority lacks CA:TRUE or keyCertSign: \
     issue it again, or put the server's own certificate into certificate-authority";
 
-/// The verifier of the API server's certificate.
+/// Verifies the certificate presented by the API server.
 #[derive(Debug)]
 pub struct Verifier {
     /// The trusted certificates in DER. `None` with `insecure-skip-tls-verify`, which accepts every server.
@@ -49,13 +49,13 @@ impl Verifier {
         let roots = self.roots.iter().flatten();
         for root in roots.filter_map(|der| Certificate::parse(der, Role::Issuer)) {
             if sent.iter().any(|sent| sent.issuer == root.subject) {
-                let added = if root.is_authority && root.may_sign {
+                let result = if root.is_authority && root.may_sign {
                     check_trusted(&root, now).and_then(|()| anchors.add(root.copy))
                 } else {
                     let error = Box::<dyn std::error::Error + Send + Sync>::from(NO_AUTHORITY);
                     Err(CertificateError::Other(OtherError(error.into())).into())
                 };
-                first_root_error = first_root_error.or(added.err());
+                first_root_error = first_root_error.or(result.err());
             }
         }
         if let Some(error) = first_root_error
@@ -106,7 +106,8 @@ fn parse(der: &[u8], role: Role<'_>) -> Result<Certificate, CertificateError> {
     Certificate::parse(der, role).ok_or(CertificateError::BadEncoding)
 }
 
-/// An algorithm that verifies the signature of a certificate's copy against the bytes that the server has sent.
+/// Wraps a signature algorithm so that it verifies the original bytes sent by the server rather
+/// than the normalised copy.
 #[derive(Debug)]
 struct VerifyOriginal<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
@@ -169,7 +170,7 @@ impl ServerCertVerifier for Verifier {
         if self.roots.is_none() {
             return Ok(HandshakeSignatureValid::assertion());
         }
-        // Only the key is read, which is the same in each role.
+        // The role is irrelevant here, since only the public key is used.
         let server = parse(server, Role::Issuer)?;
         crypto::verify_tls12_signature(message, &server.copy, signature, &self.algorithms)
     }
@@ -189,7 +190,7 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let mut schemes = self.algorithms.supported_schemes();
-        // ring cannot verify P-521, which does not matter if nothing is verified.
+        // ring does not support P-521, but we can still offer it when verification is disabled.
         if self.roots.is_none() {
             schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
         }
