@@ -1,4 +1,5 @@
-//! The causes as 0.2.0 exported them for its own crates.
+//! Incident cause types that 0.2.0 exported for use by the other neighsteer crates. They are kept
+//! for API compatibility and delegate to the current types.
 
 use std::fmt;
 

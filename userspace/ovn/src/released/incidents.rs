@@ -1,4 +1,5 @@
-//! Incidents with the causes of 0.1.0. Each later cause is [`Cause::Unknown`], and has its name in an incident's JSON.
+//! Compatibility wrappers that preserve the 0.1.0 incident API. Causes added since then map to
+//! [`Cause::Unknown`], but keep their real name when an incident is serialised to JSON.
 #![expect(missing_docs, reason = "documented at the live types")]
 
 use std::{fmt, sync::Arc};
@@ -78,14 +79,14 @@ pub struct Diagnosis {
     pub advice: String,
 }
 
-/// A diagnosis with its figures.
+/// A diagnosis and the measurements that support it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub diagnosis: Diagnosis,
     pub figures: Option<Figures>,
 }
 
-/// A fault from the first time that it was found to its end.
+/// A fault, tracked from first detection until it is resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "live::Incident", into = "live::Incident")]
 pub struct Incident {
@@ -96,12 +97,13 @@ pub struct Incident {
     pub last_ms: i64,
     pub is_over: bool,
     pub runbook: String,
-    /// The cause, if [`Cause`] lacks it.
+    /// The real cause, if [`Cause`] cannot represent it.
     later: Option<live::Cause>,
     seen: Millis,
 }
 
-/// Implements `From`: the fields in braces are computed, and those after them are moved.
+/// Implements `From`. Fields in braces are computed, and the fields listed after them are moved
+/// unchanged.
 macro_rules! convert {
     ($value:ident: $from:ty => $to:ty { $($field:ident: $new:expr),* } $($same:ident)*) => {
         impl From<$from> for $to {
@@ -133,9 +135,10 @@ convert!(value: Incident => live::Incident {
     issue: value.issue.or_cause(value.later)
 } figures since_ms changed_ms last_ms is_over runbook seen);
 
-/// Infers a cause that [`Cause`] lacks from a finding's figures.
+/// Uses a finding's figures to recover a cause that [`Cause`] cannot represent.
 fn later_cause(figures: Option<&Figures>) -> Option<live::Cause> {
-    // `bfd-down` is the only later cause that `Inspection::findings` returns, and only it counts routes.
+    // `bfd-down` is the only post-0.1.0 cause that `Inspection::findings` returns, and the only one
+    // measured in routes.
     if figures?.unit == "routes" {
         Some(live::Cause::BfdDown)
     } else {
@@ -162,7 +165,7 @@ impl From<Failover> for Diagnosis {
     }
 }
 
-fn converted<T: Into<U>, U>(values: impl IntoIterator<Item = T>) -> Vec<U> {
+fn convert_all<T: Into<U>, U>(values: impl IntoIterator<Item = T>) -> Vec<U> {
     values.into_iter().map(Into::into).collect()
 }
 
@@ -185,7 +188,7 @@ fn inspect<T>(evidence: Evidence<'_>, now: Now, take: impl FnOnce(&Inspection<'_
     })
 }
 
-/// Everything that is wrong on a bridge at this moment.
+/// Returns all current faults on a bridge.
 #[deprecated = "use `Inspection::findings`"]
 #[must_use]
 pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
@@ -196,7 +199,7 @@ pub fn examine(evidence: Evidence<'_>, now: Now) -> Vec<Issue> {
         .collect()
 }
 
-/// The neighbours of a bridge, by VLAN and address.
+/// Lists a bridge's neighbours by VLAN and address.
 #[deprecated = "use `Inspection::list`"]
 #[must_use]
 pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
@@ -204,21 +207,21 @@ pub fn list(evidence: Evidence<'_>, now: Now) -> Vec<Listed> {
 }
 
 impl Inspection<'_> {
-    /// Everything that is wrong on the bridge at this moment.
+    /// Returns all current faults on the bridge.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        converted(self.diagnose())
+        convert_all(self.diagnose())
     }
 }
 
 impl MeterHistory {
     /// A finding for each meter with harmful drops since the last call.
     pub fn findings(&mut self, mode: AgentMode, busiest: Option<&NeighborTable>) -> Vec<Finding> {
-        converted(self.take_findings(mode, busiest))
+        convert_all(self.take_findings(mode, busiest))
     }
 }
 
-/// The incidents that are open, and the last ones that are over.
+/// Tracks open and recently resolved incidents.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     pub(super) live: live::Incidents,
@@ -227,16 +230,17 @@ pub struct Incidents {
 }
 
 impl Incidents {
-    /// Updates the incidents from all current findings, and returns those that have begun or ended.
+    /// Updates the incidents from the full set of current findings. Returns any that were opened or
+    /// resolved.
     pub fn update(
         &mut self,
         findings: impl IntoIterator<Item = Finding>,
         now: Now,
     ) -> Vec<Incident> {
         let changes = self.live.update(findings.into_iter().map(Into::into), now);
-        self.open = converted(self.live.open().cloned());
-        self.over = converted(self.live.over().cloned());
-        converted(changes)
+        self.open = convert_all(self.live.open().cloned());
+        self.over = convert_all(self.live.over().cloned());
+        convert_all(changes)
     }
 
     pub fn open(&self) -> impl Iterator<Item = &Incident> {
@@ -257,7 +261,8 @@ impl Incidents {
         self.live.left_out()
     }
 
-    /// Updates the incidents from `issues`, which must be all current faults. Returns those that began or ended.
+    /// Updates the incidents from `issues`, which must contain every current fault. Returns any
+    /// that were opened or resolved.
     #[deprecated = "use `update`"]
     pub fn take(&mut self, issues: Vec<Issue>, now: Now) -> Vec<Incident> {
         self.update(issues.into_iter().map(Finding::from), now)
@@ -301,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_incident_of_each_cause_keeps_its_name_through_json() {
+    fn every_cause_survives_json_round_trip() {
         for cause in live::Cause::all() {
             let incident = Incident::deserialize(serde_json::json!({ "cause": cause })).unwrap();
             let name = cause.to_string();

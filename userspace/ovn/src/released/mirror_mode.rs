@@ -1,15 +1,16 @@
-//! The rules by which `--mirror auto` of 0.2.0 chose between `all` and `asked`.
+//! The heuristics that `--mirror auto` used in 0.2.0 to choose between `all` and `asked`. Kept for
+//! API compatibility.
 
 use std::ops::Range;
 
 use crate::mirroring::mirror::Mode;
 
-/// The most rows for which `--mirror auto` of 0.2.0 gave every follower a row for every neighbour.
+/// The row limit up to which `--mirror auto` in 0.2.0 mirrored every neighbour to every follower.
 pub const AUTO_MAX_ROWS: usize = 5_000;
 
-/// The releases whose ovn-controller probes rows that no packet has used. Each range begins with the first release of a
-/// branch that has OVN's commit fbb501cc8 ("mac-cache: Handle never hit flows correctly"): from then on such a row is
-/// not refreshed, but still counts as active.
+/// OVN releases in which ovn-controller probes unused rows. Each range starts at the first release
+/// on its branch to include OVN commit fbb501cc8 ("mac-cache: Handle never hit flows correctly").
+/// With that commit, an unused row is no longer refreshed but is still treated as active.
 const PROBING: [Range<(u32, u32, u32)>; 3] = [
     (24, 3, 7)..(24, 9, 0),
     (24, 9, 4)..(25, 3, 0),
@@ -17,8 +18,11 @@ const PROBING: [Range<(u32, u32, u32)>; 3] = [
 ];
 
 impl Mode {
-    /// Whether ovn-controller takes a row whose flows were never hit for active, and probes it. That began with
-    /// 24.03.7, 24.09.4 and 25.03.2, and ended with 26.09. `None` if the version is not known, or newer than all tested ones.
+    /// Whether ovn-controller treats a row as active, and probes it, even though its flows were
+    /// never hit.
+    ///
+    /// This behaviour was introduced in 24.03.7, 24.09.4 and 25.03.2, and removed in 26.09. Returns
+    /// `None` if the version is unknown or newer than any we have tested.
     #[must_use]
     pub fn probes_unused_rows(&self) -> Option<bool> {
         if self.untested().is_some() {

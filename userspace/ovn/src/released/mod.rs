@@ -1,5 +1,5 @@
-//! The paths under which earlier releases exported items that have moved since, and the items that the agent no longer
-//! uses.
+//! Backwards compatibility with earlier releases. Re-exports moved items under their old paths, and
+//! holds public items that the agent no longer uses.
 
 mod any_cause;
 pub mod incidents;
@@ -33,7 +33,7 @@ pub(crate) mod mirror {
         mirroring::writer::{BatchId, Errors, Failure, FailureKind},
     };
 
-    /// A reading of OVN's flow counters. The mirror no longer takes any.
+    /// A snapshot of OVN's flow counters. No longer used by the mirror.
     #[doc(hidden)]
     #[derive(Debug, Default)]
     pub struct BindingFlows(());
@@ -46,14 +46,15 @@ pub(crate) mod node_checks {
         openflow::Match,
     };
 
-    /// The matches of all flows that one round of the checks reads.
+    /// Returns matches that select every flow read in the given round of checks.
     #[must_use]
     pub fn flow_matches(group: &BridgeGroup, round: usize) -> Vec<Match> {
         [follower_matches(group, round), common_matches(group)].concat()
     }
 }
 
-/// 0.4.0 renewed all flows, and had flows of its own for the time without the steering lease.
+/// Items from 0.4.0, which renewed every flow and used separate flows when the steering lease was
+/// absent.
 pub(crate) mod plan {
     use crate::{
         openflow::{Cookie, Flow, Lease},
@@ -89,7 +90,7 @@ pub(crate) mod plan {
     }
 }
 
-/// 0.4.0 renewed the lookup's flows, and learnt a flow for each pair in use.
+/// Items from 0.4.0, which renewed the shared lookup flows and learnt a flow for each pair in use.
 pub(crate) mod shared_lookup {
     use crate::openflow::Cookie;
 
@@ -109,7 +110,7 @@ pub(crate) mod topology {
     pub use crate::model::topology::{LocalRouter as Place, local_routers as places};
 }
 
-/// Methods that have other names now.
+/// Deprecated aliases for renamed methods.
 mod methods {
     use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -121,7 +122,7 @@ mod methods {
     };
 
     impl Mirror {
-        /// Does nothing: the mirror has no timeouts for probes any more.
+        /// A no-op, since the mirror no longer has probe timeouts.
         #[doc(hidden)]
         pub const fn delay_probes(&mut self, _: Now) {}
 

@@ -1,10 +1,11 @@
-//! The rounds in which 0.4.0 probed a node. The agent now passes each MAC to the prober.
+//! The round-based algorithm that 0.4.0 used to probe a node, kept for API compatibility. The agent
+//! now hands each MAC to the prober instead.
 
 use crate::{ids::Mac, mirroring::statics::Probe};
 
-/// After this many probe rounds without a reply from a node's MAC, another MAC that replies may replace it.
+/// How many rounds a node's MAC must stay silent before another responding MAC may replace it.
 const SILENT_ROUNDS: u32 = 3;
-/// Rounds after which a probe ends without a result.
+/// The number of rounds after which a probe gives up.
 const MAX_ROUNDS: u32 = 5;
 
 /// What a probe does next.
@@ -12,15 +13,16 @@ const MAX_ROUNDS: u32 = 5;
 pub enum Step {
     /// Send a request to each of these MACs, and wait [`Probe::ROUND_MS`].
     Send(Vec<Mac>),
-    /// The probe has ended, with the MAC that has the address, or with `None` if none has answered.
+    /// The probe has finished. Holds the MAC that owns the address, or `None` if nothing replied.
     Done(Option<Mac>),
 }
 
 impl Probe {
-    /// How long each round waits for replies, ms.
+    /// How long each round waits for replies, in milliseconds.
     pub const ROUND_MS: u64 = 60;
 
-    /// The next step, after `rounds` rounds in which the MACs in `answered` have replied.
+    /// Returns the next step, given the number of completed rounds and the MACs that have replied
+    /// so far.
     #[must_use]
     pub fn step(&self, rounds: u32, answered: &[Mac]) -> Step {
         let first = self.macs.iter().position(|mac| answered.contains(mac));
@@ -28,7 +30,8 @@ impl Probe {
         {
             return Step::Done(first.and_then(|at| self.macs.get(at).copied()));
         }
-        // The claimant's reply would put a forged MAC into the source's row: it gets a request only once it may win.
+        // Don't probe the new claimant until it is eligible to win, because its reply could write a
+        // forged MAC into the source's row.
         let candidates = if rounds + 1 < SILENT_ROUNDS {
             self.holders
         } else {

@@ -1,21 +1,22 @@
-//! Whether OVN's shared meter drops the routers' ARP requests.
+//! Detects when OVN's shared meter is persistently dropping the routers' ARP requests.
 
 use crate::{base::time::Millis, model::constants::ARP_RESOLVE};
 
-/// For how long requests count as dropped after the last drop, ms.
+/// How long the meter is still considered overloaded after the last drop.
 const DROPS_HOLD_MS: u64 = 60_000;
 
-/// Distinguishes a lasting overload of OVN's `arp-resolve` meter, as in a scan, from a burst.
+/// Distinguishes sustained overload of OVN's `arp-resolve` meter, e.g. during a scan, from a short
+/// burst.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestDrops {
-    /// Whether OVN's `arp-resolve` meter had new drops at the last call of `read`.
+    /// Whether the previous call to `read` saw new `arp-resolve` drops.
     had_drops: bool,
     until: Millis,
 }
 
 impl RequestDrops {
-    /// Records the names of the meters that have dropped packets since the last call. Returns whether `arp-resolve` has
-    /// dropped requests in two calls in a row within the last minute.
+    /// Takes the names of the meters that dropped packets since the last call. Returns `true` if
+    /// `arp-resolve` appeared in two consecutive calls within the last minute.
     pub fn read<'a>(&mut self, meters: impl IntoIterator<Item = &'a str>, now: Millis) -> bool {
         let has_drops = meters
             .into_iter()
@@ -32,13 +33,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lasting_drops_count_for_a_minute_and_one_burst_does_not() {
+    fn only_sustained_drops_report_overload_for_a_minute() {
         let shared = "arp-resolve-rate-limiter";
         let other = "arp-rate-limiter";
         let mut meter = RequestDrops::default();
         let readings = [shared, other, shared, shared, other];
-        let found = readings.map(|name| meter.read([name], Millis(1)));
-        assert_eq!(found, [false, false, false, true, true]);
+        let is_overloaded = readings.map(|name| meter.read([name], Millis(1)));
+        assert_eq!(is_overloaded, [false, false, false, true, true]);
         assert!(!meter.read([], Millis(1 + DROPS_HOLD_MS)));
     }
 }

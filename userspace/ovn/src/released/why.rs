@@ -1,4 +1,5 @@
-//! Why a network cannot reach an address. [`follow`] is the API of the first release, and has no unknown outcome.
+//! Compatibility wrappers for the checks that diagnose why a network cannot reach an address.
+//! [`follow`] is the API from the first release, which cannot report a check as inconclusive.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -59,13 +60,14 @@ impl Evidence<'_> {
         evidence.checks()
     }
 
-    /// Checks the probe's replies, the binding, the FDB, the flows and the reply path, up to the first failure.
+    /// Checks the probe replies, binding, FDB, flows and reply path, stopping at the first failure.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         self.live().checks()
     }
 
-    /// Whether `after` still lacks a MAC that the probe's reply should give the router or the source.
+    /// Whether `after` is still missing a MAC that the router or the source should learn from the
+    /// probe reply.
     #[must_use]
     pub fn awaits_learning(&self) -> bool {
         self.live().awaits_learning()
@@ -121,9 +123,10 @@ pub struct Facts<'a> {
     pub source_mac: Option<Mac>,
     /// The neighbour's MAC and its port in the bridge's FDB, if there is an entry.
     pub port: Option<(Mac, Arc<str>)>,
-    /// Whether the router's packet for the neighbour leaves the bridge towards it, such as by the uplink.
+    /// Whether the router's packets leave the bridge towards the neighbour, e.g. through the
+    /// uplink.
     pub leaves: bool,
-    /// The routers that an answer of the neighbour reaches.
+    /// Which routers receive the neighbour's replies.
     pub answer: Answer,
 }
 
@@ -132,14 +135,15 @@ pub struct Facts<'a> {
 pub struct Wire {
     /// Whether a probe was sent just now.
     pub is_asked: bool,
-    /// The MACs that replied to the probe; without a probe, the MACs that the agent saw last.
+    /// The MACs that replied to the probe or, if none was sent, the MACs that the agent saw most
+    /// recently.
     pub macs: Vec<Mac>,
 }
 
 /// Which routers a neighbour's ARP reply or NA reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether the reply reaches the router that is checked.
+    /// Whether the reply reaches the router being checked.
     pub router: bool,
     /// Whether the reply reaches the source router, whose bindings are mirrored.
     pub source: bool,
@@ -152,11 +156,11 @@ pub struct Answer {
 pub struct Step {
     /// The part of the path that was checked.
     pub part: Part,
-    /// False only if the check failed. It is true also for a note, and for a check that could not be made.
+    /// `false` only if the check failed. Notes and checks that could not be run report `true`.
     pub is_right: bool,
-    /// A sentence that says what was found.
+    /// A one-sentence description of the result.
     pub found: String,
-    /// What to do, if the check failed.
+    /// The suggested fix, if the check failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
@@ -264,8 +268,8 @@ mod tests {
     const A: Mac = Mac([0x52, 0, 0, 0, 0, 0xa]);
     const B: Mac = Mac([0x52, 0, 0, 0, 0, 0xb]);
 
-    /// Changes the facts of a neighbour with which nothing is wrong. Returns the steps.
-    fn followed(change: impl FnOnce(&mut Facts<'_>)) -> Vec<Step> {
+    /// Applies `change` to the facts for a healthy neighbour, then runs the checks.
+    fn run_checks(change: impl FnOnce(&mut Facts<'_>)) -> Vec<Step> {
         let networks = [Network::default_network(), Network::user_defined("blue", 6)];
         let topology = Node::new(&networks).topology();
         let group = topology.group("breth0").unwrap();
@@ -293,11 +297,11 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_with_which_nothing_is_wrong_is_followed_to_the_end() {
-        let steps = followed(|_| {});
+    fn healthy_neighbour_passes_all_checks() {
+        let steps = run_checks(|_| {});
         assert!(steps.iter().all(|step| step.is_right), "{steps:?}");
         assert_eq!(steps.len(), 5);
-        let unknown = followed(|facts| {
+        let unknown = run_checks(|facts| {
             facts.wire = Wire::default();
             facts.learnt_mac = None;
             facts.port = None;
@@ -306,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checks_stop_at_the_first_failure() {
+    fn checks_stop_at_first_failure() {
         type Change = fn(&mut Facts<'_>);
         let cases: [(Part, &str, Change); 8] = [
             (Part::Wire, "no host answers", |facts| {
@@ -333,7 +337,7 @@ mod tests {
             }),
         ];
         for (part, found, change) in cases {
-            let steps = followed(change);
+            let steps = run_checks(change);
             let (last, before) = steps.split_last().unwrap();
             assert!(before.iter().all(|step| step.is_right), "{steps:?}");
             assert_eq!((last.part, last.is_right), (part, false));

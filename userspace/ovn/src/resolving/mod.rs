@@ -1,4 +1,5 @@
-//! Resolving: the followers' ARP requests and NS, and limits for followers that scan.
+//! Handles the ARP requests and NS sent by followers, and rate-limits followers that scan the
+//! network.
 
 #[doc(hidden)]
 pub mod resolver;

@@ -1,4 +1,5 @@
-//! Steering: the flows that bring ARP and NDP to one gateway router of each bridge, the source.
+//! Plans the flows that steer ARP and NDP to a single gateway router on each bridge, known as the
+//! source.
 
 pub mod plan;
 pub mod redirect;

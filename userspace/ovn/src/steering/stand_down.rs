@@ -1,10 +1,11 @@
-//! What the agent does on each bridge, given its gate, `neighsteer pause`, and other programs that steer.
+//! Decides whether the agent should be active on each bridge, based on the feature gate,
+//! `neighsteer pause`, and whether another program is already steering.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::steering::plan::{Gates, Install};
 
-/// Whether another program steers a bridge, according to the last check of its flows, if any.
+/// Who is steering a bridge, according to the latest check of its flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steerer {
     /// The bridge has not been compared with its plan yet.
@@ -16,8 +17,8 @@ pub enum Steerer {
 }
 
 impl Steerer {
-    /// The steerer after `checks` comparisons of a bridge with its plan. `standing_down` says
-    /// whether the last one found another program's steering flows.
+    /// Determines the steerer from the number of completed flow checks. `standing_down` is `true`
+    /// if the latest check found another program's steering flows.
     #[must_use]
     pub const fn of(checks: u64, standing_down: bool) -> Self {
         if standing_down {
@@ -30,7 +31,7 @@ impl Steerer {
     }
 }
 
-/// Everything that decides whether the agent steers, mirrors and writes static bindings.
+/// The inputs that determine whether the agent steers, mirrors and writes static bindings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duties {
     /// The feature gates.
@@ -44,14 +45,15 @@ pub struct Duties {
 }
 
 impl Duties {
-    /// Whether the feature gate for steering is on and the agent is not paused. If not, its static bindings are deleted.
+    /// Whether steering is enabled and the agent is not paused. Otherwise, the agent deletes its
+    /// static bindings.
     #[must_use]
     pub const fn is_steering(&self) -> bool {
         self.gates.steering() && !self.paused
     }
 
-    /// The gates and the install mode to plan bridges with. During a pause they give an empty plan,
-    /// also with `--flows complete`.
+    /// Returns the gates and install mode to use for planning. While paused, these produce an empty
+    /// plan even with `--flows complete`.
     #[must_use]
     pub fn flows(&self) -> (Gates, Install) {
         if self.paused {
@@ -61,8 +63,8 @@ impl Duties {
         }
     }
 
-    /// Whether the rows of a bridge's routers may be written or deleted: false if its steerer is `Other` or `Unknown`.
-    /// True for a bridge that is not in `steerers`. `gates` and `paused` have no effect.
+    /// Whether we may write or delete rows for the routers on `bridge`. This is `true` if the
+    /// steerer is `Us` or the bridge is not in `steerers`, regardless of `gates` and `paused`.
     #[must_use]
     pub fn may_change_rows(&self, bridge: &str) -> bool {
         self.steerers
@@ -70,13 +72,14 @@ impl Duties {
             .is_none_or(|steerer| *steerer == Steerer::Us)
     }
 
-    /// Whether a bridge's followers get mirrored rows, relayed replies and scan limits.
+    /// Whether mirroring, reply relaying and scan limits are active for the followers on `bridge`.
     #[must_use]
     pub fn mirrors(&self, bridge: &str) -> bool {
         self.is_steering() && self.may_change_rows(bridge)
     }
 
-    /// Whether a bridge is steered by us or is about to be, so that its first frames raise no incident.
+    /// Whether we are steering `bridge` or are about to. This avoids raising incidents for the
+    /// first frames on a bridge.
     #[must_use]
     pub fn expects_steering(&self, bridge: &str) -> bool {
         self.is_steering() && self.steerers.get(bridge) != Some(&Steerer::Other)
@@ -99,7 +102,7 @@ mod tests {
         }
     }
 
-    /// For each bridge: may change rows, mirrors, expects steering.
+    /// Returns `[may_change_rows, mirrors, expects_steering]` for each of the three test bridges.
     fn decisions(duties: &Duties) -> [[bool; 3]; 3] {
         ["new", "ours", "theirs"].map(|bridge| {
             [
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_written_only_once_the_flows_show_that_no_other_program_steers() {
+    fn rows_are_only_written_after_ruling_out_foreign_steering() {
         assert_eq!(
             decisions(&duties(true, false)),
             [[false, false, true], [true; 3], [false; 3]]
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn paused_or_with_the_gate_off_only_our_own_rows_are_removed() {
+    fn paused_or_disabled_agent_only_removes_its_own_rows() {
         for duties in [duties(true, true), duties(false, false)] {
             assert!(!duties.is_steering());
             assert_eq!(
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_removes_the_complete_flows_and_a_gate_that_is_off_does_not() {
+    fn pausing_removes_complete_flows_but_disabling_gate_does_not() {
         assert_eq!(
             duties(true, true).flows(),
             (Gates::default(), Install::Overlay)
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_a_bridge_that_is_gone_may_be_deleted() {
+    fn rows_for_removed_bridge_may_be_deleted() {
         assert!(duties(true, false).may_change_rows("gone"));
     }
 }

@@ -1,18 +1,19 @@
-//! The backoff of rows that the server refuses, or that another client keeps changing.
+//! Per-row exponential backoff, used when the server rejects a write or another client keeps
+//! changing the row.
 
 use std::collections::BTreeMap;
 
 use crate::base::time::Millis;
 
-/// A row's backoff is forgotten this long after its last cause, ms.
+/// How long a row's backoff history is kept after its last failure.
 pub(crate) const MEMORY_MS: u64 = 600_000;
 
 /// An exponential backoff, in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
-    /// The first pause. Each further one is twice as long.
+    /// The initial delay, which doubles on each retry.
     pub first_ms: u64,
-    /// The longest pause, before up to an eighth is added as jitter.
+    /// The maximum delay, excluding up to 12.5% jitter.
     pub longest_ms: u64,
 }
 
@@ -26,8 +27,8 @@ impl Retry {
         }
     }
 
-    /// The pause after `times` failures in a row. `salt` adds up to an eighth, so that rows that
-    /// failed together are not retried together.
+    /// Returns the delay after `times` consecutive failures. `salt` adds up to 12.5% jitter so that
+    /// rows that failed together are not retried together.
     pub(crate) fn pause(self, times: u32, salt: u64) -> u64 {
         let factor = 1_u64.checked_shl(times.saturating_sub(1));
         let pause = self.first_ms.saturating_mul(factor.unwrap_or(u64::MAX));
@@ -43,7 +44,7 @@ struct Hold {
     times: u32,
 }
 
-/// Rows in backoff. Each is not written for a time that grows with its consecutive failures.
+/// Tracks rows whose writes are suspended. The delay grows with each consecutive failure.
 #[derive(Clone, Debug)]
 pub(crate) struct Holds<K>(BTreeMap<K, Hold>);
 
@@ -54,13 +55,13 @@ impl<K> Default for Holds<K> {
 }
 
 impl<K: Ord> Holds<K> {
-    /// The end of a row's backoff; `None` if it may be written now.
+    /// Returns when the row's backoff expires, or `None` if it may be written now.
     pub(crate) fn until(&self, key: &K, now: Millis) -> Option<Millis> {
         let until = self.0.get(key)?.until;
         if now < until { Some(until) } else { None }
     }
 
-    /// Whether a row has had a backoff that is not yet released or forgotten.
+    /// Whether the row has a backoff entry, active or expired.
     pub(crate) fn has(&self, key: &K) -> bool {
         self.0.contains_key(key)
     }
@@ -70,13 +71,13 @@ impl<K: Ord> Holds<K> {
         self.0.values().filter(|hold| now < hold.until).count()
     }
 
-    /// The number of rows with a backoff on record, even if it has ended.
+    /// The number of backoff entries, including expired ones.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Starts a row's next backoff, and returns its end. `pause` gives its length from the number
-    /// of backoffs in a row.
+    /// Starts the row's next backoff and returns its deadline. `pause` maps the number of
+    /// consecutive failures to a delay.
     pub(crate) fn back_off(
         &mut self,
         key: K,
@@ -93,17 +94,17 @@ impl<K: Ord> Holds<K> {
         hold.until
     }
 
-    /// Ends and forgets a row's backoff.
+    /// Clears the row's backoff and failure count.
     pub(crate) fn release(&mut self, key: &K) {
         self.0.remove(key);
     }
 
-    /// Forgets the rows for which `is_gone` is true.
+    /// Removes the entries for which `is_gone` returns `true`.
     pub(crate) fn forget(&mut self, is_gone: impl Fn(&K) -> bool) {
         self.0.retain(|key, _| !is_gone(key));
     }
 
-    /// Forgets the backoffs that have ended and began more than [`MEMORY_MS`] ago.
+    /// Removes expired backoffs that started more than [`MEMORY_MS`] ago.
     pub(crate) fn purge(&mut self, now: Millis) {
         self.0
             .retain(|_, hold| now < hold.until || now.since(hold.last) <= MEMORY_MS);

@@ -1,4 +1,5 @@
-//! Transactions under way, and the state of their rows.
+//! Tracks in-flight transactions from the time they are sent until the OVSDB monitor reports their
+//! changes, and decides how to retry the ones that fail.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -10,11 +11,11 @@ use super::{
 };
 use crate::{base::time::Millis, ovsdb::Uuid};
 
-/// The longest pause after refusals for which no row is at fault, ms.
+/// The maximum time to pause all writes after failures that were not caused by a particular row.
 const MAX_PAUSE_MS: u64 = 30_000;
 
-/// An operation, with the key by which the state machine knows its row. All operations on one row
-/// must be adjacent.
+/// An operation paired with the caller's key for its row. Operations on the same row must be
+/// adjacent.
 type Row<K, W, R> = (K, RowOperation<W, R>);
 
 #[derive(Clone, Debug)]
@@ -35,46 +36,48 @@ pub(crate) struct Committed<K, W, R> {
     pub(crate) urgent: bool,
     /// The time from building the transaction to its commit.
     pub(crate) took_ms: u64,
-    /// The operations, except those that matched no row.
+    /// The operations that took effect, i.e. excluding any that did not match a row.
     pub(crate) written: Vec<Row<K, W, R>>,
-    /// The rows that wait for nothing more: the OVSDB monitor has shown their write, or it matched no row.
+    /// Rows that no longer need tracking, because the monitor has already reported the write or the
+    /// write matched nothing.
     pub(crate) settled: BTreeSet<K>,
 }
 
-/// The rows of a refused transaction. Both lists are empty if the writer has halved it to find the
-/// row at fault.
+/// The rows in a rejected transaction. Both lists are empty if the writer is bisecting it to find
+/// the offending row.
 #[derive(Debug)]
 pub(crate) struct Refused<K, R> {
-    /// The rows at fault, and until when each is held.
+    /// The offending rows and their backoff deadlines.
     pub(crate) at_fault: Vec<(K, Millis)>,
-    /// The rows that were not at fault, which can be written again.
+    /// The remaining rows, which can be retried.
     pub(crate) others: Vec<(K, R)>,
 }
 
-/// How a change that the OVSDB monitor shows relates to the transactions under way.
+/// Attributes a monitor update to one of our writes or to another client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// No write of ours is under way for the row, so another client changed it.
+    /// We have no write in flight for this row, so another client changed it.
     Others,
-    /// A write of ours is under way: its commit is not known yet, or the row does not show all of
-    /// it.
+    /// We have a write in flight, but its commit is unconfirmed or the row does not fully reflect
+    /// it yet.
     Early,
-    /// Our own write, committed before and seen now.
+    /// The update confirms a write that we committed earlier.
     Ours,
 }
 
-/// Tracks each transaction until the OVSDB monitor reports its changes, and the backoff of refused rows. Does no I/O.
+/// Tracks each transaction until the OVSDB monitor reports its changes, and backs off rejected
+/// rows. Performs no I/O.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer<K, W, R> {
     next_id: u64,
     sent: BTreeMap<BatchId, Sent<K, W, R>>,
-    /// The rows that are being written, or whose committed write the OVSDB monitor has not shown yet.
+    /// Rows with a write that is in flight, or committed but not yet reported by the monitor.
     busy: BTreeMap<K, BatchId>,
-    /// Parts of refused transactions in which the row at fault is not found yet.
+    /// Halves of rejected transactions, queued for retry to isolate the offending row.
     halves: VecDeque<Vec<(K, R)>>,
-    /// Rows that were refused.
+    /// Backoff state for rejected rows.
     pub(crate) refused: Holds<K>,
-    /// The number of consecutive refusals for which no row is at fault.
+    /// The number of consecutive failures that were not caused by a particular row.
     refusals: u32,
     /// No transaction is sent before this time.
     pub(crate) pause_until: Millis,
@@ -95,36 +98,36 @@ impl<K, W, R> Default for Writer<K, W, R> {
 }
 
 impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
-    /// Whether all transactions have an outcome, and the OVSDB monitor has shown all their changes.
+    /// Whether every transaction has completed and the monitor has reported all resulting changes.
     pub(crate) fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }
 
-    /// For each transaction without an outcome, whether it is urgent.
+    /// Yields the `urgent` flag of each transaction that is still awaiting a response.
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = bool> {
         let sent = self.sent.values();
         sent.filter(|sent| sent.unseen_until.is_none())
             .map(|sent| sent.urgent)
     }
 
-    /// Whether a transaction of this urgency has no outcome yet, or has changes that the OVSDB monitor has not shown.
+    /// Whether any transaction with the given urgency is awaiting a response or a monitor update.
     pub(crate) fn has_pending(&self, urgent: bool) -> bool {
         self.sent.values().any(|sent| sent.urgent == urgent)
     }
 
-    /// Whether a row is being written, or the OVSDB monitor is still expected to show its write.
+    /// Whether a write to this row is in flight or still awaiting its monitor update.
     pub(crate) fn is_busy(&self, key: K, now: Millis) -> bool {
         let id = self.busy.get(&key);
         id.is_some_and(|id| self.unseen_until(*id).is_none_or(|until| now < until))
     }
 
-    /// Until when the OVSDB monitor is expected to show a transaction's changes; `None` before the commit.
+    /// The deadline for the monitor to report a transaction's changes, or `None` if it has not
+    /// committed yet.
     fn unseen_until(&self, id: BatchId) -> Option<Millis> {
         self.sent.get(&id)?.unseen_until
     }
 
-    /// Whether any of these rows is in a transaction without an outcome, or in a half of a refused
-    /// one.
+    /// Whether any row in `keys` is part of an in-flight transaction or is queued for bisection.
     pub(crate) fn is_writing(&self, keys: impl RangeBounds<K> + Clone) -> bool {
         let mut busy = self.busy.range(keys.clone());
         let mut halves = self.halves.iter().flatten();
@@ -132,12 +135,13 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             || halves.any(|(key, _)| keys.contains(key))
     }
 
-    /// The first key, from `from` on, whose row is being written or whose commit the OVSDB monitor has not reported.
+    /// Returns the first key at or after `from` with a write that is in flight or awaiting its
+    /// monitor update.
     pub(crate) fn first_busy(&self, from: K) -> Option<K> {
         self.busy.range(from..).next().map(|(key, _)| *key)
     }
 
-    /// When [`expire`](Self::expire) is due next.
+    /// Returns when [`expire`](Self::expire) should next be called.
     pub(crate) fn next(&self) -> Option<Millis> {
         self.sent
             .values()
@@ -145,12 +149,12 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .min()
     }
 
-    /// Whether parts of a refused transaction still have to be retried to find the row at fault.
+    /// Whether a rejected transaction is still being bisected.
     pub(crate) fn is_bisecting(&self) -> bool {
         !self.halves.is_empty()
     }
 
-    /// Takes the next half of a refused transaction, whose rows must be sent without any others.
+    /// Pops the next half to retry. Its rows must be sent in a transaction of their own.
     pub(crate) fn next_half(&mut self) -> Option<Vec<(K, R)>> {
         self.halves.pop_front()
     }
@@ -160,7 +164,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         self.busy.insert(key, BatchId(self.next_id));
     }
 
-    /// Builds a transaction and records it as under way; the caller sends it. `None` if `rows` is empty.
+    /// Builds a transaction for the caller to send and marks it as in flight. Returns `None` if
+    /// `rows` is empty.
     pub(crate) fn send(
         &mut self,
         urgent: bool,
@@ -194,13 +199,13 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         })
     }
 
-    /// The operations of a transaction without an outcome.
+    /// Returns the operations in an in-flight transaction.
     pub(crate) fn rows(&self, id: BatchId) -> &[Row<K, W, R>] {
         self.sent.get(&id).map_or(&[], |sent| &sent.rows)
     }
 
-    /// The UUIDs of the rows that the operations at the positions `missed` did not match. Such a row is gone, or is a
-    /// static binding that another program has taken over.
+    /// Maps the indices of operations that matched nothing to the UUIDs they targeted. Each such
+    /// row was either deleted or is a static binding that another program has taken over.
     pub(crate) fn missed(&self, id: BatchId, missed: &[usize]) -> Vec<Uuid> {
         let rows = self.rows(id);
         missed
@@ -210,15 +215,17 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .collect()
     }
 
-    /// Records a commit; `None` if `id` is not under way. `shows` checks whether the known rows contain a write.
-    /// `until` maps the number of unreported rows to the deadline for the OVSDB monitor.
+    /// Records a commit. Returns `None` if `id` is not in flight.
+    ///
+    /// `is_applied` checks whether the cached rows already reflect a write. `until` computes the
+    /// deadline for the monitor update from the number of rows still outstanding.
     pub(crate) fn committed(
         &mut self,
         id: BatchId,
         missed: &[usize],
         now: Millis,
         until: impl FnOnce(usize) -> Millis,
-        shows: impl Fn(K, &W) -> bool,
+        is_applied: impl Fn(K, &W) -> bool,
     ) -> Option<Committed<K, W, R>> {
         let sent = self.sent.get_mut(&id)?;
         if sent.unseen_until.is_some() {
@@ -235,7 +242,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             .collect();
         for (key, operation) in &rows {
             self.refused.release(key);
-            if !shows(*key, &operation.write) {
+            if !is_applied(*key, &operation.write) {
                 settled.remove(key);
                 let unseen = sent.unseen.entry(*key).or_default();
                 unseen.push(operation.write.clone());
@@ -258,9 +265,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         Some(committed)
     }
 
-    /// Returns whether a change from the OVSDB monitor is our own write, and stops waiting for that write if it is
-    /// complete. `shows` checks whether the row now contains a write.
-    pub(crate) fn observed(&mut self, key: K, shows: impl Fn(&W) -> bool) -> Origin {
+    /// Determines whether a monitor update was caused by our own write, and stops tracking the
+    /// write once it is fully visible. `is_applied` checks whether the row now reflects a write.
+    pub(crate) fn observed(&mut self, key: K, is_applied: impl Fn(&W) -> bool) -> Origin {
         let Some(id) = self.busy.get(&key).copied() else {
             return Origin::Others;
         };
@@ -268,7 +275,7 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
             return Origin::Others;
         };
         let unseen = sent.unseen.get(&key);
-        if !unseen.is_some_and(|writes| writes.iter().all(shows)) {
+        if !unseen.is_some_and(|writes| writes.iter().all(is_applied)) {
             return Origin::Early;
         }
         sent.unseen.remove(&key);
@@ -279,7 +286,8 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         Origin::Ours
     }
 
-    /// Stops waiting for committed changes that the OVSDB monitor has not shown in time, and returns their rows.
+    /// Gives up on committed changes that the monitor did not report in time, and returns the
+    /// affected rows.
     pub(crate) fn expire(&mut self, errors: &mut Errors, now: Millis) -> Vec<K> {
         let is_expired = |_: &BatchId, sent: &mut Sent<K, W, R>| {
             sent.unseen_until.is_some_and(|until| until <= now)
@@ -295,8 +303,9 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         keys
     }
 
-    /// Records a refusal: backs off the rows at fault, halves the transaction to find them, or pauses all writes if the
-    /// server is the cause. `None` if `id` is not under way.
+    /// Handles a rejected transaction. Depending on the failure, this backs off the offending rows,
+    /// bisects the transaction to find them, or pauses all writes if the problem is on the server.
+    /// Returns `None` if `id` is not in flight.
     pub(crate) fn failed(
         &mut self,
         id: BatchId,
@@ -362,13 +371,14 @@ impl<K: Copy + Ord, W: RowChange, R: Copy> Writer<K, W, R> {
         Some(refused)
     }
 
-    /// Ends the pause after refusals, because the connection is up again.
+    /// Resumes writes immediately after a reconnect.
     pub(crate) const fn connected(&mut self, now: Millis) {
         self.pause_until = now;
         self.refusals = 0;
     }
 
-    /// Forgets all transactions after a lost connection. Returns the rows whose write is not known to be committed.
+    /// Drops all transactions after a disconnect. Returns the rows whose writes may not have
+    /// committed.
     pub(crate) fn disconnected(&mut self, errors: &mut Errors) -> Vec<(K, R)> {
         let mut rows = Vec::new();
         for sent in std::mem::take(&mut self.sent).into_values() {

@@ -1,12 +1,12 @@
-//! Writes rows. The mirror and static bindings share this code.
+//! OVSDB write tracking and retry logic, shared by the mirror and static bindings.
 //!
-//! A machine decides what its rows need, and returns that as a [`Batch`]: one transaction. The driver
-//! sends [`Batch::transaction`] and reports the outcome: [`Batch::missed`] after a commit,
-//! [`Batch::failure`] after a refusal.
+//! Each of those state machines returns the changes it needs as a [`Batch`], which maps to one
+//! transaction. The driver sends [`Batch::transaction`] and reports the outcome back, using
+//! [`Batch::missed`] on success or [`Batch::failure`] on error.
 //!
-//! Between the two, the writer knows which rows are being written, which changes the monitor has not
-//! shown yet, and which rows the server refuses. A refused transaction that names no row is halved until
-//! the row at fault is alone.
+//! The writer tracks which rows are in flight, which changes the monitor has yet to report, and
+//! which rows the server rejects. If an error does not identify the offending row, the transaction
+//! is bisected to isolate it.
 
 mod backoff;
 mod in_flight;

@@ -1,7 +1,8 @@
-//! The rows that are known: hundreds of thousands on a node with many networks, at about 50 bytes each.
+//! A compact in-memory index of MAC binding rows. A node with many networks can have hundreds of
+//! thousands of them, so each is kept to about 50 bytes.
 //!
-//! Every follower has a row for every address, so each address is kept once, with its rows in order
-//! of their ports. The index by UUID takes eight bytes for each row.
+//! Every follower has a row for every address, so each address is stored once, along with its rows
+//! sorted by port. The UUID index costs eight bytes per row.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -9,14 +10,14 @@ use hashbrown::HashTable;
 
 use crate::ovsdb::Uuid;
 
-/// A row that knows its UUID.
+/// A row that can be identified by UUID.
 pub(crate) trait Identified {
     fn uuid(&self) -> Uuid;
 }
 
 type AddressId = u32;
 
-/// An address with its rows, in order of their ports.
+/// An address and its rows, sorted by port.
 #[derive(Clone, Debug)]
 struct Address<P, R> {
     ip: IpAddr,
@@ -30,7 +31,7 @@ pub(crate) struct Table<P, R> {
     addresses: BTreeMap<AddressId, Address<P, R>>,
     /// The IDs of removed addresses, for reuse.
     free: Vec<AddressId>,
-    /// For each row, 32 bits of the hash of its UUID, and the ID of its address.
+    /// One entry per row, holding a 32-bit hash of its UUID and its address ID.
     by_uuid: HashTable<(u32, AddressId)>,
 }
 
@@ -56,7 +57,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         self.by_ip.keys().copied()
     }
 
-    /// A row by its UUID, with its port and address.
+    /// Looks up a row by UUID, returning its port and address as well.
     pub(crate) fn find(&self, uuid: Uuid) -> Option<(P, IpAddr, &R)> {
         let (id, index) = self.locate(uuid)?;
         let address = self.addresses.get(&id)?;
@@ -64,14 +65,15 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         Some((*port, address.ip, row))
     }
 
-    /// The rows for an address, in order of their ports.
+    /// Returns the rows for an address, sorted by port.
     pub(crate) fn rows_for(&self, ip: IpAddr) -> &[(P, R)] {
         let id = self.by_ip.get(&ip);
         let address = id.and_then(|id| self.addresses.get(id));
         address.map_or(&[], |address| &address.rows)
     }
 
-    /// A port's rows for an address. There are several only if they spell the address differently.
+    /// Returns the rows for a port and address. There can be more than one if the address is
+    /// formatted differently in each.
     pub(crate) fn rows_at(&self, port: P, ip: IpAddr) -> impl Iterator<Item = &R> + Clone {
         let rows = self.rows_for(ip);
         let first = rows.partition_point(|(other, _)| *other < port);
@@ -80,10 +82,10 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
             .map(|(_, row)| row)
     }
 
-    /// Inserts or replaces a row. Returns its former port and address, if these have changed.
+    /// Inserts or replaces a row. Returns its previous port and address if either changed.
     pub(crate) fn put(&mut self, port: P, ip: IpAddr, row: R) -> Option<(P, IpAddr)> {
         let uuid = row.uuid();
-        let former = self.remove(uuid);
+        let previous = self.remove(uuid);
         let id = *self.by_ip.entry(ip).or_insert_with(|| {
             let next = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
             self.free.pop().unwrap_or(next)
@@ -98,7 +100,7 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         let entry = (hash(uuid), id);
         self.by_uuid
             .insert_unique(spread(entry.0), entry, |(hash, _)| spread(*hash));
-        former.filter(|former| *former != (port, ip))
+        previous.filter(|previous| *previous != (port, ip))
     }
 
     /// Removes a row, and returns its port and address.
@@ -120,14 +122,14 @@ impl<P: Copy + Ord, R: Identified> Table<P, R> {
         Some((port, ip))
     }
 
-    /// Frees the spare capacity that inserting many rows has left.
+    /// Releases excess capacity after a bulk insert.
     pub(crate) fn shrink(&mut self) {
         for address in self.addresses.values_mut() {
             address.rows.shrink_to_fit();
         }
     }
 
-    /// A row's address, and its position among the rows there.
+    /// Returns a row's address ID and its index within that address's rows.
     fn locate(&self, uuid: Uuid) -> Option<(AddressId, usize)> {
         let hash = hash(uuid);
         let entries = self.by_uuid.iter_hash(spread(hash));
@@ -171,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn a_row_costs_no_more_than_it_has_to() {
+    fn row_entry_is_28_bytes() {
         assert_eq!(size_of::<(u32, Known)>(), 28);
     }
 
     #[test]
-    fn a_quarter_of_a_million_rows_takes_fifty_bytes_each() {
+    fn large_table_uses_at_most_50_bytes_per_row() {
         let mut table = Table::default();
         for number in 0..250_000_u32 {
             table.put(number % 500, ip(number / 500), row(number.into()));
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_found_by_identity_and_by_address_in_order_of_their_ports() {
+    fn rows_are_indexed_by_uuid_and_address() {
         let mut table = Table::default();
         for (port, number) in [(3, 30), (1, 10), (2, 20), (2, 21)] {
             assert_eq!(table.put(port, ip(1), row(number)), None);
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_moves_is_only_where_it_moved_to() {
+    fn moving_row_removes_old_entry() {
         let mut table = Table::default();
         table.put(1, ip(1), row(1));
         assert_eq!(table.put(2, ip(9), row(1)), Some((1, ip(1))));
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_come_and_go_take_no_more_room() {
+    fn row_churn_does_not_grow_table() {
         let mut table = Table::default();
         for number in 0..100_000_u32 {
             table.put(1, ip(number % 7), row(number.into()));

@@ -1,4 +1,5 @@
-//! Transactions, and the server's answers.
+//! Converts batches of row changes into OVSDB transactions, and maps the server's results and
+//! errors back to individual rows.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,17 +13,17 @@ use crate::{
     },
 };
 
-/// One transaction's number.
+/// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct BatchId(pub u64);
 
-/// A change of one row of some table.
+/// A change to a single row.
 pub trait RowChange: Clone {
-    /// The OVSDB operation that makes this change to the row of this port and address.
+    /// Builds the OVSDB operation that applies this change for the given port and address.
     fn operation(&self, port: &Arc<str>, ip: IpAddr) -> Operation;
 
-    /// The row that is updated or deleted; `None` for a new one.
+    /// The row being updated or deleted, or `None` for an insert.
     fn row(&self) -> Option<Uuid>;
 
     /// The row that an inserted row refers to, such as its datapath.
@@ -60,26 +61,27 @@ impl<W: RowChange, R> RowOperation<W, R> {
     }
 }
 
-/// A condition for the commit of a transaction: the router port is still there, with this row and this name.
-/// On OVN 23.03 a row for a port that has gone would stop northd. It becomes an OVSDB `wait` with a timeout
-/// of 0 (RFC 7047, 5.2.6), before the operations.
+/// A precondition that a router port still exists with the given UUID and name.
+///
+/// On OVN 23.03, writing a row for a deleted port would stop northd. Each guard is sent ahead of
+/// the operations as an OVSDB `wait` with a zero timeout (RFC 7047, 5.2.6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
-    /// The row of `Logical_Router_Port`.
+    /// The UUID of the `Logical_Router_Port` row.
     pub port_row: Uuid,
     /// The router port's name.
     pub port: Arc<str>,
 }
 
-/// The rows of one transaction. Report its outcome once to the `Mirror` or `StaticBindings` that made it: committed,
-/// failed, or connection lost.
+/// A set of row changes to send as one transaction. The outcome (committed, failed or connection
+/// lost) must be reported exactly once to the `Mirror` or `StaticBindings` that created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch<W, R> {
-    /// The transaction's number, by which its outcome is reported.
+    /// The ID to use when reporting the outcome.
     pub id: BatchId,
     /// The conditions that must hold for the commit.
     pub guards: Vec<Guard>,
-    /// What to write, in this order.
+    /// The writes to perform, in order.
     pub operations: Vec<RowOperation<W, R>>,
 }
 
@@ -87,29 +89,30 @@ pub struct Batch<W, R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureKind {
-    /// There is another row with this port and address.
+    /// A row with this port and address already exists.
     DuplicateIndex,
-    /// A row refers to one that is gone.
+    /// A referenced row no longer exists.
     MissingReference,
-    /// A router port in `Batch::guards` is gone, or was recreated or renamed.
+    /// A router port in `Batch::guards` was deleted, recreated or renamed.
     GuardFailed,
     /// A value violates the schema in another way, or a new row's UUID is already in use.
     Constraint,
     /// The server does not accept the transaction from this client, because of role-based access or
     /// a lock.
     Refused,
-    /// No row is at fault: for example, the server is no longer the leader, its disk is full, or it
-    /// has not answered in time.
+    /// A server-side failure unrelated to any row, such as lost leadership, a full disk or a
+    /// timeout.
     Unavailable,
 }
 
-/// The refusal of a transaction. OVSDB has then written none of it.
+/// Describes a rejected transaction. None of its operations were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// Why the transaction was refused.
     pub kind: FailureKind,
-    /// The positions at fault in `Batch::operations`, or in `Batch::guards` for `GuardFailed`. Empty if the server
-    /// names none: the batch is then halved, unless no row can be the cause.
+    /// Indices of the offending entries in `Batch::operations`, or in `Batch::guards` for
+    /// `GuardFailed`. If the server did not identify any, this is empty and the batch is bisected,
+    /// provided that a row could have caused the failure.
     pub at_fault: Vec<usize>,
 }
 
@@ -117,25 +120,26 @@ pub struct Failure {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Errors {
-    /// Transactions refused for a row that was there already.
+    /// Transactions rejected because a row already existed.
     pub duplicate_index: u64,
-    /// Transactions refused for a datapath that is gone.
+    /// Transactions rejected because a datapath no longer existed.
     pub missing_reference: u64,
-    /// Transactions refused for a router port that is gone.
+    /// Transactions rejected because a router port no longer existed.
     pub guard_failed: u64,
-    /// Transactions refused for another constraint.
+    /// Transactions that violated any other constraint.
     pub constraint: u64,
-    /// Transactions that the server does not accept from this client.
+    /// Transactions that this client was not permitted to run.
     pub refused: u64,
-    /// Transactions that the server could not do at the time.
+    /// Transactions that failed because the server was temporarily unavailable.
     pub unavailable: u64,
-    /// Transactions under way when the connection was lost.
+    /// Transactions that were in flight when the connection was lost.
     pub unknown_outcome: u64,
-    /// Rows at fault for a refused transaction. They are tried again later.
+    /// Rows that caused a transaction to fail. They are retried later.
     pub rows_at_fault: u64,
-    /// Updates and deletions that matched no row: it was gone, or another program had taken it over.
+    /// Updates and deletes that matched nothing because the row had been deleted or taken over by
+    /// another program.
     pub rows_missed: u64,
-    /// Rows that the OVSDB monitor did not show in time after their commit.
+    /// Committed rows that the OVSDB monitor did not report in time.
     pub unseen: u64,
 }
 
@@ -154,7 +158,7 @@ impl Errors {
 }
 
 impl<W: RowChange, R> Batch<W, R> {
-    /// The batch as OVSDB operations, the guards first.
+    /// Converts the batch to OVSDB operations, starting with the guards.
     pub fn transaction(&self) -> Vec<Operation> {
         let guards = self.guards.iter().map(|guard| {
             Operation::wait(Table::LogicalRouterPort.name(), ["name"])
@@ -166,7 +170,8 @@ impl<W: RowChange, R> Batch<W, R> {
         guards.chain(operations).collect()
     }
 
-    /// The positions in `operations` of the updates and deletions that matched no row. `results` includes the guards'.
+    /// Returns the indices in `operations` of updates and deletes that matched nothing. `results`
+    /// must include the guard results.
     #[must_use]
     pub fn missed(&self, results: &[OperationResult]) -> Vec<usize> {
         results
@@ -178,7 +183,7 @@ impl<W: RowChange, R> Batch<W, R> {
             .collect()
     }
 
-    /// Classifies the error of this batch's transaction, and finds the operations at fault.
+    /// Classifies a transaction error and identifies the operations that caused it.
     #[must_use]
     pub fn failure(&self, error: &TransactError) -> Failure {
         let (position, error) = match error {
@@ -211,13 +216,13 @@ impl<W: RowChange, R> Batch<W, R> {
         Failure { kind, at_fault }
     }
 
-    /// The positions of the inserts that the `details` of an OVSDB error name, as a duplicate or
-    /// for a missing reference.
+    /// Parses an OVSDB error's `details` and returns the indices of the inserts it reports as
+    /// duplicates or as having a dangling reference.
     #[must_use]
     pub fn blame(&self, details: &str) -> Vec<usize> {
         let values = identical_values(details).unwrap_or_default();
         let missing = nonexistent_row(details).and_then(|row| row.parse().ok());
-        let is_named = |operation: &RowOperation<W, R>| {
+        let is_culprit = |operation: &RowOperation<W, R>| {
             let is_ip = |value: &&str| value.parse() == Ok(operation.ip);
             let is_duplicate = values.contains(&*operation.port) && values.iter().any(is_ip);
             let has_missing_reference = missing.is_some() && operation.write.reference() == missing;
@@ -226,14 +231,14 @@ impl<W: RowChange, R> Batch<W, R> {
         self.operations
             .iter()
             .enumerate()
-            .filter(|(_, operation)| is_named(operation))
+            .filter(|(_, operation)| is_culprit(operation))
             .map(|(position, _)| position)
             .collect()
     }
 }
 
 impl From<FailureKind> for Failure {
-    /// No operation is known to be at fault.
+    /// Creates a failure that is not attributed to any operation.
     fn from(kind: FailureKind) -> Self {
         let at_fault = Vec::new();
         Self { kind, at_fault }

@@ -1,10 +1,10 @@
-//! Timers for evaluating rows again.
+//! A keyed timer queue for scheduling when rows should be re-evaluated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::time::Millis;
 
-/// Timers for evaluating rows again: at most one for each key.
+/// A timer queue that holds at most one deadline per key.
 #[derive(Clone, Debug)]
 pub(crate) struct Wakes<K> {
     order: BTreeSet<(Millis, K)>,
@@ -23,7 +23,7 @@ impl<K> Default for Wakes<K> {
 impl<K: Copy + Ord> Wakes<K> {
     /// Sets a key's timer to `at`, unless it is already set to an earlier time.
     pub(crate) fn schedule(&mut self, key: K, at: Millis) {
-        if self.at.get(&key).is_none_or(|known| at < *known) {
+        if self.at.get(&key).is_none_or(|current| at < *current) {
             self.cancel(key);
             self.at.insert(key, at);
             self.order.insert((at, key));
@@ -36,9 +36,9 @@ impl<K: Copy + Ord> Wakes<K> {
         }
     }
 
-    pub(crate) fn retain(&mut self, keeps: impl Fn(K) -> bool) {
-        self.at.retain(|key, _| keeps(*key));
-        self.order.retain(|(_, key)| keeps(*key));
+    pub(crate) fn retain(&mut self, predicate: impl Fn(K) -> bool) {
+        self.at.retain(|key, _| predicate(*key));
+        self.order.retain(|(_, key)| predicate(*key));
     }
 
     pub(crate) fn next(&self) -> Option<Millis> {

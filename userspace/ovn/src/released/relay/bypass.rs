@@ -1,6 +1,8 @@
-//! Corrects the source's rows after requests that no router gets: those for a service of the source's own network.
+//! Keeps the source's rows up to date when a request bypasses every router, which happens when it
+//! targets a service on the source's own network.
 //!
-//! Without steering the followers would have learnt from such a request, and now they have what the source has.
+//! Without steering, the followers would have learnt the sender's MAC from such a request. With
+//! steering they copy the source's rows, so the agent has to correct the source instead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +21,11 @@ use crate::{
     },
 };
 
-/// How long a correction counts as in flight, in ms. A correction is a reply that the agent sends to the source to fix
-/// the MAC in the source's row. During this time, OVN may apply the correction after a newer frame of the same address.
+/// How long a correction is considered in flight. A correction is a synthetic reply that the agent
+/// sends to the source to update the MAC in its row. Within this window, OVN may apply it after a
+/// newer frame from the same address.
 const IN_FLIGHT_MS: u64 = 500;
-/// The maximum number of addresses with a correction in flight, over all bridges.
+/// The maximum number of in-flight corrections across all bridges.
 const MAX_CORRECTIONS: usize = 256;
 
 #[derive(Debug)]
@@ -30,19 +33,20 @@ struct Correction {
     /// The sender MAC of the last frame from the address.
     mac: Mac,
     at: Millis,
-    /// Whether a frame with another MAC for the address arrived while the correction was in flight. The source's row
-    /// may then end up with the older MAC: OVN ignores a frame whose MAC is in OVN's current flows, even if those
-    /// flows are about to be replaced. [`SourceCorrections::settle`] therefore checks the row again.
+    /// Whether a frame with a different MAC arrived while the correction was in flight. OVN ignores
+    /// a frame whose MAC matches its current flows, even if they are about to be replaced, so the
+    /// source's row may end up with the older MAC. [`SourceCorrections::settle`] rechecks the row
+    /// in that case.
     is_contested: bool,
 }
 
-/// The replies in flight that the agent has sent to fix a MAC in the source router's rows, by bridge and address.
+/// Tracks in-flight corrections to the source's rows, keyed by bridge and address.
 #[derive(Debug, Default)]
 pub struct SourceCorrections(BTreeMap<(Arc<str>, IpAddr), Correction>);
 
 impl SourceCorrections {
-    /// Returns the replies that correct the source's rows, given frames from the external network in order of arrival.
-    /// `bypassed` has the target addresses whose requests do not reach the source.
+    /// Returns the replies needed to correct the source's rows. `announcements` holds external
+    /// frames in arrival order. Requests for the addresses in `bypassed` never reach the source.
     pub fn offers(
         &mut self,
         (group, mirror): (&BridgeGroup, &Mirror),
@@ -63,21 +67,21 @@ impl SourceCorrections {
         for frame in last.into_values() {
             let (ip, mac) = frame.sender();
             let key = (Arc::clone(&group.bridge), ip);
-            let former = self.0.get(&key).map(|correction| correction.mac);
-            let is_needed = match former {
-                Some(former) => former != mac,
+            let previous_mac = self.0.get(&key).map(|correction| correction.mac);
+            let is_needed = match previous_mac {
+                Some(previous_mac) => previous_mac != mac,
                 None => {
                     self.0.len() < MAX_CORRECTIONS
                         && frame
                             .target()
                             .is_some_and(|target| bypassed.contains(&target))
-                        && is_wrong(mirror, ip, mac)
+                        && source_disagrees(mirror, ip, mac)
                 }
             };
             if !is_needed {
                 continue;
             }
-            let is_contested = former.is_some();
+            let is_contested = previous_mac.is_some();
             self.0.insert(
                 key,
                 Correction {
@@ -91,19 +95,20 @@ impl SourceCorrections {
         offers
     }
 
-    /// Forgets the corrections that are at least `IN_FLIGHT_MS` old. Returns a new reply, with its bridge, for each
-    /// contested correction after which the source's row has another MAC than the last frame. Call about once a second.
+    /// Expires corrections that are at least `IN_FLIGHT_MS` old. If a contested correction left the
+    /// source's row disagreeing with the latest frame, returns a new reply and the bridge to send
+    /// it on. Call this about once a second.
     pub fn settle<'a>(
         &mut self,
         routers: impl Fn(&str) -> Option<(&'a BridgeGroup, &'a Mirror)>,
         now: Millis,
     ) -> Vec<(Arc<str>, Offer)> {
-        let arrived = self
+        let expired = self
             .0
             .extract_if(.., |_, correction| now.since(correction.at) >= IN_FLIGHT_MS);
-        let offers = arrived.filter_map(|((bridge, ip), last)| {
+        let offers = expired.filter_map(|((bridge, ip), last)| {
             let (group, mirror) = routers(&bridge)?;
-            let is_needed = last.is_contested && is_wrong(mirror, ip, last.mac);
+            let is_needed = last.is_contested && source_disagrees(mirror, ip, last.mac);
             if !is_needed {
                 return None;
             }
@@ -113,7 +118,7 @@ impl SourceCorrections {
     }
 }
 
-fn is_wrong(mirror: &Mirror, ip: IpAddr, mac: Mac) -> bool {
+fn source_disagrees(mirror: &Mirror, ip: IpAddr, mac: Mac) -> bool {
     mirror.bindings(ip).source.is_some_and(|known| known != mac)
 }
 

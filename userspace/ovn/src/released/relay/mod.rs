@@ -1,12 +1,15 @@
-//! Relays ARP replies, NAs and announcements from outside to the followers that need them.
+//! Relays external ARP replies, NAs and announcements to the followers that need them.
 //!
-//! The agent does not use this module: its resolver also merges the requests.
+//! The agent uses the resolver instead of this module, since the resolver also merges duplicate
+//! requests.
 //!
-//! Steering delivers a frame to the source alone. The bridge sends packet-ins of the followers' ARP requests and NS,
-//! and of the replies. OVN makes a follower's row from the relayed reply, as it does without steering.
+//! Steering delivers these frames only to the source. The bridge sends packet-ins for the
+//! followers' ARP requests and NS, and for the replies. OVN then creates a follower's row from the
+//! relayed reply, just as it would without steering.
 //!
-//! A bridge's [`Inbox`] relays a reply by itself, since a packet waits for it. What needs the mirror's rows is decided
-//! a moment later, and comes back to the inbox as an [`Offer`].
+//! Each bridge's [`Inbox`] relays replies immediately, because a buffered packet is waiting on
+//! them. Decisions that depend on the mirror's rows are made shortly afterwards and passed back to
+//! the inbox as an [`Offer`].
 
 mod bypass;
 mod offers;

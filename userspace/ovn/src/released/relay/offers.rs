@@ -1,4 +1,5 @@
-//! Joins packet-ins with the mirror's rows: replies made from the source's row, and announcements that correct a follower.
+//! Checks packet-ins against the mirror's rows to produce frames for followers. These are either
+//! replies synthesised from the source's row, or announcements that correct a follower's stale row.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -14,8 +15,8 @@ use crate::{
     resolving::scans::Scanners,
 };
 
-/// Passes the followers' requests to the bridge's mirror and, if scans are limited, to `scanners`. Returns a reply for
-/// each new request whose target the source knows.
+/// Passes the followers' requests to the mirror, and to `scanners` if scan limiting is enabled.
+/// Returns a reply for each new request whose target the source has already resolved.
 pub fn serve_requests(
     group: &BridgeGroup,
     requests: &RequestsByPort,
@@ -27,7 +28,7 @@ pub fn serve_requests(
     for router in &group.followers {
         for &NeighborRequest { ip, is_probe } in requests.get(&router.ofport).into_iter().flatten()
         {
-            // A next hop that is down is not a tenant's fault.
+            // Don't penalise a tenant for an unreachable next hop.
             if let Some(scanners) = &mut scanners
                 && !is_probe
                 && !group.on_link.is_next_hop(ip)
@@ -44,46 +45,47 @@ pub fn serve_requests(
     offers
 }
 
-/// A reply for the followers that still wait for a neighbour that the source has just learnt.
+/// Builds a reply for followers that are still waiting on a neighbour the source has just learnt.
 #[must_use]
 pub fn resolved(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Offer> {
     Some(Offer::Resolved(ip, reply(group, ip, mac)?))
 }
 
-/// Offers each frame of `claims` to the followers whose row for its sender has another MAC, if the source has no row
-/// for that sender.
+/// Offers each frame in `claims` to the followers that have a different MAC for its sender. Senders
+/// that the source has a row for are skipped.
 pub fn corrections(
     group: &BridgeGroup,
     mirror: &Mirror,
     claims: Claims,
 ) -> impl Iterator<Item = Offer> {
     claims.into_iter().filter_map(|(ip, (mac, frame))| {
-        let wrong: BTreeSet<_> = mirror.contradicted(ip, mac).collect();
-        if wrong.is_empty() {
+        let stale_ports: BTreeSet<_> = mirror.contradicted(ip, mac).collect();
+        if stale_ports.is_empty() {
             return None;
         }
         let routers = group
             .followers
             .iter()
-            .filter(|router| wrong.contains(&router.external_port));
+            .filter(|router| stale_ports.contains(&router.external_port));
         let ports = routers.map(|router| router.ofport).collect();
         Some(Offer::Forward(ports, frame))
     })
 }
 
-/// Builds replies in place of announcements that made no packet-in, for addresses that only followers have rows for.
+/// Synthesises replies to stand in for announcements that did not trigger a packet-in. This applies
+/// to addresses that followers have rows for but the source does not.
 ///
-/// `counted` gives the MACs that the eBPF program saw for an address, each with its last time. The latest MAC is used,
-/// if it was seen after the rows' timestamps.
+/// `observed_macs` returns the MACs that the eBPF program saw for an address and when each was last
+/// seen. The most recent MAC is used if it is newer than the rows.
 pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
     group: &BridgeGroup,
     mirror: &Mirror,
-    counted: impl Fn(IpAddr) -> I,
+    observed_macs: impl Fn(IpAddr) -> I,
     now: Now,
 ) -> Claims {
     let claims = mirror.unknown_to_source().filter_map(|(ip, timestamp)| {
-        let (mac, at) = counted(ip).max_by_key(|(_, at)| *at)?;
-        // A newer row may come from a frame on a port that no program counts.
+        let (mac, at) = observed_macs(ip).max_by_key(|(_, at)| *at)?;
+        // A newer row may have been learnt on a port that the eBPF program does not monitor.
         if now.wall_ms_of(at) <= timestamp {
             return None;
         }
@@ -92,7 +94,7 @@ pub fn missed_claims<I: Iterator<Item = (Mac, Millis)>>(
     claims.collect()
 }
 
-/// The reply that a neighbour with this MAC sends.
+/// Builds the reply that a neighbour with this IP and MAC would send.
 pub(super) fn reply(group: &BridgeGroup, ip: IpAddr, mac: Mac) -> Option<Frame> {
     Neighbour::answer(group, ip, mac)
         .to_frame()

@@ -1,4 +1,4 @@
-//! Reads the packet-ins of one bridge, and decides which packet-outs follow.
+//! Handles a bridge's ARP and NDP packet-ins, and decides which packet-outs to send in response.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -17,42 +17,46 @@ use crate::{
     openflow::{FrameCopy, Port},
 };
 
-/// The most requests of one port that an `Inbox` holds until `take_requests`. Further ones still get their replies.
+/// The maximum number of requests queued per port between calls to `take_requests`. Replies are
+/// still relayed for requests over the limit.
 pub(super) const MAX_REQUESTS_PER_PORT: usize = 64;
-/// The capacity of an `Inbox` for sender addresses (`Claims`) and, separately, for frames that OVN learns from.
+/// The maximum number of queued claims. The announcement queue has the same limit.
 pub(super) const MAX_CLAIMS: usize = 1_024;
 
 /// A gateway router's ARP request or NS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NeighborRequest {
-    /// The target.
+    /// The address being resolved.
     pub ip: IpAddr,
-    /// Whether it is unicast: the router has a binding, and only checks that the neighbour is still there.
+    /// Whether the request is unicast, meaning that the router already has a binding and is only
+    /// checking reachability.
     pub is_probe: bool,
 }
 
-/// The requests of each follower's port.
+/// Requests grouped by follower port.
 pub type RequestsByPort = BTreeMap<OfPort, BTreeSet<NeighborRequest>>;
 
-/// For each address, the last frame from outside that names its MAC and is not a unicast reply.
+/// The latest external frame that advertised a MAC for each address, excluding unicast replies.
 pub type Claims = BTreeMap<IpAddr, (Mac, Frame)>;
 
-/// The ports that get a frame, and the frame.
+/// A list of output ports and the frame to send to them.
 pub type PacketOut = (Vec<OfPort>, Frame);
 
 /// A frame that followers may need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Offer {
-    /// A reply made from an older row of the source. It is sent only during a flood of replies, in which the meter may
-    /// drop the packet-in of the real one.
+    /// A reply synthesised from an existing source row. It is only sent during a reply flood, when
+    /// the meter may drop the packet-in for the real reply.
     Known(IpAddr, Frame),
-    /// A reply made from a row that the source has just learnt, for followers that have missed the real one.
+    /// A reply synthesised from a newly learnt source row, for followers that missed the real
+    /// reply.
     Resolved(IpAddr, Frame),
-    /// A frame that corrects the rows of these routers.
+    /// A frame that corrects stale rows in the routers on these ports.
     Forward(Vec<OfPort>, Frame),
 }
 
-/// Relays replies to the waiting followers of one bridge, and queues requests and senders' MACs for the mirror.
+/// Relays replies to a bridge's waiting followers, and queues requests and sender MACs for the
+/// mirror.
 #[derive(Debug, Default)]
 pub struct Inbox {
     relay: Relay,
@@ -62,7 +66,8 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Records a follower's ARP request or NS. Returns the reply, if its packet-in arrived just before the request's.
+    /// Records a follower's ARP request or NS. If the packet-ins were reordered and the reply has
+    /// already arrived, returns it.
     pub fn request(&mut self, copy: &FrameCopy, now: Millis) -> Option<PacketOut> {
         let Port::Number(port) = copy.in_port else {
             return None;
@@ -77,8 +82,9 @@ impl Inbox {
         Some((vec![port], self.relay.request(port, ip, now)?))
     }
 
-    /// Queues a frame from outside for `take_announcements` and `take_claims`. Unless it is a request, returns its
-    /// packet-out to the followers that wait for its sender; the port list may be empty.
+    /// Queues an external frame for `take_announcements` and `take_claims`. Unless the frame is a
+    /// request, returns a packet-out for any followers that are resolving its sender. The port list
+    /// may be empty.
     pub fn ingress(&mut self, copy: FrameCopy, now: Millis) -> Option<PacketOut> {
         if is_unicast(&copy) {
             self.relay.count_unicast(now);
@@ -101,7 +107,8 @@ impl Inbox {
         Some((self.relay.reply(ip, &frame, now), frame))
     }
 
-    /// The packet-out for an offer; its port list may be empty. `None` for `Offer::Known` outside a flood of replies.
+    /// Converts an offer into a packet-out, whose port list may be empty. Returns `None` for
+    /// `Offer::Known` unless a reply flood is in progress.
     pub fn offer(&mut self, offer: Offer, now: Millis) -> Option<PacketOut> {
         match offer {
             Offer::Known(..) if !self.relay.is_flooded(now) => None,
@@ -115,29 +122,29 @@ impl Inbox {
         }
     }
 
-    /// Whether no requests, claims or announcements wait to be taken.
+    /// Whether the request, claim and announcement queues are all empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty() && !self.has_claims()
     }
 
-    /// Whether claims or announcements wait to be taken.
+    /// Whether any claims or announcements are queued.
     #[must_use]
     pub fn has_claims(&self) -> bool {
         !self.claims.is_empty() || !self.announcements.is_empty()
     }
 
-    /// The requests since the last call, if there are any.
+    /// Drains the queued requests, returning `None` if there are none.
     pub fn take_requests(&mut self) -> Option<RequestsByPort> {
         (!self.requests.is_empty()).then(|| mem::take(&mut self.requests))
     }
 
-    /// The frames that OVN learns from since the last call, in their order.
+    /// Drains the queued frames that OVN would learn from, in arrival order.
     pub fn take_announcements(&mut self) -> Vec<Announcement> {
         mem::take(&mut self.announcements).into()
     }
 
-    /// Removes and returns each sender's last MAC and frame since the previous call. Unicast replies do not count.
+    /// Drains the latest MAC and frame from each sender, excluding unicast replies.
     pub fn take_claims(&mut self) -> Claims {
         mem::take(&mut self.claims)
     }

@@ -1,4 +1,5 @@
-//! Which followers get a reply from outside: all that wait for it.
+//! Tracks the followers' outstanding requests so that each external reply can be relayed to every
+//! follower waiting for it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,27 +11,31 @@ use crate::{
     base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS, openflow::PACKET_IN_RATE,
 };
 
-/// The most addresses that one port waits for. A tenant that scans displaces only its own requests.
+/// The maximum number of outstanding requests per port. The limit is per port so that a scanning
+/// tenant only evicts its own requests.
 const MAX_REQUESTS: usize = 256;
-/// The most replies that a port gets for one request: OVN may discard the first, or two hosts may answer.
+/// The maximum number of replies relayed per request. One is not enough, because OVN may discard
+/// the first or two hosts may answer.
 const MAX_REPLIES: u8 = 3;
-/// Packet-ins come from several threads of ovs-vswitchd, so a reply can overtake its request by so much, ms.
+/// How far ahead of its request a reply can arrive. ovs-vswitchd sends packet-ins from several
+/// threads, so they can be reordered.
 const REORDER_MS: u64 = 50;
-/// The most replies that are kept for requests whose packet-in arrives late.
+/// The number of recent replies kept in case the matching request arrives late.
 const MAX_RECENT: usize = 64;
-/// The most announcements per second to all followers together: each one is a pass through a router's pipeline.
+/// The maximum number of announcements forwarded per second across all followers. Each one costs a
+/// pass through a router's pipeline.
 const MAX_FORWARDS: usize = 1_000;
-/// This many unicast packet-ins within a second count as a flood, in which our packet-in meter may drop replies. It is
-/// half the meter's rate.
+/// The number of unicast packet-ins per second at which we assume that our meter may be dropping
+/// replies. This is half the meter's rate.
 const HALF_RATE: usize = PACKET_IN_RATE as usize / 2;
 
-/// A frame, from the Ethernet header on.
+/// A raw frame, including the Ethernet header.
 pub type Frame = Arc<[u8]>;
 
 #[derive(Debug)]
 struct Request {
     at: Millis,
-    /// The last reply that the port has got.
+    /// The last reply relayed to the port.
     reply: Option<Frame>,
     replies: u8,
 }
@@ -43,24 +48,28 @@ struct Reply {
     sent_to: Vec<OfPort>,
 }
 
-/// Tracks which followers of one bridge wait for which address, to choose the ports that get each reply.
+/// Tracks which addresses each follower on a bridge is resolving, and selects the recipients of
+/// each reply.
 #[derive(Debug, Default)]
 pub struct Relay {
     requests: BTreeMap<IpAddr, BTreeMap<OfPort, Request>>,
-    /// Each port's addresses, the oldest first.
+    /// The addresses that each port has requested, oldest first.
     by_port: BTreeMap<OfPort, VecDeque<IpAddr>>,
     recent: VecDeque<Reply>,
-    /// The arrival times of the last `HALF_RATE` unicast frames, the oldest first.
+    /// Arrival times of the last `HALF_RATE` unicast frames, oldest first.
     unicasts: VecDeque<Millis>,
-    /// The start of the current second, and the number of `may_forward` calls in it, including refused ones.
-    forwards: (Millis, usize),
-    purged: Millis,
+    /// The start of the current one-second rate limit window.
+    window_start: Millis,
+    /// Calls to `may_forward` in the current window, including rejected ones.
+    forwards: usize,
+    last_purge: Millis,
 }
 
 impl Relay {
-    /// Records that `port` waits for `ip`. Returns a reply of the last `REORDER_MS` that the port has not got yet.
+    /// Records that `port` is resolving `ip`. Returns a matching reply if one arrived within the
+    /// last `REORDER_MS` and has not been sent to this port.
     pub fn request(&mut self, port: OfPort, ip: IpAddr, now: Millis) -> Option<Frame> {
-        if now.since(self.purged) >= BUFFER_TIMEOUT_MS {
+        if now.since(self.last_purge) >= BUFFER_TIMEOUT_MS {
             self.purge(now);
         }
         let mut recent = self.recent.iter_mut().rev();
@@ -96,12 +105,12 @@ impl Relay {
         early
     }
 
-    /// A reply or an announcement for an address has come. Returns the ports that are to get it.
+    /// Handles a reply or announcement for `ip`, and returns the ports to relay it to.
     pub fn reply(&mut self, ip: IpAddr, frame: &Frame, now: Millis) -> Vec<OfPort> {
-        let wanted = |request: &Request| {
+        let needs_reply = |request: &Request| {
             request.replies < MAX_REPLIES && request.reply.as_ref() != Some(frame)
         };
-        let sent_to = self.serve(ip, frame, now, wanted);
+        let sent_to = self.serve(ip, frame, now, needs_reply);
         if self.recent.len() >= MAX_RECENT {
             self.recent.pop_front();
         }
@@ -114,8 +123,8 @@ impl Relay {
         sent_to
     }
 
-    /// Returns the ports that wait for `ip` and have got no reply yet, and records `frame` as their reply. `frame` is
-    /// made from the source's row, in case the meter dropped the real reply's packet-in.
+    /// Returns the ports with an unanswered request for `ip`, and records `frame` as their reply.
+    /// `frame` is synthesised from the source's row in case the meter dropped the real reply.
     pub fn substitute(&mut self, ip: IpAddr, frame: &Frame, now: Millis) -> Vec<OfPort> {
         self.serve(ip, frame, now, |request| request.reply.is_none())
     }
@@ -125,12 +134,12 @@ impl Relay {
         ip: IpAddr,
         frame: &Frame,
         now: Millis,
-        wanted: impl Fn(&Request) -> bool,
+        needs_reply: impl Fn(&Request) -> bool,
     ) -> Vec<OfPort> {
         let requests = self.requests.get_mut(&ip).into_iter().flatten();
         let mut served = Vec::new();
         for (port, request) in requests {
-            if now.since(request.at) < BUFFER_TIMEOUT_MS && wanted(request) {
+            if now.since(request.at) < BUFFER_TIMEOUT_MS && needs_reply(request) {
                 request.reply = Some(Arc::clone(frame));
                 request.replies += 1;
                 served.push(*port);
@@ -139,16 +148,18 @@ impl Relay {
         served
     }
 
-    /// Counts one announcement to one follower, and returns whether it is within the limit per second.
+    /// Records an attempt to forward an announcement to a follower, and returns whether the rate
+    /// limit allows it.
     pub const fn may_forward(&mut self, now: Millis) -> bool {
-        if now.since(self.forwards.0) >= 1_000 {
-            self.forwards = (now, 0);
+        if now.since(self.window_start) >= 1_000 {
+            self.window_start = now;
+            self.forwards = 0;
         }
-        self.forwards.1 = self.forwards.1.saturating_add(1);
-        self.forwards.1 <= MAX_FORWARDS
+        self.forwards = self.forwards.saturating_add(1);
+        self.forwards <= MAX_FORWARDS
     }
 
-    /// Counts the packet-in of a frame to the shared MAC.
+    /// Records a packet-in for a frame addressed to the shared MAC.
     pub fn count_unicast(&mut self, now: Millis) {
         if self.unicasts.len() >= HALF_RATE {
             self.unicasts.pop_front();
@@ -156,7 +167,8 @@ impl Relay {
         self.unicasts.push_back(now);
     }
 
-    /// Whether the unicast packet-ins of the last second reach half the rate of our meter, which may then drop replies.
+    /// Whether unicast packet-ins reached half our meter's rate over the last second, in which case
+    /// it may be dropping replies.
     #[must_use]
     pub fn is_flooded(&self, now: Millis) -> bool {
         let oldest = self.unicasts.front();
@@ -164,7 +176,7 @@ impl Relay {
     }
 
     fn purge(&mut self, now: Millis) {
-        self.purged = now;
+        self.last_purge = now;
         self.requests.retain(|_, ports| {
             ports.retain(|_, request| now.since(request.at) < BUFFER_TIMEOUT_MS);
             !ports.is_empty()
@@ -199,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_reaches_each_port_that_waits_for_it_once() {
+    fn reply_is_relayed_once_per_waiting_port() {
         let mut relay = Relay::default();
         for number in 1..=3 {
             assert_eq!(relay.request(port(number), ip(1), NOW), None);
@@ -209,13 +221,13 @@ mod tests {
         assert_eq!(relay.reply(ip(1), &frame(1), NOW), []);
         assert_eq!(relay.substitute(ip(1), &frame(2), NOW), []);
         assert_eq!(relay.substitute(ip(2), &frame(2), NOW), [port(4)]);
-        // OVN has not learnt it, and sends another request.
+        // OVN failed to learn from the reply and retries.
         relay.request(port(2), ip(1), NOW.after(1_000));
         assert_eq!(relay.reply(ip(1), &frame(1), NOW.after(1_000)), [port(2)]);
     }
 
     #[test]
-    fn a_bad_reply_does_not_keep_the_good_one_away_and_a_flood_is_not_relayed() {
+    fn up_to_three_distinct_replies_are_relayed() {
         let mut relay = Relay::default();
         relay.request(port(1), ip(1), NOW);
         let relayed =
@@ -224,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_that_overtakes_its_request_is_relayed_and_an_old_one_is_not() {
+    fn early_reply_is_relayed_only_within_reorder_window() {
         let mut relay = Relay::default();
         relay.reply(ip(1), &frame(1), NOW);
         assert_eq!(relay.request(port(1), ip(1), NOW.after(5)), Some(frame(1)));
@@ -233,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn no_port_waits_longer_than_ovn_buffers_its_packet() {
+    fn requests_expire_after_ovn_buffer_timeout() {
         let mut relay = Relay::default();
         relay.request(port(1), ip(1), NOW);
         let later = NOW.after(BUFFER_TIMEOUT_MS);
@@ -243,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_scans_displaces_its_own_requests_only() {
+    fn scanning_port_only_evicts_its_own_requests() {
         let mut relay = Relay::default();
         relay.request(port(1), ip(0), NOW);
         for number in 0..10_000 {
@@ -264,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_near_the_rate_of_the_meter_are_a_flood_until_they_end() {
+    fn flood_is_detected_near_meter_rate_and_then_clears() {
         let mut relay = Relay::default();
         for (step, is_flood) in [(10, false), (2, true)] {
             let start = NOW.after(100_000 / step);

@@ -1,3 +1,5 @@
+//! Tests how the relay turns packet-ins and mirror rows into replies and corrections.
+
 use std::{net::IpAddr, sync::Arc};
 
 use super::{
@@ -44,7 +46,7 @@ fn group() -> BridgeGroup {
         .clone()
 }
 
-/// A mirror that knows these routers' rows for host 9, a second old.
+/// Builds a mirror in which each given router has a one-second-old row for host 9.
 fn mirror(group: &BridgeGroup, rows: &[(&GatewayRouter, Mac)]) -> Mirror {
     let mut mirror = Mirror::new(Settings::default());
     for (number, (router, mac)) in (1..).zip(rows) {
@@ -90,7 +92,7 @@ fn request(inbox: &mut Inbox, from: i64, host: u16) {
     );
 }
 
-/// The ports that get a frame that a host sends from outside.
+/// Injects a frame from an external host and returns the ports it is relayed to.
 fn ingress(inbox: &mut Inbox, message: Message, host: u16) -> Vec<OfPort> {
     inbox
         .ingress(packet_in(port(1), message, ip(host), ip(3)), NOW.at)
@@ -106,7 +108,7 @@ fn reply(group: &BridgeGroup, mac: Mac) -> Frame {
 }
 
 #[test]
-fn a_reply_is_relayed_and_a_request_from_outside_is_only_a_claim() {
+fn external_replies_are_relayed_but_requests_only_recorded() {
     let mut inbox = Inbox::default();
     request(&mut inbox, 5, 9);
     assert_eq!(ingress(&mut inbox, Message::ArpRequest, 9), []);
@@ -117,7 +119,7 @@ fn a_reply_is_relayed_and_a_request_from_outside_is_only_a_claim() {
 }
 
 #[test]
-fn a_port_that_requests_everything_leaves_room_for_the_others() {
+fn scanning_port_does_not_starve_other_ports() {
     let mut inbox = Inbox::default();
     for host in 0..10_000 {
         request(&mut inbox, 1, host);
@@ -136,7 +138,7 @@ fn a_port_that_requests_everything_leaves_room_for_the_others() {
 }
 
 #[test]
-fn the_claims_of_a_broadcast_storm_are_bounded() {
+fn claims_are_bounded_during_broadcast_storm() {
     let mut inbox = Inbox::default();
     for host in 10..10_000 {
         ingress(&mut inbox, Message::ArpRequest, host);
@@ -145,7 +147,7 @@ fn the_claims_of_a_broadcast_storm_are_bounded() {
 }
 
 #[test]
-fn a_reply_made_from_an_older_row_is_sent_only_during_a_flood() {
+fn reply_from_existing_row_is_only_sent_during_flood() {
     let mut inbox = Inbox::default();
     let frame = reply(&group(), OLD);
     request(&mut inbox, 5, 9);
@@ -158,7 +160,7 @@ fn a_reply_made_from_an_older_row_is_sent_only_during_a_flood() {
 }
 
 #[test]
-fn only_the_first_request_for_a_neighbour_that_the_source_knows_gets_an_offer() {
+fn known_neighbour_is_offered_only_on_first_request() {
     let group = group();
     let mut mirror = mirror(&group, &[(&group.source, OLD)]);
     let mut serve = |router: &GatewayRouter, host, is_probe| {
@@ -185,7 +187,7 @@ fn only_the_first_request_for_a_neighbour_that_the_source_knows_gets_an_offer() 
 }
 
 #[test]
-fn broadcast_requests_count_as_a_scan_and_probes_do_not() {
+fn scan_detection_counts_broadcasts_but_not_probes() {
     let group = group();
     for (is_probe, limited) in [(false, 1), (true, 0)] {
         let scan = (100..130).map(|host| NeighborRequest {
@@ -203,37 +205,40 @@ fn broadcast_requests_count_as_a_scan_and_probes_do_not() {
 }
 
 #[test]
-fn an_announcement_goes_to_followers_with_another_mac_unless_the_source_has_a_row() {
+fn announcement_corrects_stale_followers_unless_source_has_row() {
     let group = group();
-    let wrong = &group.followers[0];
-    let right = &group.followers[1];
+    let stale_router = &group.followers[0];
+    let current_router = &group.followers[1];
     let frame = reply(&group, NEW);
     let offers = |rows: &[_]| {
         let claims = [(ip(9), (NEW, Arc::clone(&frame)))].into();
         corrections(&group, &mirror(&group, rows), claims).collect::<Vec<_>>()
     };
     assert_eq!(
-        offers(&[(wrong, OLD), (right, NEW)]),
-        [Offer::Forward(vec![wrong.ofport], Arc::clone(&frame))]
+        offers(&[(stale_router, OLD), (current_router, NEW)]),
+        [Offer::Forward(
+            vec![stale_router.ofport],
+            Arc::clone(&frame)
+        )]
     );
-    assert_eq!(offers(&[(right, NEW)]), []);
-    assert_eq!(offers(&[(wrong, OLD), (&group.source, OLD)]), []);
+    assert_eq!(offers(&[(current_router, NEW)]), []);
+    assert_eq!(offers(&[(stale_router, OLD), (&group.source, OLD)]), []);
 }
 
 #[test]
-fn the_last_counted_mac_is_a_claim_only_if_it_is_newer_than_the_followers_rows() {
+fn observed_mac_is_claimed_only_if_newer_than_rows() {
     let group = group();
     let mirror = mirror(&group, &[(&group.followers[0], OLD)]);
     let claims = |ago: u64| {
-        let counted = |_| [(NEW, Millis(NOW.at.0 - ago)), (OLD, Millis(1))].into_iter();
-        missed_claims(&group, &mirror, counted, NOW)
+        let observed_macs = |_| [(NEW, Millis(NOW.at.0 - ago)), (OLD, Millis(1))].into_iter();
+        missed_claims(&group, &mirror, observed_macs, NOW)
     };
     assert_eq!(claims(500), [(ip(9), (NEW, reply(&group, NEW)))].into());
     assert_eq!(claims(1_500), Claims::new());
 }
 
 #[test]
-fn a_request_that_bypasses_the_source_corrects_its_row_and_a_later_frame_goes_before_it() {
+fn bypassed_request_corrects_source_unless_superseded() {
     let group = group();
     let service = ip(50);
     let other = ip(51);

@@ -1,4 +1,5 @@
-//! The estimate of the southbound server's clock that agents up to 0.3.0 stamped rows by.
+//! Estimates the southbound server's clock. Agents up to 0.3.0 used this to timestamp rows, and it
+//! is kept for API compatibility.
 
 #[cfg(test)]
 mod tests;
@@ -12,24 +13,25 @@ use crate::{
     },
 };
 
-/// Clocks that differ by no more than this count as agreeing, ms.
+/// The maximum skew at which two clocks are considered in sync.
 const TOLERANCE_MS: i64 = 5_000;
-/// The least time for which an observed timestamp counts in the estimate, ms.
+/// The minimum time that an observed timestamp contributes to the estimate.
 const WINDOW_MS: u64 = 600_000;
 
 /// An estimate of the server's clock, from the timestamps in the database.
 ///
-/// A timestamp seen at some instant proves that its writer's clock had reached it by then, so the
-/// newest one plus the monotonic time since is a lower bound for that clock. The bound is tight as soon as
-/// a fresh row is seen.
+/// Observing a timestamp proves that the writer's clock has reached that value. The newest
+/// timestamp plus the monotonic time elapsed since is therefore a lower bound on that clock, and
+/// the bound becomes tight as soon as a fresh row is seen.
 ///
-/// A single wrong timestamp must not change the estimate. A low timestamp never does. A timestamp ahead of the
-/// node's clock counts only after a second, different timestamp of the source confirms it.
+/// A single bad timestamp must not skew the estimate. Low values cannot affect it, and a value
+/// ahead of the node's clock is only used once a second, distinct timestamp from the source
+/// confirms it.
 #[derive(Clone, Debug, Default)]
 pub struct ServerClock {
     current: Window,
     previous: Window,
-    rotated: Millis,
+    rotated_at: Millis,
     /// Whether a row was ever seen just after it was written.
     live: bool,
 }
@@ -39,8 +41,9 @@ pub struct ServerClock {
 struct Window {
     /// The highest offset among timestamps that were at most `TOLERANCE_MS` ahead of the node's clock.
     plausible: Option<i64>,
-    /// Of the timestamps more than [`TOLERANCE_MS`] ahead of the node's clock, the two with the highest offsets,
-    /// highest first. An equal timestamp is stored only once, so that a repeated or copied row cannot confirm itself.
+    /// The two highest readings that were more than [`TOLERANCE_MS`] ahead of the node's clock, in
+    /// descending order of offset. Timestamps are deduplicated so that a repeated or copied row
+    /// cannot confirm itself.
     ahead: [Option<Reading>; 2],
 }
 
@@ -75,15 +78,15 @@ impl Window {
 }
 
 impl ServerClock {
-    /// Adds a row's timestamp to the estimate. `live` means that the row is the source's and was
-    /// written just now, not at some time before a snapshot.
+    /// Adds a row's timestamp to the estimate. Set `live` for a source row that was just written,
+    /// as opposed to one loaded from a snapshot.
     pub fn observe(&mut self, timestamp: i64, live: bool, now: Now) {
         if plausible_timestamp(timestamp, now) == 0 {
             return;
         }
-        if live && now.at.since(self.rotated) >= WINDOW_MS {
+        if live && now.at.since(self.rotated_at) >= WINDOW_MS {
             self.previous = std::mem::take(&mut self.current);
-            self.rotated = now.at;
+            self.rotated_at = now.at;
         }
         let offset = timestamp.saturating_sub(now.at.signed());
         if timestamp.saturating_sub(now.wall_ms) <= TOLERANCE_MS {
@@ -96,7 +99,8 @@ impl ServerClock {
 
     fn estimate(&self, now: Now) -> Option<i64> {
         let window = self.previous.merge(self.current);
-        // A timestamp ahead of the node's clock counts only if a second one has reached it too.
+        // Use the second-highest reading, so that a timestamp ahead of the node's clock needs
+        // confirmation.
         let [_, confirmed] = window.ahead;
         let offset = window
             .plausible
@@ -104,15 +108,16 @@ impl ServerClock {
         Some(offset.saturating_add(now.at.signed()))
     }
 
-    /// The earliest that the server's clock may read, ms since the epoch.
+    /// A lower bound on the server's clock, in milliseconds since the epoch.
     #[must_use]
     pub fn earliest(&self, now: Now) -> i64 {
         self.estimate(now)
             .map_or(now.wall_ms, |estimate| estimate.min(now.wall_ms))
     }
 
-    /// The latest that the server's clock may read, ms since the epoch: ages are judged by it, since
-    /// refreshing a row early costs a write, and refreshing it late costs the row.
+    /// An upper bound on the server's clock, in milliseconds since the epoch. Row ages are computed
+    /// from this, because refreshing early only costs a write whereas refreshing late loses the
+    /// row.
     #[must_use]
     pub fn latest(&self, now: Now) -> i64 {
         self.estimate(now)
@@ -121,15 +126,15 @@ impl ServerClock {
 
     /// The timestamp to write for a binding whose source row carries `source`.
     ///
-    /// It is never ahead of the time that the server is known to have reached, with one exception: it is
-    /// never older than the source's timestamp, which the server has accepted for this neighbour. So a node
-    /// with a slow clock does not write rows that expire before the source's.
+    /// The result is capped at the time the server is known to have reached, but is never older
+    /// than `source`, which the server has already accepted for this neighbour. This stops a node
+    /// with a slow clock from writing rows that expire before the source's row.
     #[must_use]
     pub fn stamp(&self, source: i64, now: Now) -> i64 {
         self.earliest(now).max(plausible_timestamp(source, now))
     }
 
-    /// How the node's wall clock compares with the estimate of the server's.
+    /// Compares the node's wall clock with the estimated server clock.
     #[must_use]
     pub fn state(&self, now: Now) -> ClockState {
         let Some(estimate) = self.estimate(now) else {
@@ -150,7 +155,7 @@ impl ServerClock {
 }
 
 impl ServerClock {
-    /// Estimates the southbound server's clock from the timestamps in the source's and the followers' rows.
+    /// Estimates the southbound server's clock from source and follower row timestamps.
     #[must_use]
     pub fn from_rows(rows: &[&BindingRow], members: &GroupMembers, now: Now) -> Self {
         let mut clock = Self::default();
@@ -169,8 +174,8 @@ impl ServerClock {
     }
 }
 
-/// Compares all followers' rows with the source's, ordered by neighbour and then like
-/// `members.followers`. Rows age by `now`, so the clock has no effect.
+/// Compares each follower row with the corresponding source row. Results are sorted by neighbour,
+/// then in `members.followers` order. Ages are computed from `now`, and `_clock` is ignored.
 #[must_use]
 pub fn compare<'a>(
     rows: &[&'a BindingRow],

@@ -1,4 +1,4 @@
-//! What timestamps prove, and what they do not.
+//! Tests for the server clock estimate under clock skew, stale snapshots and bad timestamps.
 
 use super::*;
 
@@ -10,14 +10,14 @@ fn now(at: u64, wall_ms: i64) -> Now {
 }
 
 #[test]
-fn without_any_row_the_own_clock_counts() {
+fn falls_back_to_local_clock_without_rows() {
     let clock = ServerClock::default();
     assert_eq!(clock.stamp(0, now(5, 70_000)), 70_000);
     assert_eq!(clock.state(now(5, 70_000)), ClockState::Unknown);
 }
 
 #[test]
-fn a_clock_that_is_ahead_is_bound_by_the_newest_row_and_the_time_since() {
+fn fast_clock_is_capped_at_newest_row_plus_elapsed_time() {
     let mut clock = ServerClock::default();
     clock.observe(1_000_000, true, now(50, 4_600_000));
     assert_eq!(clock.stamp(1_000_000, now(150, 4_600_100)), 1_000_100);
@@ -29,11 +29,11 @@ fn a_clock_that_is_ahead_is_bound_by_the_newest_row_and_the_time_since() {
 }
 
 #[test]
-fn a_clock_that_is_behind_never_writes_below_the_source() {
+fn slow_clock_never_stamps_earlier_than_source() {
     let mut clock = ServerClock::default();
     clock.observe(4_600_000, true, now(50, 1_000_000));
     assert_eq!(clock.stamp(4_600_000, now(60, 1_000_010)), 4_600_000);
-    // One such row may be wrong; a second one is no accident.
+    // A single row could be an outlier, so it takes a second one to confirm the skew.
     assert_eq!(clock.state(now(60, 1_000_010)), ClockState::Unknown);
     clock.observe(4_605_000, true, now(5_050, 1_005_000));
     assert_eq!(
@@ -43,7 +43,7 @@ fn a_clock_that_is_behind_never_writes_below_the_source() {
 }
 
 #[test]
-fn an_old_snapshot_does_not_prove_a_clock_to_be_ahead() {
+fn old_snapshot_does_not_imply_fast_clock() {
     let mut clock = ServerClock::default();
     clock.observe(1_000_000, false, now(0, 1_200_000));
     assert_eq!(clock.state(now(0, 1_200_000)), ClockState::Unknown);
@@ -52,7 +52,7 @@ fn an_old_snapshot_does_not_prove_a_clock_to_be_ahead() {
 }
 
 #[test]
-fn a_timestamp_that_cannot_be_true_is_ignored() {
+fn implausible_timestamps_are_ignored() {
     let mut clock = ServerClock::default();
     clock.observe(i64::MAX, true, now(0, 1_000_000));
     clock.observe(-1, true, now(0, 1_000_000));
@@ -60,8 +60,8 @@ fn a_timestamp_that_cannot_be_true_is_ignored() {
     assert_eq!(clock.state(now(0, 1_000_000)), ClockState::Unknown);
 }
 
-/// A clock that agrees, with a row of the source's every 56 s for some time.
-fn agreeing(seconds: u64) -> ServerClock {
+/// Builds an in-sync clock that has observed a source row every 56 s for `seconds`.
+fn synced_clock(seconds: u64) -> ServerClock {
     let mut clock = ServerClock::default();
     for at in (0..=seconds * 1_000).step_by(56_000) {
         let wall = 1_000_000_000 + i64::try_from(at).unwrap();
@@ -71,26 +71,27 @@ fn agreeing(seconds: u64) -> ServerClock {
 }
 
 #[test]
-fn one_wrong_row_moves_nothing_however_often_it_is_reported() {
+fn repeated_outlier_does_not_change_estimate() {
     const HOUR: i64 = 3_600_000;
-    for (seconds, wrong) in [(0, HOUR), (700, HOUR), (700, -HOUR), (1_500, HOUR)] {
-        let mut clock = agreeing(seconds);
+    for (seconds, skew) in [(0, HOUR), (700, HOUR), (700, -HOUR), (1_500, HOUR)] {
+        let mut clock = synced_clock(seconds);
         let at = seconds * 1_000 + 20;
         let instant = now(at, 1_000_000_000 + i64::try_from(at).unwrap());
         let before = [clock.earliest(instant), clock.latest(instant)];
-        let timestamp = instant.wall_ms + wrong;
-        // It is learnt, copied to followers, reported again, and found in a later snapshot.
+        let timestamp = instant.wall_ms + skew;
+        // The bad row is learnt, copied to followers, reported again, and then loaded from a
+        // snapshot.
         for live in [true, false, true, false] {
             clock.observe(timestamp, live, instant);
         }
         let after = [clock.earliest(instant), clock.latest(instant)];
-        assert_eq!(after, before, "{wrong} after {seconds} s");
+        assert_eq!(after, before, "{skew} after {seconds} s");
         assert_eq!(clock.state(instant), ClockState::Agrees);
     }
 }
 
 #[test]
-fn one_wrong_row_moves_nothing_in_a_clock_that_is_behind_either() {
+fn outlier_is_ignored_when_local_clock_is_slow() {
     let mut clock = ServerClock::default();
     for at in [0, 56_000] {
         let wall = 1_000_000 + i64::try_from(at).unwrap();
@@ -103,14 +104,14 @@ fn one_wrong_row_moves_nothing_in_a_clock_that_is_behind_either() {
 }
 
 #[test]
-fn what_agreed_before_the_nodes_clock_was_set_back_does_not_date_rows_ahead_of_it() {
-    let clock = agreeing(700);
+fn setting_clock_back_does_not_produce_future_timestamps() {
+    let clock = synced_clock(700);
     let set_back = now(700_100, 1_000_700_100 - 3_600_000);
     assert_eq!(clock.earliest(set_back), set_back.wall_ms);
 }
 
 #[test]
-fn clocks_that_were_wrong_are_forgotten_after_two_windows() {
+fn skewed_readings_expire_after_two_windows() {
     let mut clock = ServerClock::default();
     for at in [0, 56_000] {
         let wall = 1_000_000 + i64::try_from(at).unwrap();

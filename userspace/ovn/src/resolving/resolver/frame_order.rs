@@ -1,7 +1,8 @@
-//! Decides which of two frames for an address was the later one on the wire.
+//! Works out which of two frames from the same address arrived last on the wire.
 //!
-//! Packet-ins can be out of order: ovs-vswitchd has several threads, and a frame that misses its flow cache takes another
-//! way. The eBPF program's reports are in order, so they decide if there are any.
+//! Packet-ins can be reordered, because ovs-vswitchd is multi-threaded and frames that miss its
+//! flow cache take a different path. Reports from the eBPF program are always in order, so they
+//! take precedence when available.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -9,28 +10,28 @@ use neighsteer_common::Act;
 
 use crate::{base::time::Millis, ids::Mac};
 
-/// By how much two packet-ins can be out of order, ms.
+/// The window within which packet-ins may be reordered.
 const REORDER_MS: u64 = 10;
-/// For how long the eBPF program's report of a MAC overrides packet-ins with another MAC, ms. If ovs-vswitchd stalls,
-/// the packet-in of an older frame can be that late.
+/// How long a MAC reported by the eBPF program overrides conflicting packet-ins. A stalled
+/// ovs-vswitchd can delay a packet-in by this much.
 const STALL_MS: u64 = 10_000;
-/// The most addresses whose last frame is kept.
+/// The maximum number of addresses to track.
 const MAX_ADDRESSES: usize = 16_384;
 
-/// How a frame reached the agent. If two frames name different MACs and their order is in doubt,
-/// the one with the greater origin counts.
+/// How a frame reached the agent, in increasing order of precedence. This breaks the tie when two
+/// frames carry different MACs and their order is uncertain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
-    /// The packet-in of a request, which names its sender only in passing.
+    /// A packet-in for a request, where the sender's MAC is only incidental.
     Request,
-    /// The packet-in of a reply, which a former owner may still send.
+    /// A packet-in for a reply, which could come from the address's previous owner.
     Reply,
-    /// The packet-in of an announcement.
+    /// A packet-in for an announcement.
     Announcement,
     /// The eBPF program on the uplink.
     Program,
-    /// The packet-in of a port without an eBPF program. It counts in order of arrival, whatever
-    /// came before.
+    /// A packet-in from a port without an eBPF program. These are always accepted, in arrival
+    /// order.
     OtherPort,
 }
 
@@ -45,19 +46,20 @@ impl From<Act> for Origin {
 }
 
 #[derive(Debug)]
-struct Last {
+struct LastFrame {
     mac: Mac,
     origin: Origin,
     until: Millis,
 }
 
-/// The last accepted MAC of each IP address, kept to reject packet-ins of older frames that arrive out of order.
+/// Remembers the last accepted MAC for each IP address in order to reject stale, reordered
+/// packet-ins.
 #[derive(Debug, Default)]
-pub(super) struct Order(BTreeMap<IpAddr, Last>);
+pub(super) struct Order(BTreeMap<IpAddr, LastFrame>);
 
 impl Order {
-    /// Records a frame's sender. Returns `false` if a frame that probably came later has named
-    /// another MAC.
+    /// Records a frame's sender. Returns `false` if its MAC conflicts with a frame that is probably
+    /// newer.
     pub(super) fn admit(&mut self, (ip, mac): (IpAddr, Mac), origin: Origin, now: Millis) -> bool {
         if let Some(last) = self.0.get(&ip)
             && last.origin > origin
@@ -71,12 +73,12 @@ impl Order {
             Origin::Request | Origin::Reply | Origin::Announcement => REORDER_MS,
         });
         if self.0.len() < MAX_ADDRESSES || self.0.contains_key(&ip) {
-            self.0.insert(ip, Last { mac, origin, until });
+            self.0.insert(ip, LastFrame { mac, origin, until });
         }
         true
     }
 
-    /// Forgets the frames whose order is no longer in doubt.
+    /// Removes entries whose reordering window has passed.
     pub(super) fn purge(&mut self, now: Millis) {
         self.0.retain(|_, last| now < last.until);
     }

@@ -1,4 +1,5 @@
-//! The addresses that followers wait for, and the requests that were sent for them.
+//! Tracks which followers are waiting on each unresolved address, merges their duplicate requests
+//! and schedules retransmissions.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -9,15 +10,15 @@ use std::{
 use super::{Frame, RETRY_MS};
 use crate::{base::time::Millis, ids::OfPort, model::constants::BUFFER_TIMEOUT_MS};
 
-/// The most addresses that one port waits for. So a tenant that scans displaces only its own
-/// requests.
+/// The maximum number of pending addresses per port. The limit is per port so that a scanning
+/// tenant only evicts its own requests.
 pub(super) const MAX_PER_PORT: usize = 256;
-/// The most different requests for one address that others can be merged with, such as a broadcast
-/// and a probe of each MAC.
+/// The maximum number of distinct requests kept for merging per address, e.g. a broadcast plus a
+/// probe for each MAC.
 const MAX_DISTINCT_REQUESTS: usize = 4;
-/// The longest request that others are merged with, in bytes. An NS with a VLAN tag and its option has 90.
+/// Larger requests are never merged. A VLAN-tagged NS is 90 bytes including its option.
 const MAX_REQUEST_BYTES: usize = 128;
-/// For one request, a follower gets at most this many replies that OVN may not learn from.
+/// The per-request limit on relaying replies that OVN might discard.
 const MAX_DOUBTFUL_REPLIES: u8 = 3;
 
 #[derive(Debug)]
@@ -46,19 +47,19 @@ struct Address {
     sent: Vec<Sent>,
 }
 
-/// The unresolved addresses of a bridge, each with the followers that wait for it and the requests that were sent.
+/// A bridge's unresolved addresses, along with their waiting followers and sent requests.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     addresses: BTreeMap<IpAddr, Address>,
-    /// The addresses that each port has requested, the oldest first.
+    /// The addresses that each port has requested, oldest first.
     by_port: BTreeMap<OfPort, VecDeque<IpAddr>>,
-    /// When merged requests are due to go out.
+    /// Retransmission deadlines for merged requests.
     resends: BTreeSet<(Millis, IpAddr)>,
 }
 
 impl Pending {
-    /// Records that a port waits for an address. Returns whether that has displaced another address
-    /// that the port waited for.
+    /// Registers `port` as waiting for `ip`. Returns `true` if this evicted another of the port's
+    /// pending addresses.
     pub(super) fn wait(&mut self, port: OfPort, ip: IpAddr, now: Millis) -> bool {
         let waiter = Waiter {
             last_request: now,
@@ -82,18 +83,19 @@ impl Pending {
         false
     }
 
-    /// Merges a request with an equal one that has just been sent, and returns whether there was
-    /// one. If not, the caller must send this request.
+    /// Tries to merge a request with an identical one that was sent recently. If this returns
+    /// `false`, the caller must send the request.
     ///
-    /// Only equal bytes are merged: a neighbour may answer one sender address or destination MAC and not another.
+    /// Frames must match byte for byte, because whether a neighbour answers can depend on the
+    /// sender address or destination MAC.
     pub(super) fn merge(&mut self, port: OfPort, ip: IpAddr, frame: &Frame, now: Millis) -> bool {
         let Some(Address { sent, .. }) = self.addresses.get_mut(&ip) else {
             return false;
         };
         sent.retain(|sent| sent.merged.is_some() || now.since(sent.at) < RETRY_MS);
-        if let Some(equal) = sent.iter_mut().find(|sent| sent.frame == *frame) {
-            equal.merged = Some(port);
-            self.resends.insert((equal.at.after(RETRY_MS), ip));
+        if let Some(duplicate) = sent.iter_mut().find(|sent| sent.frame == *frame) {
+            duplicate.merged = Some(port);
+            self.resends.insert((duplicate.at.after(RETRY_MS), ip));
             return true;
         }
         if sent.len() < MAX_DISTINCT_REQUESTS && frame.len() <= MAX_REQUEST_BYTES {
@@ -111,8 +113,8 @@ impl Pending {
         self.resends.first().map(|(at, _)| *at)
     }
 
-    /// Returns the requests to send again, because others were merged with them and no reply has
-    /// come. The first one may be lost, or the neighbour may be up by now.
+    /// Returns the merged requests that are still unanswered and due for retransmission. The
+    /// original may have been lost, or the neighbour may have come up since.
     pub(super) fn resend(&mut self, now: Millis) -> Vec<(OfPort, Frame)> {
         let mut requests = Vec::new();
         while self.next_resend().is_some_and(|at| at <= now)
@@ -133,7 +135,7 @@ impl Pending {
         requests
     }
 
-    /// Ends the wait for an address, and returns the ports that waited.
+    /// Marks an address as resolved and returns the ports that were waiting for it.
     pub(super) fn answer(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
         let waiters = self.addresses.remove(&ip).unwrap_or_default().waiters;
         waiters
@@ -143,7 +145,8 @@ impl Pending {
             .collect()
     }
 
-    /// Returns the waiting ports that are to get a reply which OVN may discard. They go on waiting.
+    /// Returns the ports that should receive a reply that OVN might discard. Their requests stay
+    /// pending.
     pub(super) fn answer_doubtfully(&mut self, ip: IpAddr, now: Millis) -> Vec<OfPort> {
         let Some(address) = self.addresses.get_mut(&ip) else {
             return Vec::new();
@@ -158,7 +161,8 @@ impl Pending {
         ports
     }
 
-    /// Ends each wait whose last request is `BUFFER_TIMEOUT_MS` old: OVN has dropped the buffered packet by then.
+    /// Removes waiters whose last request is at least `BUFFER_TIMEOUT_MS` old, since OVN will have
+    /// dropped the buffered packet.
     pub(super) fn purge(&mut self, now: Millis) {
         self.addresses.retain(|_, address| {
             address.waiters.retain(|_, waiter| waiter.is_waiting(now));

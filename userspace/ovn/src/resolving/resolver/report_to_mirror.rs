@@ -1,4 +1,5 @@
-//! What the resolver reports to the rest of the agent.
+//! Collects the requests and sender MACs that the resolver sees, and hands them to the mirror and
+//! the scan detector in batches.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,22 +11,24 @@ use crate::{
     resolving::scans::Scanners,
 };
 
-/// The most requested addresses of one port in a report. A report is taken within milliseconds.
+/// The maximum number of requested addresses per port. Reports are drained within milliseconds.
 const MAX_REQUESTS_PER_PORT: usize = 64;
-/// The most senders in a report.
+/// The maximum number of senders per report.
 pub(super) const MAX_CLAIMS: usize = 16_384;
 
-/// The followers' requests and the senders' MACs that the resolver has seen since its last report.
+/// Follower requests and sender MACs seen by the resolver since its last report.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The targets of each port's requests, and whether all requests for a target were unicast.
+    /// The addresses requested by each port. The flag is `true` if every request for the address
+    /// was unicast.
     requests: BTreeMap<OfPort, BTreeMap<IpAddr, bool>>,
-    /// The last frame that OVN learns from, for each sender.
+    /// The latest frame from each sender that OVN would learn from.
     claims: BTreeMap<IpAddr, Announcement>,
-    /// The senders of multicast NS that came after their entry in `claims`, if any. Only the source
-    /// may have learnt from these frames.
+    /// Senders of multicast NS, which only the source can have learnt from. These are newer than
+    /// any matching entry in `claims`.
     solicitors: BTreeMap<IpAddr, Mac>,
-    /// The senders of requests that came after their entry in `claims`, and that reach no follower without steering.
+    /// Senders of requests that would not reach a follower even without steering. These are newer
+    /// than any matching entry in `claims`.
     strays: BTreeMap<IpAddr, (Mac, Stray)>,
 }
 
@@ -39,8 +42,8 @@ impl Report {
             && self.strays.is_empty()
     }
 
-    /// Adds a follower's request. Returns `false`, and adds nothing, if the port has `MAX_REQUESTS_PER_PORT` other
-    /// targets.
+    /// Records a follower's request. Returns `false` if it was dropped because the port has reached
+    /// `MAX_REQUESTS_PER_PORT`.
     pub(super) fn add_request(&mut self, port: OfPort, ip: IpAddr, is_unicast: bool) -> bool {
         let requests = self.requests.entry(port).or_default();
         let has_room = requests.len() < MAX_REQUESTS_PER_PORT || requests.contains_key(&ip);
@@ -50,8 +53,8 @@ impl Report {
         has_room
     }
 
-    /// Adds a frame that OVN learns from, in place of its sender's earlier one. Returns `false`, and adds nothing, if
-    /// `claims` has `MAX_CLAIMS` other senders.
+    /// Records a frame that OVN would learn from, replacing any earlier one from the same sender.
+    /// Returns `false` if it was dropped because `claims` is full.
     pub(super) fn add_claim(&mut self, claim: Announcement) -> bool {
         let (ip, _) = claim.sender();
         let has_room = self.claims.len() < MAX_CLAIMS || self.claims.contains_key(&ip);
@@ -63,7 +66,8 @@ impl Report {
         has_room
     }
 
-    /// Adds the sender of a multicast NS. Returns `false`, and changes nothing, if `MAX_CLAIMS` are listed already.
+    /// Records the sender of a multicast NS. Returns `false` if it was dropped because `solicitors`
+    /// is full.
     pub(super) fn add_solicitor(&mut self, ip: IpAddr, mac: Mac) -> bool {
         let has_room = self.solicitors.len() < MAX_CLAIMS;
         if has_room {
@@ -72,7 +76,8 @@ impl Report {
         has_room
     }
 
-    /// Like [`add_solicitor`](Self::add_solicitor), for a request that reaches no follower without steering.
+    /// Like [`add_solicitor`](Self::add_solicitor), but records a request that would not reach a
+    /// follower even without steering.
     pub(super) fn add_stray(&mut self, ip: IpAddr, mac: Mac, frame: Stray) -> bool {
         let has_room = self.strays.len() < MAX_CLAIMS;
         if has_room {
@@ -81,14 +86,15 @@ impl Report {
         has_room
     }
 
-    /// The last frame that OVN learns from, for each sender IP address: requests and replies too, not only gratuitous
-    /// frames.
+    /// Returns the latest frame from each sender IP that OVN would learn from. This includes
+    /// ordinary requests and replies as well as gratuitous ones.
     #[must_use]
     pub fn announcements(&self) -> Vec<Announcement> {
         self.claims.values().copied().collect()
     }
 
-    /// The senders whose last frame was a unicast reply, which may answer a probe of the agent.
+    /// Returns the senders whose latest frame was a unicast reply, possibly to one of the agent's
+    /// probes.
     #[doc(hidden)]
     pub fn replies(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         self.claims
@@ -97,7 +103,8 @@ impl Report {
             .map(Announcement::sender)
     }
 
-    /// The senders whose last frame was no unicast reply, and so answered no probe of the agent.
+    /// Returns the senders whose latest frame was not a unicast reply, and so cannot be a response
+    /// to one of the agent's probes.
     pub fn unsolicited(&self) -> impl Iterator<Item = (IpAddr, Mac)> {
         let claims = self
             .claims
@@ -107,8 +114,8 @@ impl Report {
         claims.map(Announcement::sender).chain(strays)
     }
 
-    /// Passes the report to the bridge's mirror and, if scans are limited, its requests to
-    /// `scanners`. Returns the source's bindings of the newly requested addresses.
+    /// Applies the report to the bridge's mirror, and passes its requests to `scanners` if scan
+    /// limiting is enabled. Returns the source's bindings for any newly requested addresses.
     pub fn apply(
         &self,
         group: &BridgeGroup,
@@ -145,7 +152,7 @@ impl Report {
 
         let mut known = Vec::new();
         for (router, ip, is_probe) in requests {
-            // A next hop that is down is not a tenant's fault.
+            // Don't penalise a tenant for an unreachable next hop.
             if let Some(scanners) = &mut scanners
                 && !is_probe
                 && !group.on_link.is_next_hop(ip)

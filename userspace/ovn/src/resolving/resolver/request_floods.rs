@@ -1,25 +1,26 @@
 //! Detects a follower that floods the agent with NS, which OVN does not meter.
 //!
-//! Under the lease, all followers' requests share one queue in ovs-vswitchd, which drops requests of any follower if it is
-//! full. So the agent gives a flooding follower a flow that bypasses this queue.
+//! While the lease is held, requests from all followers share one queue in ovs-vswitchd, so a
+//! follower that fills it causes drops for the others. The agent prevents this by installing a flow
+//! that routes the flooding follower around the queue.
 
 use std::collections::BTreeMap;
 
 use crate::{base::time::Millis, ids::OfPort};
 
-/// A port may send one NS in this time, ms.
+/// The sustained rate limit for each port, expressed as the interval between NS.
 const INTERVAL_MS: u64 = 2;
-/// How many NS a port may send beyond that rate: about what ovs-vswitchd and the socket can queue.
+/// The permitted burst size, which is roughly what ovs-vswitchd and the socket can queue.
 const BURST: u64 = 300;
-/// For how long a flood counts after the last NS beyond the limit, ms.
+/// How long a port is still considered to be flooding after it last exceeded the limit.
 const HOLD_MS: u64 = 5_000;
 
 /// A leaky bucket for each port.
 #[derive(Debug, Default)]
 pub(super) struct Floods {
     empty_at: BTreeMap<OfPort, Millis>,
-    /// The port and the time of the last NS beyond the limit.
-    last: Option<(OfPort, Millis)>,
+    /// The port that most recently exceeded the limit, and when.
+    last_overflow: Option<(OfPort, Millis)>,
 }
 
 impl Floods {
@@ -28,12 +29,12 @@ impl Floods {
         if *empty_at < now.after(BURST * INTERVAL_MS) {
             *empty_at = now.max(*empty_at).after(INTERVAL_MS);
         } else {
-            self.last = Some((port, now));
+            self.last_overflow = Some((port, now));
         }
     }
 
     pub(super) fn port(&self, now: Millis) -> Option<OfPort> {
-        let (port, at) = self.last?;
+        let (port, at) = self.last_overflow?;
         if now.since(at) < HOLD_MS {
             Some(port)
         } else {

@@ -47,7 +47,7 @@ fn port(number: i64) -> OfPort {
     OfPort::from_column(Some(number)).unwrap()
 }
 
-fn scanned(number: u32) -> IpAddr {
+fn scan_target(number: u32) -> IpAddr {
     Ipv4Addr::from_bits(0xac12_0100 + number).into()
 }
 
@@ -65,7 +65,7 @@ impl Rig {
         request.to_frame().unwrap().into()
     }
 
-    fn routers_request(&self, ip: IpAddr) -> Frame {
+    fn router_request(&self, ip: IpAddr) -> Frame {
         let own = self.group.node_addresses.iter();
         let own = own.copied().find(|own| own.is_ipv4() == ip.is_ipv4());
         self.request_frame((own.unwrap(), self.group.bridge_mac), ip)
@@ -77,21 +77,21 @@ impl Rig {
     }
 
     fn request(&mut self, number: i64, ip: IpAddr, ms: u64) -> Option<PacketOut> {
-        let frame = self.routers_request(ip);
+        let frame = self.router_request(ip);
         self.resolver.request(port(number), frame, NOW.after(ms))
     }
 
     fn is_sent(&mut self, number: i64, ip: IpAddr, ms: u64) -> bool {
-        self.request(number, ip, ms) == Some(Request(port(number), self.routers_request(ip)))
+        self.request(number, ip, ms) == Some(Request(port(number), self.router_request(ip)))
     }
 
-    /// Injects a reply from the uplink, and returns the ports that get a copy.
+    /// Injects a reply on the uplink and returns the ports it is relayed to.
     fn reply(&mut self, ip: IpAddr, mac: Mac, ms: u64) -> Vec<u16> {
         let frame = self.reply_frame(ip, mac);
         ports(self.resolver.ingress(port(1).into(), frame, NOW.after(ms)))
     }
 
-    fn claimed(&mut self) -> Vec<Mac> {
+    fn take_claimed_macs(&mut self) -> Vec<Mac> {
         let claims = self.resolver.take_report().announcements();
         claims.iter().map(|claim| claim.sender().1).collect()
     }
@@ -106,7 +106,7 @@ fn ports(replies: Vec<PacketOut>) -> Vec<u16> {
 }
 
 #[test]
-fn one_request_goes_out_for_all_connections_and_each_router_gets_the_reply_once() {
+fn requests_are_merged_and_reply_is_relayed_once_per_router() {
     for ip in [IPV4, "fd00::9".parse().unwrap()] {
         let mut rig = rig();
         assert!(rig.is_sent(3, ip, 0));
@@ -114,7 +114,7 @@ fn one_request_goes_out_for_all_connections_and_each_router_gets_the_reply_once(
             assert_eq!(rig.request(number, ip, 1), None);
         }
         assert_eq!(rig.reply(ip, A, 2), [3, 4, 5]);
-        // The source's own request has brought another reply.
+        // A second reply arrives in response to the source's own request.
         assert_eq!(rig.reply(ip, A, 3), [0; 0]);
         assert_eq!(rig.request(5, ip, 4), None);
         let reply = rig.reply_frame(ip, A);
@@ -128,21 +128,21 @@ fn one_request_goes_out_for_all_connections_and_each_router_gets_the_reply_once(
 }
 
 #[test]
-fn a_merged_request_goes_out_after_all_if_no_reply_comes() {
+fn merged_request_is_resent_if_unanswered() {
     let mut rig = rig();
     assert!(rig.is_sent(3, IPV4, 0));
     assert_eq!(rig.resolver.next_deadline(), None);
     assert_eq!(rig.request(4, IPV4, 10), None);
     let due = NOW.after(RETRY_MS);
     assert_eq!(rig.resolver.next_deadline(), Some(due));
-    let request = Request(port(4), rig.routers_request(IPV4));
+    let request = Request(port(4), rig.router_request(IPV4));
     assert_eq!(rig.resolver.resend(due), [request]);
     assert_eq!(rig.resolver.next_deadline(), None);
     assert!(rig.is_sent(3, IPV4, 1_000));
 }
 
 #[test]
-fn a_reply_keeps_no_row_alive_twice_and_none_after_five_seconds() {
+fn cached_reply_refreshes_row_once_and_expires() {
     let mut rig = rig();
     rig.request(3, IPV4, 0);
     rig.reply(IPV4, A, 0);
@@ -152,10 +152,10 @@ fn a_reply_keeps_no_row_alive_twice_and_none_after_five_seconds() {
 }
 
 #[test]
-fn a_probe_of_an_old_mac_neither_gets_a_fresh_reply_nor_replaces_a_broadcast() {
+fn stale_mac_probe_skips_cache_and_is_not_merged_with_broadcast() {
     let mut rig = rig();
     rig.reply(IPV4, B, 0);
-    let probe: Frame = [&A.0, &rig.routers_request(IPV4)[6..]].concat().into();
+    let probe: Frame = [&A.0, &rig.router_request(IPV4)[6..]].concat().into();
     let sent = rig.resolver.request(port(3), probe.clone(), NOW);
     assert_eq!(sent, Some(Request(port(3), probe.clone())));
     assert_eq!(rig.resolver.request(port(4), probe, NOW), None);
@@ -163,7 +163,7 @@ fn a_probe_of_an_old_mac_neither_gets_a_fresh_reply_nor_replaces_a_broadcast() {
 }
 
 #[test]
-fn a_reply_is_not_relayed_after_another_mac_or_a_deleted_row() {
+fn mac_change_or_row_deletion_invalidates_cached_reply() {
     let mut rig = rig();
     rig.reply(IPV4, A, 0);
     let announcement = rig.request_frame((IPV4, B), IPV4);
@@ -176,10 +176,10 @@ fn a_reply_is_not_relayed_after_another_mac_or_a_deleted_row() {
 }
 
 #[test]
-fn an_announcement_of_a_router_and_an_unreadable_frame_go_out_as_they_are() {
+fn announcements_and_malformed_frames_are_forwarded_unchanged() {
     let mut rig = rig();
     let own = rig.group.own_address(IPV4).unwrap();
-    for frame in [rig.routers_request(own), Frame::from([0xff; 20])] {
+    for frame in [rig.router_request(own), Frame::from([0xff; 20])] {
         for _ in 0..2 {
             let sent = rig.resolver.request(port(3), frame.clone(), NOW);
             assert_eq!(sent, Some(Request(port(3), frame.clone())));
@@ -188,9 +188,9 @@ fn an_announcement_of_a_router_and_an_unreadable_frame_go_out_as_they_are() {
 }
 
 #[test]
-fn without_the_lease_replies_are_relayed_and_no_request_is_sent() {
+fn resolver_only_relays_replies_without_lease() {
     let mut rig = rig();
-    let request = rig.routers_request(IPV4);
+    let request = rig.router_request(IPV4);
     for number in [3, 4] {
         assert_eq!(rig.resolver.request_copy(port(number), &request, NOW), None);
     }
@@ -199,7 +199,7 @@ fn without_the_lease_replies_are_relayed_and_no_request_is_sent() {
 }
 
 #[test]
-fn replies_that_ovn_may_discard_are_bounded_and_do_not_keep_the_good_one_away() {
+fn doubtful_replies_are_capped_and_do_not_block_valid_reply() {
     let mut rig = rig();
     rig.request(3, IPV4, 0);
     let other_vlan = Neighbour {
@@ -212,42 +212,42 @@ fn replies_that_ovn_may_discard_are_bounded_and_do_not_keep_the_good_one_away() 
             .ingress(port(1).into(), other_vlan.clone(), NOW)
     });
     assert_eq!(relayed.count(), 3);
-    assert_eq!(rig.claimed(), []);
+    assert_eq!(rig.take_claimed_macs(), []);
     assert_eq!(rig.reply(IPV4, A, 1), [3]);
 }
 
 #[test]
-fn no_port_waits_longer_than_ovn_buffers_its_packet() {
+fn requests_expire_after_ovn_buffer_timeout() {
     let mut rig = rig();
     rig.request(3, IPV4, 0);
     assert_eq!(rig.reply(IPV4, A, BUFFER_TIMEOUT_MS), [0; 0]);
 }
 
 #[test]
-fn a_scan_displaces_its_own_requests_only_and_a_flood_of_replies_takes_bounded_memory() {
+fn scan_only_evicts_own_requests_and_reply_cache_is_bounded() {
     let mut rig = rig();
     rig.request(3, IPV4, 0);
     for number in 0..10_000 {
-        assert!(rig.is_sent(4, scanned(number), 0));
-        rig.reply(scanned(20_000 + number), B, 0);
+        assert!(rig.is_sent(4, scan_target(number), 0));
+        rig.reply(scan_target(20_000 + number), B, 0);
     }
     assert_eq!(rig.resolver.sizes(), (MAX_PER_PORT + 1, MAX_FRESH));
     let displaced = rig.resolver.counters().displaced;
     assert_eq!(displaced, 10_000 - MAX_PER_PORT as u64);
     assert_eq!(rig.reply(IPV4, A, 1), [3]);
-    assert_eq!(rig.reply(scanned(9_999), A, 1), [4]);
+    assert_eq!(rig.reply(scan_target(9_999), A, 1), [4]);
     rig.request(3, IPV4, 1 + BUFFER_TIMEOUT_MS);
     assert_eq!(rig.resolver.sizes(), (1, 0));
 }
 
 #[test]
-fn an_older_row_of_the_source_replaces_a_reply_only_in_a_flood() {
+fn existing_source_row_answers_requests_only_during_flood() {
     let mut rig = rig();
     let known = RowEvent::Known(IPV4, A);
     rig.request(3, IPV4, 0);
     assert_eq!(rig.resolver.row_event(known, NOW), []);
     for _ in 0..300 {
-        rig.reply(scanned(1), B, 0);
+        rig.reply(scan_target(1), B, 0);
     }
     assert_eq!(ports(rig.resolver.row_event(known, NOW)), [3]);
     rig.request(3, IPV4, 3_000);
@@ -259,49 +259,49 @@ fn an_older_row_of_the_source_replaces_a_reply_only_in_a_flood() {
 }
 
 #[test]
-fn of_two_packet_ins_at_once_an_announcement_counts_before_a_reply_and_a_reply_before_a_request() {
+fn racing_packet_ins_prefer_announcement_then_reply_then_request() {
     let mut rig = rig();
     rig.reply(IPV4, B, 0);
-    let request = rig.request_frame((IPV4, A), scanned(1));
+    let request = rig.request_frame((IPV4, A), scan_target(1));
     rig.resolver.ingress(port(1).into(), request, NOW.after(1));
-    assert_eq!(rig.claimed(), [B]);
+    assert_eq!(rig.take_claimed_macs(), [B]);
     let announcement = rig.request_frame((IPV4, A), IPV4);
     rig.resolver
         .ingress(port(1).into(), announcement, NOW.after(2));
     rig.reply(IPV4, B, 3);
-    assert_eq!(rig.claimed(), [A]);
+    assert_eq!(rig.take_claimed_macs(), [A]);
     rig.reply(IPV4, B, 20);
-    assert_eq!(rig.claimed(), [B]);
+    assert_eq!(rig.take_claimed_macs(), [B]);
 }
 
 #[test]
-fn a_late_packet_in_from_the_uplink_does_not_undo_what_the_program_has_reported() {
+fn late_uplink_packet_in_does_not_override_ebpf_report() {
     let mut rig = rig();
     rig.resolver
         .mac_change(&rig.request_frame((IPV4, B), IPV4), NOW);
     rig.reply(IPV4, A, 2_000);
-    assert_eq!(rig.claimed(), [B]);
+    assert_eq!(rig.take_claimed_macs(), [B]);
     assert!(rig.is_sent(3, IPV4, 2_001));
     let from_localnet = rig.reply_frame(IPV4, A);
     rig.resolver
         .ingress(port(7).into(), from_localnet, NOW.after(2_002));
-    assert_eq!(rig.claimed(), [A]);
+    assert_eq!(rig.take_claimed_macs(), [A]);
 }
 
 #[test]
-fn a_multicast_ns_for_another_host_claims_its_sender_only_if_it_has_a_packet_in() {
+fn multicast_ns_for_other_host_creates_claim_only_via_packet_in() {
     let mut rig = rig();
     let sender = "fd00::9".parse().unwrap();
     let target = "fd00::1".parse().unwrap();
     let solicitation = rig.request_frame((sender, B), target);
     rig.resolver.mac_change(&solicitation, NOW);
-    assert_eq!(rig.claimed(), []);
+    assert_eq!(rig.take_claimed_macs(), []);
     rig.resolver.ingress(port(1).into(), solicitation, NOW);
-    assert_eq!(rig.claimed(), [B]);
+    assert_eq!(rig.take_claimed_macs(), [B]);
 }
 
 #[test]
-fn a_router_that_goes_on_sending_requests_gets_the_reply_again() {
+fn reply_is_repeated_when_router_retries() {
     let mut rig = rig();
     rig.request(3, IPV4, 0);
     rig.reply(IPV4, A, 0);
@@ -311,7 +311,7 @@ fn a_router_that_goes_on_sending_requests_gets_the_reply_again() {
 }
 
 #[test]
-fn only_a_port_with_more_than_500_ns_a_second_floods_and_only_for_five_more_seconds() {
+fn port_exceeding_ns_rate_is_flagged_for_five_seconds() {
     let mut rig = rig();
     let ip = "fd00:18::9".parse().unwrap();
     for number in 0..2_000 {
@@ -326,7 +326,7 @@ fn only_a_port_with_more_than_500_ns_a_second_floods_and_only_for_five_more_seco
 }
 
 #[test]
-fn a_new_row_of_the_source_that_overtakes_the_reply_causes_no_second_request() {
+fn row_learnt_before_reply_does_not_trigger_second_request() {
     let mut rig = rig();
     assert!(rig.is_sent(3, IPV4, 0));
     let learnt = rig.resolver.row_event(RowEvent::Learnt(IPV4, A), NOW);

@@ -1,4 +1,5 @@
-//! The transitions of the resolver.
+//! Implements the resolver state machine described in the parent module. It consumes packet-ins,
+//! row events and timer ticks, and returns the frames to send.
 
 use std::{
     collections::BTreeMap,
@@ -29,50 +30,52 @@ use crate::{
     openflow::{PACKET_IN_RATE, Port},
 };
 
-/// For how long a cached reply answers the followers' requests, ms.
+/// How long a cached reply can be used to answer requests.
 pub(super) const FRESH_MS: u64 = 5_000;
-/// For how long after its arrival a cached reply can go to the same router again, ms. OVN's probes
-/// are further apart, so each one reaches the wire.
+/// How long after its arrival a cached reply may be resent to the same router. This is shorter than
+/// OVN's probe interval, so every probe reaches the wire.
 pub(super) const REPEAT_MS: u64 = 500;
-/// The most cached replies: more than our packet-in meters let pass within [`FRESH_MS`].
+/// The capacity of the reply cache. This exceeds what our packet-in meters allow within
+/// [`FRESH_MS`].
 pub(super) const MAX_FRESH: usize = 8_192;
 const SECOND_MS: u64 = 1_000;
 
 /// A frame to send on the bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PacketOut {
-    /// A request, to be switched as if it had come by this port.
+    /// A request to switch as if it had arrived on this port.
     Request(OfPort, Frame),
     /// A reply to output to this port.
     Reply(OfPort, Frame),
 }
 
-/// An event in the `MAC_Binding` rows of an address that concerns the resolver.
+/// A `MAC_Binding` event that is relevant to the resolver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowEvent {
     /// The source already had this MAC for the address when a follower requested it.
     Known(IpAddr, Mac),
     /// The source has just learnt this MAC.
     Learnt(IpAddr, Mac),
-    /// A row of the address was deleted, for example to make a router resolve it again.
+    /// A row for this address was deleted, e.g. to force a router to resolve it again.
     Deleted(IpAddr),
 }
 
-/// Counts the followers' requests by outcome, and the entries that the resolver dropped at its size limits.
+/// Counters for the outcome of follower requests, and for entries dropped because of size limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
-    /// Requests that the agent has forwarded, including gratuitous and unreadable ones. Resends do not count.
+    /// Requests forwarded by the agent, including gratuitous and malformed ones but excluding
+    /// resends.
     pub sent: u64,
-    /// Requests that the bridge forwarded itself, because the agent had no lease. The agent got only a copy.
+    /// Requests that the bridge forwarded directly because the lease was not held. The agent only
+    /// received a copy.
     pub bypassed: u64,
-    /// Requests that were not sent, because an equal one had just gone out.
+    /// Requests suppressed because an identical one had just been sent.
     pub merged: u64,
-    /// Requests that were answered with a cached reply, except those in `bypassed`.
+    /// Requests answered from the cache, excluding any counted in `bypassed`.
     pub answered: u64,
-    /// Requests that were dropped, because their router had just got the reply.
+    /// Requests dropped because the router had just been sent the reply.
     pub repeated: u64,
-    /// Requests that were forgotten before their reply, because their router had requested too many
-    /// other addresses.
+    /// Pending requests evicted because the router requested too many other addresses.
     pub displaced: u64,
     /// Requests that were served but not reported to the mirror, because the report was full for their port.
     pub unreported_requests: u64,
@@ -86,37 +89,42 @@ struct CachedReply {
     frame: Frame,
     mac: Mac,
     at: Millis,
-    /// When each port got a reply with this MAC.
+    /// When each port was last sent a reply with this MAC.
     served: BTreeMap<OfPort, Millis>,
 }
 
-/// The result of looking up a follower's request in the reply cache: reply now, ignore a repeat, or wait for a reply.
-enum Served {
-    Now(Frame),
-    Already,
-    Later,
+/// The result of a reply cache lookup.
+enum CacheLookup {
+    /// Send this cached reply.
+    Hit(Frame),
+    /// The port has just been sent the reply, so ignore the request.
+    AlreadyAnswered,
+    /// The port has to wait for a reply from the neighbour.
+    Miss,
 }
 
-/// The resolver of one bridge. Each method takes the time, and returns the frames to send.
+/// The neighbour resolver for one bridge. Its methods take the current time and return the frames
+/// to send.
 #[derive(Debug)]
 pub struct Resolver {
     group: Arc<BridgeGroup>,
     gateway: Gateway,
-    /// Whether ovnkube-node keeps requests for the node, and all floods, from the followers (after v1.3).
+    /// Whether ovnkube-node stops floods and requests for node addresses from reaching the
+    /// followers, as releases after v1.3 do.
     filters_requests: bool,
     pending: Pending,
     fresh: BTreeMap<IpAddr, CachedReply>,
     order: Order,
     floods: Floods,
     report: Report,
-    /// The number of unicast packet-ins in the second before `second_began`, and the number since.
+    /// Unicast packet-in counts for the previous and current one-second windows, in that order.
     unicasts: [u32; 2],
-    second_began: Millis,
+    window_start: Millis,
     counters: Counters,
 }
 
 impl Resolver {
-    /// A resolver without requests.
+    /// Creates an idle resolver for `group`.
     #[must_use]
     pub fn new(group: Arc<BridgeGroup>) -> Self {
         Self {
@@ -129,7 +137,7 @@ impl Resolver {
             floods: Floods::default(),
             report: Report::default(),
             unicasts: [0; 2],
-            second_began: Millis::default(),
+            window_start: Millis::default(),
             counters: Counters::default(),
         }
     }
@@ -150,39 +158,41 @@ impl Resolver {
         self.filters_requests = filters_requests;
     }
 
-    /// Serves a follower's ARP request or NS that only the agent got: returns a cached reply, or the request to send.
-    /// `None` if the request was merged with an equal one, or `port` just got the reply.
+    /// Handles a follower's ARP request or NS that was diverted to the agent.
+    ///
+    /// Returns either a cached reply or the request to forward. Returns `None` if the request was
+    /// merged with an identical one, or if `port` has just been sent the reply.
     pub fn request(&mut self, port: OfPort, frame: Frame, now: Millis) -> Option<PacketOut> {
-        // An announcement, or a frame that cannot be read, goes out as it is.
+        // Announcements and malformed frames are forwarded unchanged.
         if let Some(ip) = self.target(port, &frame) {
             match self.serve(port, ip, &frame, now) {
-                Served::Now(reply) => {
+                CacheLookup::Hit(reply) => {
                     self.counters.answered += 1;
                     return Some(PacketOut::Reply(port, reply));
                 }
-                Served::Already => {
+                CacheLookup::AlreadyAnswered => {
                     self.counters.repeated += 1;
                     return None;
                 }
-                Served::Later if self.pending.merge(port, ip, &frame, now) => {
+                CacheLookup::Miss if self.pending.merge(port, ip, &frame, now) => {
                     self.counters.merged += 1;
                     return None;
                 }
-                Served::Later => {}
+                CacheLookup::Miss => {}
             }
         }
         self.counters.sent += 1;
         Some(PacketOut::Request(port, frame))
     }
 
-    /// Serves a follower's ARP request or NS that the bridge has already forwarded, as it does without the lease.
-    /// Returns a cached reply, if one is due, and never the request.
+    /// Handles a copy of a follower's ARP request or NS that the bridge has already forwarded, as
+    /// happens when the lease is not held. May return a cached reply, but never the request itself.
     pub fn request_copy(&mut self, port: OfPort, frame: &[u8], now: Millis) -> Option<PacketOut> {
         self.counters.bypassed += 1;
         let ip = self.target(port, frame)?;
         match self.serve(port, ip, frame, now) {
-            Served::Now(reply) => Some(PacketOut::Reply(port, reply)),
-            Served::Already | Served::Later => None,
+            CacheLookup::Hit(reply) => Some(PacketOut::Reply(port, reply)),
+            CacheLookup::AlreadyAnswered | CacheLookup::Miss => None,
         }
     }
 
@@ -197,9 +207,9 @@ impl Resolver {
         Some(ip)
     }
 
-    /// Answers a port's request from the cache. If that is not possible, drops any cached reply for `ip` and records
-    /// that the port waits.
-    fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> Served {
+    /// Tries to answer a request from the cache. On a miss, evicts any cached reply for `ip` and
+    /// registers the port as waiting.
+    fn serve(&mut self, port: OfPort, ip: IpAddr, request: &[u8], now: Millis) -> CacheLookup {
         self.purge(now);
         if ip.is_ipv6() {
             self.floods.count(port, now);
@@ -210,21 +220,22 @@ impl Resolver {
         {
             let served = fresh.served.get(&port);
             if served.is_some_and(|served| now.since(*served) < RETRY_MS) {
-                return Served::Already;
+                return CacheLookup::AlreadyAnswered;
             }
             if served.is_none() || now.since(fresh.at) < REPEAT_MS {
                 fresh.served.insert(port, now);
-                return Served::Now(Arc::clone(&fresh.frame));
+                return CacheLookup::Hit(Arc::clone(&fresh.frame));
             }
         }
         self.fresh.remove(&ip);
         let has_displaced = self.pending.wait(port, ip, now);
         self.counters.displaced += u64::from(has_displaced);
-        Served::Later
+        CacheLookup::Miss
     }
 
-    /// Returns copies of a frame from outside or from the host for the followers that wait for its sender. If OVN would
-    /// learn from the frame, also reports the sender's MAC to the mirror, and caches a reply.
+    /// Handles a frame from the external network or the host, returning a copy for each follower
+    /// that is resolving its sender. If OVN would learn from the frame, the sender's MAC is also
+    /// reported to the mirror and replies are cached.
     pub fn ingress(&mut self, port: Port, frame: Frame, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
         let [_, unicasts] = &mut self.unicasts;
@@ -247,10 +258,10 @@ impl Resolver {
         };
 
         let claim = Announcement::parse(&frame);
-        let is_last = claim.is_some_and(|claim| self.claim(claim, origin, now));
+        let is_latest = claim.is_some_and(|claim| self.claim(claim, origin, now));
         let ports = if claim.is_some_and(|claim| claim.resolves(&self.group)) {
             let ports = self.pending.answer(ip, now);
-            if is_last {
+            if is_latest {
                 self.cache_reply(ip, mac, &frame, &ports, now);
             }
             ports
@@ -262,8 +273,10 @@ impl Resolver {
         replies(ports, &frame)
     }
 
-    /// Adds a sender's new MAC, seen by the eBPF program, to the report for the mirror if OVN would learn from `frame`.
-    /// Then also drops a cached reply with another MAC, unless `frame` is a multicast NS for another host.
+    /// Handles a MAC change detected by the eBPF program.
+    ///
+    /// If OVN would learn from `frame`, the new MAC is reported to the mirror. Any conflicting
+    /// cached reply is then evicted, unless `frame` is a multicast NS for another host.
     pub fn mac_change(&mut self, frame: &[u8], now: Millis) {
         self.purge(now);
         if let Some(claim) =
@@ -273,8 +286,8 @@ impl Resolver {
         }
     }
 
-    /// Reports a sender's MAC to the mirror, if OVN would learn from the frame. Returns `false` only if a later frame
-    /// has named another MAC; a frame that OVN ignores gives `true`.
+    /// Reports the sender's MAC to the mirror if OVN would learn from the frame. Returns `false`
+    /// only if a newer frame carried a different MAC, so frames that OVN ignores return `true`.
     fn claim(&mut self, claim: Announcement, origin: Origin, now: Millis) -> bool {
         if !claim.is_accepted(&self.group, &self.gateway) {
             return true;
@@ -287,7 +300,8 @@ impl Resolver {
         let is_for_node = claim
             .target()
             .is_some_and(|target| self.group.node_addresses.contains(&target));
-        // A multicast NS for a service has a packet-in, and reaches all routers without steering.
+        // The origin check excludes multicast NS for services, which arrive as packet-ins and would
+        // reach every router without steering.
         let is_for_other_host =
             origin == Origin::Program && claim.is_multicast_solicitation() && !is_for_node;
         if is_for_other_host && !self.filters_requests {
@@ -299,7 +313,7 @@ impl Resolver {
         if self.fresh.get(&ip).is_some_and(|fresh| fresh.mac != mac) {
             self.fresh.remove(&ip);
         }
-        // Every release of ovnkube-node sends a unicast NS to the host alone.
+        // All ovnkube-node releases deliver unicast NS only to the host.
         let has_room = if claim.is_unicast_solicitation() {
             self.report.add_stray(ip, mac, Stray::UnicastNs)
         } else if self.filters_requests && is_for_node {
@@ -313,10 +327,13 @@ impl Resolver {
         true
     }
 
-    /// Caches a reply. `ports` are the followers that get it now.
+    /// Caches a reply and marks `ports` as having just received it.
     fn cache_reply(&mut self, ip: IpAddr, mac: Mac, frame: &Frame, ports: &[OfPort], now: Millis) {
-        let former = self.fresh.remove(&ip).filter(|former| former.mac == mac);
-        let mut served = former.map(|former| former.served).unwrap_or_default();
+        let previous = self
+            .fresh
+            .remove(&ip)
+            .filter(|previous| previous.mac == mac);
+        let mut served = previous.map(|previous| previous.served).unwrap_or_default();
         served.retain(|_, at| now.since(*at) < RETRY_MS);
         served.extend(ports.iter().map(|port| (*port, now)));
         if self.fresh.len() < MAX_FRESH {
@@ -330,11 +347,11 @@ impl Resolver {
         }
     }
 
-    /// Returns replies made from the source's row for the waiting followers, in case our packet-in meter dropped the
-    /// real reply.
+    /// Answers waiting followers with replies synthesised from the source's row, in case our
+    /// packet-in meter dropped the real reply.
     ///
-    /// `Known` gives replies only while unicast packet-ins reach half the meter's rate. `Deleted` gives none, and drops
-    /// the cached reply.
+    /// `Known` only produces replies while unicast packet-ins arrive at half the meter's rate or
+    /// more. `Deleted` just evicts the cached reply.
     pub fn row_event(&mut self, event: RowEvent, now: Millis) -> Vec<PacketOut> {
         self.purge(now);
         let is_flooded = self
@@ -353,7 +370,8 @@ impl Resolver {
                 };
                 let frame = frame.into();
                 let ports = self.pending.answer(ip, now);
-                // A new row can overtake the reply's packet-in, and requests that are still unread.
+                // The row update can arrive ahead of both the reply's packet-in and other queued
+                // requests, so cache the reply for those requests.
                 if matches!(event, RowEvent::Learnt(..))
                     && !ports.is_empty()
                     && self.order.admit((ip, mac), Origin::Request, now)
@@ -371,8 +389,7 @@ impl Resolver {
         self.pending.next_resend()
     }
 
-    /// Returns the requests to send again: others were merged with them, and no reply has come in
-    /// time.
+    /// Returns the merged requests that are still unanswered and due for retransmission.
     pub fn resend(&mut self, now: Millis) -> Vec<PacketOut> {
         self.pending
             .resend(now)
@@ -387,32 +404,32 @@ impl Resolver {
         !self.report.is_empty()
     }
 
-    /// The requests and the senders since the last call.
+    /// Drains the requests and senders recorded since the last call.
     pub fn take_report(&mut self) -> Report {
         mem::take(&mut self.report)
     }
 
-    /// A port that sends so many NS that the requests of other ports could be lost on their way to the agent.
+    /// Returns a port that is sending enough NS to crowd out other ports' requests, if there is
+    /// one.
     #[doc(hidden)]
     #[must_use]
     pub fn flooding_port(&self, now: Millis) -> Option<OfPort> {
         self.floods.port(now)
     }
 
-    /// The counters since the start.
+    /// Returns the cumulative counters.
     #[must_use]
     pub const fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// Forgets what has timed out, and starts a new second in `unicasts`. Does nothing if it ran
-    /// less than a second ago.
+    /// Removes expired state and rotates the `unicasts` window. Runs at most once per second.
     fn purge(&mut self, now: Millis) {
-        let elapsed = now.since(self.second_began);
+        let elapsed = now.since(self.window_start);
         if elapsed >= SECOND_MS {
             let [_, last] = self.unicasts;
             self.unicasts = [if elapsed < 2 * SECOND_MS { last } else { 0 }, 0];
-            self.second_began = now;
+            self.window_start = now;
             self.pending.purge(now);
             self.order.purge(now);
             self.floods.purge(now);

@@ -1,8 +1,8 @@
-//! Finds followers that send so many unanswered ARP requests that other routers cannot send theirs.
+//! Detects followers that starve other routers by sending too many unanswered ARP requests.
 //!
-//! OVN-Kubernetes lets all routers of a node together send 25 ARP requests a second, and each packet for a neighbour
-//! that is not there takes one. A router that uses them up gets a limit of its own: see [`policy`]. NS have no meter
-//! there, so they neither count nor get one.
+//! OVN-Kubernetes allows 25 ARP requests per second across all routers on a node, and every packet
+//! to a nonexistent neighbour uses one. A router that exhausts this budget is moved to its own rate
+//! limit (see [`policy`]). OVN-Kubernetes does not meter NS, so we neither count nor limit them.
 
 mod next_hop_requests;
 pub mod policy;
@@ -20,30 +20,31 @@ use std::{
 
 pub use next_hop_requests::next_hop_requests;
 
-/// ARP requests a second that a limited router may send.
+/// The number of ARP requests per second that a rate-limited router may send.
 pub const RATE: u8 = 5;
-/// The rate of unanswered ARP requests per second, of all unlimited routers together, from which routers can get a
-/// limit: too little of OVN's shared ARP meter is left then.
+/// The combined rate of unanswered ARP requests per second from unlimited routers at which we start
+/// imposing limits. Beyond this point, OVN's shared ARP meter has too little headroom.
 const OVERLOAD_RATE: usize = 15;
 /// Unanswered requests per second that exhaust a limited router's meter.
 const SATURATED_RATE: usize = RATE as usize - 1;
-/// A router gets a limit only if it has exceeded [`RATE`] in this many seconds of the window, while the total reached
-/// `OVERLOAD_RATE`. Each new or ended limit makes northd recompute everything.
+/// A router is only limited if it exceeded [`RATE`] for this many seconds in the window while the
+/// total was at least `OVERLOAD_RATE`. We avoid reacting sooner because adding or removing a limit
+/// triggers a full northd recompute.
 const MIN_BUSY_S: usize = 3;
-/// The length of the window in which requests count, s. It is long enough to see a scan with pauses
-/// as one scan.
+/// The length of the detection window. It is long enough to catch a scan that pauses
+/// intermittently.
 const WINDOW_S: usize = 12;
-/// A request counts as unanswered only after this time, s: on a busy node, the source's row comes
-/// late.
+/// How long to wait before treating a request as unanswered. The source's row can be slow to appear
+/// on a busy node.
 const REPLY_TIMEOUT_S: usize = 2;
-/// For how many seconds a limit outlasts its scan.
+/// How long a limit stays in place after the scan stops.
 const HOLD_S: u32 = 300;
-/// A router still counts as saturated for this long after it last exhausted its meter, s: its scan
-/// may only have paused.
+/// How long a router is still considered saturated after it last exhausted its meter, in case the
+/// scan has only paused.
 const PAUSE_S: u32 = 10;
-/// How many routers are limited at most.
+/// The maximum number of rate-limited routers.
 const MAX_ROUTERS: usize = 16;
-/// The most requests of one router that are kept for each tick.
+/// The maximum number of requests recorded per router per tick.
 const MAX_REQUESTS: usize = 64;
 
 /// Gateway routers, by their northbound names.
@@ -56,10 +57,10 @@ type Requests = BTreeMap<Arc<str>, Vec<Ipv4Addr>>;
 pub struct Scanners {
     /// The requests since the last tick.
     current: Requests,
-    /// For the last `REPLY_TIMEOUT_S + WINDOW_S` ticks, newest first: the still unanswered requests of routers without
-    /// a limit, and the time since the previous tick.
+    /// The last `REPLY_TIMEOUT_S + WINDOW_S` ticks, newest first. Each entry holds the unanswered
+    /// requests from unlimited routers and the tick's duration.
     history: VecDeque<(Requests, Duration)>,
-    /// The limited routers, each with the seconds that its limit still lasts.
+    /// Maps each limited router to the number of seconds until its limit expires.
     limited: BTreeMap<Arc<str>, u32>,
 }
 
@@ -73,14 +74,14 @@ impl Scanners {
         }
     }
 
-    /// Advances by one second, and returns all routers that must have a limit, including those that have one already.
-    /// `has_answered` returns whether a requested address has been resolved.
+    /// Advances by one second and returns the full set of routers that should be rate-limited.
+    /// `has_answered` checks whether a requested address has been resolved.
     pub fn tick(&mut self, has_answered: impl Fn(IpAddr) -> bool) -> Routers {
         self.tick_after(Duration::from_secs(1), has_answered)
     }
 
-    /// Like [`tick`](Self::tick), for a tick that may be late: requests are converted to a rate by
-    /// the time `elapsed` since the last one.
+    /// Like [`tick`](Self::tick), but allows for late ticks by computing rates over the time
+    /// `elapsed` since the previous one.
     pub fn tick_after(
         &mut self,
         elapsed: Duration,
@@ -110,9 +111,8 @@ impl Scanners {
         self.limited.keys().cloned().collect()
     }
 
-    /// Limits the scanning router that has sent the most requests, and those that have sent at
-    /// least half as many. A router that stays within [`RATE`] is never limited, whatever the
-    /// others do: a limit would only cut its bursts.
+    /// Limits the busiest scanner and any others that sent at least half as many requests. A router
+    /// that stays within [`RATE`] is never limited, since a limit would only clip its bursts.
     fn limit(&mut self) {
         let mut excesses = BTreeMap::<_, Vec<usize>>::new();
         for (requests, elapsed) in self.history.iter().skip(REPLY_TIMEOUT_S) {
@@ -141,15 +141,15 @@ impl Scanners {
         }
     }
 
-    /// Whether a router got its limit, or exhausted its own meter, within the last 10 s. Such a router cannot resolve
-    /// its next hops.
+    /// Whether the router was newly limited or exhausted its own meter within the last 10 s. Such a
+    /// router cannot resolve its next hops.
     #[must_use]
     pub fn is_saturated(&self, router: &str) -> bool {
         let seconds_left = self.limited.get(router);
         seconds_left.is_some_and(|seconds_left| HOLD_S - seconds_left <= PAUSE_S)
     }
 
-    /// Forgets the requests and limits of all routers that are not in `routers`.
+    /// Drops all state for routers that are not in `routers`.
     pub fn retain(&mut self, routers: &Routers) {
         let history = self.history.iter_mut().map(|(requests, _)| requests);
         for requests in history.chain([&mut self.current]) {
@@ -159,8 +159,8 @@ impl Scanners {
     }
 }
 
-/// Requests per second, rounded. A tick shorter than a second counts as a whole one, because it may
-/// get the backlog of a late tick.
+/// Computes requests per second, rounded to the nearest integer. Short ticks are treated as a full
+/// second because they may include the backlog from a late tick.
 fn rate(requests: &[Ipv4Addr], elapsed: Duration) -> usize {
     let ms = usize::try_from(elapsed.as_millis()).unwrap_or(usize::MAX);
     let ms = ms.max(1000);

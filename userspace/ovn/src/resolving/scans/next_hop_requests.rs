@@ -1,9 +1,9 @@
-//! Keeps the next hops of a limited router resolved.
+//! Resolves next hops on behalf of rate-limited routers.
 //!
-//! A scan takes nearly every ARP request that the router's meter lets through, so once its gateway's row has aged, the
-//! router would never get another one. The source's row ages too, if only that network has traffic. So the agent sends
-//! the requests itself, past all meters. The reply makes the source's row, or keeps it from ageing, and the mirror gives
-//! next hops to every follower.
+//! A scan consumes nearly all the ARP requests that a router's meter allows, so the router could
+//! never re-resolve its gateway once that row aged out. The source's row also ages out if no other
+//! network has traffic. The agent therefore sends these requests itself, bypassing the meters. The
+//! reply creates or refreshes the source's row, and the mirror copies next hops to every follower.
 
 use crate::model::{
     frames::{Message, Neighbour},
@@ -11,11 +11,11 @@ use crate::model::{
     topology::BridgeGroup,
 };
 
-/// How many next hops of a bridge are resolved at most.
+/// The maximum number of next hops to resolve per bridge.
 const MAX_NEXT_HOPS: usize = 16;
 
-/// The ARP requests for up to 16 IPv4 next hops of a group, as its source would send them. The masquerade subnet's next
-/// hop is left out: it has a static binding, and never answers.
+/// Builds ARP requests for up to 16 of the group's IPv4 next hops, as the source would send them.
+/// The masquerade subnet's next hop is skipped because it has a static binding and never replies.
 #[must_use]
 pub fn next_hop_requests(group: &BridgeGroup, masquerade: &Masquerade) -> Vec<Vec<u8>> {
     let next_hops = group

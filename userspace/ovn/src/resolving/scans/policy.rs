@@ -1,8 +1,9 @@
-//! The northbound rows that give a router a limit of its own (`Copp` and `Meter`, ovn-nb(5)).
+//! Manages the northbound `Copp` and `Meter` rows that implement per-router ARP rate limits. See
+//! ovn-nb(5).
 //!
-//! The router gets a copy of its control-plane policy in which ARP requests have another meter.
-//! Both rows name the chassis, the router and the former policy, so that either one is enough to
-//! remove the limit.
+//! To limit a router, we copy its control-plane policy and point ARP requests at a dedicated meter.
+//! Both new rows record the chassis, the router and the original policy, so either one is enough to
+//! undo the change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,10 +19,10 @@ use crate::{
 const ROUTER: &str = Table::LogicalRouter.name();
 const POLICY: &str = "Copp";
 const METER: &str = "Meter";
-/// The `external_ids` key that names the chassis whose agent owns a `Copp` or `Meter` row.
-const CHASSIS: &str = "neighsteer-chassis";
-const LIMITED: &str = "neighsteer-router";
-const FORMER: &str = "neighsteer-former-copp";
+/// The `external_ids` key that records which chassis owns a `Copp` or `Meter` row.
+const CHASSIS_KEY: &str = "neighsteer-chassis";
+const ROUTER_KEY: &str = "neighsteer-router";
+const ORIGINAL_POLICY_KEY: &str = "neighsteer-former-copp";
 
 /// The OVSDB monitor request for the northbound routers, `Copp` and `Meter` rows that [`difference`] needs.
 #[must_use]
@@ -33,30 +34,32 @@ pub fn request() -> MonitorRequest {
         .table(TableRequest::new(METER, ["name", "external_ids"]))
 }
 
-/// The next northbound transaction that adds or removes ARP rate limits of routers.
+/// A northbound transaction that adds or removes per-router ARP rate limits.
 #[derive(Debug, Default)]
 pub struct Difference {
-    /// The transaction's operations; empty if the limits are as wanted.
+    /// The operations to run. Empty if the limits are already up to date.
     pub operations: Vec<Operation>,
     /// How many limits the transaction removes.
     pub removed: usize,
 }
 
-/// The next transaction towards a state in which exactly the `wanted` routers of a chassis have a
-/// limit. Limits are removed first and added by a later transaction, because a new limit copies the
-/// policy that its router gets back. A router whose ARP requests have no meter gets no limit.
+/// Computes the next transaction needed so that only the `wanted` routers on `chassis` are
+/// rate-limited.
+///
+/// Additions are deferred until all removals have committed, because a new limit has to copy the
+/// router's restored policy. Routers with unmetered ARP requests are never limited.
 pub fn difference(
     rows: &Snapshot,
     chassis: &str,
     wanted: &Routers,
     mut new_uuid: impl FnMut() -> Uuid,
 ) -> Difference {
-    let is_ours = |row: &Row| external_id(row, CHASSIS).is_some_and(|owner| *owner == *chassis);
+    let is_ours = |row: &Row| external_id(row, CHASSIS_KEY).is_some_and(|owner| *owner == *chassis);
     let ours = |table| rows.rows(table).filter(|(_, row)| is_ours(row));
     let mut additions = Vec::new();
     let mut removals = Vec::new();
 
-    // A policy of ours has the name of its meter.
+    // Each of our policies has the same name as its meter.
     let mut kept = BTreeSet::new();
     for (router, row) in rows.rows(ROUTER) {
         if !wanted.contains(&name(row)) {
@@ -67,16 +70,15 @@ pub fn difference(
             .rows(POLICY)
             .find(|(uuid, _)| router_policies.contains(uuid))
         {
-            // A policy of ours without its meter is removed, and the next comparison recreates
-            // both.
+            // If our policy has lost its meter, remove it. The next pass recreates both.
             Some((_, policy)) if is_ours(policy) => {
                 let mut meters = ours(METER).map(|(_, meter)| name(meter));
                 kept.extend(meters.find(|meter| *meter == name(policy)));
             }
-            Some(former @ (_, policy)) if meters(policy).contains_key(ARP_RESOLVE) => {
-                additions.extend(limit(router, former, chassis, [new_uuid(), new_uuid()]));
+            Some(original @ (_, policy)) if meters(policy).contains_key(ARP_RESOLVE) => {
+                additions.extend(limit(router, original, chassis, [new_uuid(), new_uuid()]));
             }
-            // This router's requests take nothing from a shared meter.
+            // This router's requests do not use a shared meter.
             _ => {}
         }
     }
@@ -84,17 +86,19 @@ pub fn difference(
     let mut removed = BTreeSet::new();
     for table in [POLICY, METER] {
         for (uuid, row) in ours(table).filter(|(_, row)| !kept.contains(&name(row))) {
-            let former = external_id(row, FORMER)
-                .and_then(|former| rows.rows(POLICY).find(|(_, policy)| name(policy) == former));
-            let router = external_id(row, LIMITED).and_then(|uuid| uuid.parse().ok());
-            if let (Some(router), Some((former, _))) = (router, former) {
-                // The column is a weak reference: it is empty if another client has deleted our policy.
+            let original = external_id(row, ORIGINAL_POLICY_KEY).and_then(|original| {
+                rows.rows(POLICY)
+                    .find(|(_, policy)| name(policy) == original)
+            });
+            let router = external_id(row, ROUTER_KEY).and_then(|uuid| uuid.parse().ok());
+            if let (Some(router), Some((original, _))) = (router, original) {
+                // `copp` is a weak reference, so it is empty if another client deleted our policy.
                 let expected = if table == POLICY { Some(uuid) } else { None };
                 let is_unchanged = Clause::equal("copp", Datum::set(expected));
                 let router = Operation::update(ROUTER)
                     .by_uuid(router)
                     .filter(is_unchanged);
-                removals.push(router.set("copp", former).into());
+                removals.push(router.set("copp", original).into());
             }
             removals.push(Operation::delete(table).by_uuid(uuid).into());
             removed.insert(name(row));
@@ -111,10 +115,11 @@ pub fn difference(
     }
 }
 
-/// Builds the operations that give a router its own meter and a copy of its `former` policy.
+/// Builds the operations that switch a router to a dedicated meter and a copy of its `original`
+/// policy.
 fn limit(
     router: Uuid,
-    (former, row): (Uuid, &Row),
+    (original, row): (Uuid, &Row),
     chassis: &str,
     [policy, band]: [Uuid; 2],
 ) -> [Operation; 4] {
@@ -122,9 +127,9 @@ fn limit(
     let mut meters = meters(row);
     meters.insert(ARP_RESOLVE.into(), Arc::clone(&name));
     let ids = [
-        (CHASSIS, chassis.into()),
-        (LIMITED, router.to_string().into()),
-        (FORMER, self::name(row)),
+        (CHASSIS_KEY, chassis.into()),
+        (ROUTER_KEY, router.to_string().into()),
+        (ORIGINAL_POLICY_KEY, self::name(row)),
     ];
     [
         Operation::insert("Meter_Band")
@@ -144,34 +149,35 @@ fn limit(
             .set("meters", Datum::map(meters))
             .set("external_ids", Datum::map(ids))
             .into(),
-        // A policy that the router has got meanwhile stays.
+        // Leave the router unchanged if its policy was replaced concurrently.
         Operation::update(ROUTER)
             .by_uuid(router)
-            .filter(Clause::equal("copp", former))
+            .filter(Clause::equal("copp", original))
             .set("copp", policy)
             .into(),
     ]
 }
 
-/// The routers that use a `Copp` row written for `chassis`, and so have an ARP rate limit of their own.
+/// Returns the routers that are currently rate-limited, i.e. that use a `Copp` row owned by
+/// `chassis`.
 #[must_use]
 pub fn limited(rows: &Snapshot, chassis: &str) -> Routers {
     let policies = rows.rows(POLICY);
     let ours: BTreeSet<Uuid> = policies
-        .filter(|(_, row)| external_id(row, CHASSIS).is_some_and(|owner| *owner == *chassis))
+        .filter(|(_, row)| external_id(row, CHASSIS_KEY).is_some_and(|owner| *owner == *chassis))
         .map(|(uuid, _)| uuid)
         .collect();
-    let has_ours = |row: &Row| {
+    let uses_our_policy = |row: &Row| {
         let router_policies = row.uuids("copp").unwrap_or_default();
         router_policies.iter().any(|policy| ours.contains(policy))
     };
     rows.rows(ROUTER)
-        .filter(|(_, row)| has_ours(row))
+        .filter(|(_, row)| uses_our_policy(row))
         .map(|(_, row)| name(row))
         .collect()
 }
 
-/// The meter names of a `Copp` row, by protocol.
+/// Returns a `Copp` row's meter names, keyed by protocol.
 fn meters(policy: &Row) -> BTreeMap<Arc<str>, Arc<str>> {
     policy.string_map("meters").unwrap_or_default()
 }

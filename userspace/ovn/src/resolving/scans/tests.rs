@@ -1,4 +1,4 @@
-//! Tests which routers get a rate limit for their ARP requests.
+//! Tests for scan detection, rate limit expiry and next-hop requests.
 
 use super::*;
 use crate::{
@@ -32,7 +32,7 @@ fn limited_after(
 }
 
 #[test]
-fn only_the_router_that_keeps_sending_unanswered_requests_is_limited() {
+fn only_persistent_scanner_is_limited() {
     let scanners = &mut Scanners::default();
     let requests = [("a", 21, ABSENT), ("b", 4, ABSENT), ("c", 50, PRESENT)];
     assert!(limited_after(scanners, 2, &requests).is_empty());
@@ -44,7 +44,7 @@ fn only_the_router_that_keeps_sending_unanswered_requests_is_limited() {
 }
 
 #[test]
-fn routers_that_share_a_scan_are_limited_and_one_that_leaves_room_is_not() {
+fn routers_are_limited_only_when_combined_rate_overloads_meter() {
     let scanners = &mut Scanners::default();
     assert!(limited_after(scanners, 60, &[("a", 12, ABSENT)]).is_empty());
     let both = [("a", 12, ABSENT), ("b", 13, ABSENT)];
@@ -52,7 +52,7 @@ fn routers_that_share_a_scan_are_limited_and_one_that_leaves_room_is_not() {
 }
 
 #[test]
-fn a_limit_lasts_while_it_is_used_up_and_five_minutes_more() {
+fn limit_expires_five_minutes_after_last_saturation() {
     let scanners = &mut Scanners::default();
     limited_after(scanners, 5, &[("a", 25, ABSENT)]);
     assert_eq!(limited_after(scanners, 1_000, &[("a", 5, ABSENT)]), ["a"]);
@@ -62,32 +62,33 @@ fn a_limit_lasts_while_it_is_used_up_and_five_minutes_more() {
     assert!(limited_after(scanners, 5, &[("a", 1, ABSENT)]).is_empty());
 }
 
-/// Counts the limited routers if each of 500 sends `rate` unanswered requests a second.
-fn limited_of_many(rate: usize) -> usize {
+/// Returns how many of 500 routers are limited when each sends `rate` unanswered requests per
+/// second.
+fn count_limited_at_rate(rate: usize) -> usize {
     let names: Vec<_> = (0..500).map(|number| number.to_string()).collect();
     let requests: Vec<_> = names.iter().map(|name| (&**name, rate, ABSENT)).collect();
     limited_after(&mut Scanners::default(), 20, &requests).len()
 }
 
 #[test]
-fn routers_that_stay_within_the_rate_get_no_limit_however_many_they_are() {
-    assert_eq!(limited_of_many(RATE.into()), 0);
+fn routers_within_rate_are_never_limited() {
+    assert_eq!(count_limited_at_rate(RATE.into()), 0);
 }
 
 #[test]
-fn few_routers_are_limited_if_all_scan() {
-    assert_eq!(limited_of_many(10), MAX_ROUTERS);
+fn number_of_limited_routers_is_capped() {
+    assert_eq!(count_limited_at_rate(10), MAX_ROUTERS);
 }
 
 #[test]
-fn a_burst_during_another_routers_scan_gets_no_limit() {
+fn burst_during_unrelated_scan_is_not_limited() {
     let scanners = &mut Scanners::default();
     limited_after(scanners, 1, &[("a", 20, ABSENT), ("b", 64, ABSENT)]);
     assert_eq!(limited_after(scanners, 20, &[("a", 20, ABSENT)]), ["a"]);
 }
 
 #[test]
-fn requests_that_are_answered_late_are_no_scan() {
+fn late_replies_do_not_trigger_limit() {
     let scanners = &mut Scanners::default();
     assert!(limited_after(scanners, 4, &[("a", 25, ABSENT)]).is_empty());
     assert!(scanners.tick(|_| true).is_empty());
@@ -95,7 +96,7 @@ fn requests_that_are_answered_late_are_no_scan() {
 }
 
 #[test]
-fn the_requests_that_a_late_tick_finds_are_spread_over_its_time() {
+fn late_tick_averages_requests_over_elapsed_time() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
         for _ in 0..20 {
@@ -107,7 +108,7 @@ fn the_requests_that_a_late_tick_finds_are_spread_over_its_time() {
 }
 
 #[test]
-fn neighbor_solicitations_do_not_count() {
+fn neighbor_solicitations_are_ignored() {
     let scanners = &mut Scanners::default();
     for _ in 0..20 {
         for _ in 0..50 {
@@ -118,18 +119,19 @@ fn neighbor_solicitations_do_not_count() {
 }
 
 #[test]
-fn only_real_ipv4_next_hops_are_resolved_by_broadcast_from_the_nodes_address() {
+fn next_hop_requests_skip_ipv6_and_masquerade_addresses() {
     let mut node = Node::default();
     node.map("physnet", "breth0");
     node.bridge("breth0", "eth0", &[]);
     node.network(&Network::default_network());
     let mut group = build(&node.rows(), &Incumbents::new()).groups.remove(0);
-    let next_hops = ["10.0.0.1", "169.254.0.4", "fd00::1"].map(|text| text.parse().unwrap());
+    let next_hops = ["10.0.0.1", "169.254.0.4", "fd00::1"].map(|address| address.parse().unwrap());
     group.on_link = Arc::new(OnLink::new([], next_hops));
     group.node_addresses = vec![[10, 0, 0, 3].into()];
     let [request] = &*next_hop_requests(&group, &Masquerade::default()) else {
         panic!("expected exactly one request");
     };
+    // Check the Ethernet destination, ARP sender IP and ARP target IP.
     assert_eq!(request[..6], [0xff; 6]);
     assert_eq!(request[28..32], [10, 0, 0, 3]);
     assert_eq!(request[38..42], [10, 0, 0, 1]);

@@ -11,7 +11,8 @@ use crate::{
 };
 
 impl BridgePlan {
-    /// This plan for a bridge with these flows of ovnkube-node. The flows keep their number and order.
+    /// Returns a copy of this plan adjusted to coexist with the detected ovnkube-node flows. The
+    /// number and order of flows are unchanged.
     #[doc(hidden)]
     #[must_use]
     pub fn beside(&self, manager: &ManagerSigns) -> Self {
@@ -39,11 +40,13 @@ impl BridgePlan {
                 flow.priority = CONNTRACK_PRIORITY + 1;
             }
 
-            // A localnet network can use up the resubmits before `NORMAL` comes to the source. If ovnkube-node's flow has
-            // another order than `NORMAL`, the source may get the frame without us, and so must get it first.
-            let has_other_order = is_tracked || manager.uses_no_flood();
+            // A localnet network can exhaust the resubmit limit before `NORMAL` reaches the source.
+            // If ovnkube-node's flow visits ports in a different order from `NORMAL`, the source
+            // might have received the frame without our flow. Output to the source first to
+            // preserve that.
+            let port_order_differs = is_tracked || manager.uses_no_flood();
             let source = scope.source.into();
-            if scope.has_localnet && has_other_order && flow.matches.in_port != Some(source) {
+            if scope.has_localnet && port_order_differs && flow.matches.in_port != Some(source) {
                 insert_before_normal(flow, Action::Output(source));
             }
         }

@@ -1,29 +1,30 @@
-//! The cookies of our flows, and those of ovnkube-node's.
+//! OpenFlow cookies that identify which flows belong to neighsteer and which to ovnkube-node.
 
 use crate::openflow::Cookie;
 
-/// The cookie of the planned flows: `neighstr` in ASCII. It differs from OVN-Kubernetes' cookies
-/// (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and hashes of services), and a comparison with the plan
-/// deletes no flow with another cookie.
+/// The cookie for planned flows (`neighstr` in ASCII). It is distinct from the cookies that
+/// OVN-Kubernetes uses (0xdeff105, 0x0304, 0x0305, 0xe745ecf105 and per-service hashes).
+/// Reconciling a plan never deletes flows with any other cookie.
 pub const COOKIE: Cookie = Cookie::own(*b"hstr");
 
-/// The cookie of the fallback flows, which stay without an agent.
+/// The cookie for fallback flows, which stay installed when the agent is not running.
 #[doc(hidden)]
 pub const FALLBACK_COOKIE: Cookie = Cookie::own(*b"fall");
 
-/// The cookie of the flows that override the fallback flows. The steering lease owns them.
+/// The cookie for flows that override the fallback flows. These are owned by the steering lease.
 #[doc(hidden)]
 pub const OVERRIDE_COOKIE: Cookie = Cookie::own(*b"ovrd");
 
-/// The cookie of ovnkube-node's usual flows.
+/// The default cookie for ovnkube-node's flows.
 pub const MANAGER_COOKIE: Cookie = Cookie(0xdef_f105);
 
-/// The cookie of the flows with which a starting ovnkube-node drops the routers' gratuitous ARP, or on OpenShift all
-/// their ARP requests.
+/// The cookie for flows that ovnkube-node installs during startup to drop gratuitous ARP from the
+/// routers. On OpenShift, they drop all ARP requests from the routers.
 pub(crate) const STARTUP_COOKIE: Cookie = Cookie(0x0305);
 
-/// The cookies of ovnkube-node's own flows on external bridges: the usual one, path MTU discovery,
-/// gratuitous ARP and services with a local traffic policy. Those of other services are hashes.
+/// The fixed cookies that ovnkube-node uses on external bridges. In order, they cover default
+/// flows, path MTU discovery, gratuitous ARP and services with a local traffic policy. Other
+/// services use a hash as their cookie.
 pub(super) const MANAGER_COOKIES: [Cookie; 4] = [
     MANAGER_COOKIE,
     Cookie(0x0304),

@@ -1,8 +1,10 @@
-//! The flows that make our no-flood flags harmless without an agent.
+//! Builds fallback flows that keep the followers reachable if the agent stops while our no-flood
+//! flags are still set.
 //!
-//! Flags have no timeout, and an ovnkube-node that sets none reaches the followers by floods. So fallback flows, which have
-//! no timeout either, repeat each flood of ARP, NS and NA for the flagged ports. While an agent steers, a flow of the next
-//! priority overrides each of them with the plain flood. These overrides end with the steering lease.
+//! Port flags never expire, and ovnkube-node releases that don't set them rely on flooding to reach
+//! the followers. We therefore install permanent flows that explicitly copy flooded ARP, NS and NA
+//! to the flagged ports. While the agent is steering, each one is overridden by a flow one priority
+//! higher that performs a plain flood. The overrides are removed when the steering lease expires.
 
 use super::{
     bridge_plan::BridgePlan,
@@ -21,10 +23,11 @@ use crate::openflow::{
 /// The priority directly above the catch-all flows of tables 0 and 1.
 const ABOVE_CATCH_ALL: u16 = 1;
 
-/// The most followers that get a frame before `NORMAL`. At about 110 resubmits each, they stay below the limit.
+/// The maximum number of followers to output to before `NORMAL`. Each costs about 110 resubmits, so
+/// this stays under the resubmit limit.
 const MAX_BEFORE_NORMAL: usize = 30;
 
-/// The changes that turn the installed fallback flows, overrides and steering lease into `desired`.
+/// Diffs the installed fallback flows, overrides and steering lease against `desired`.
 #[doc(hidden)]
 #[must_use]
 pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
@@ -41,8 +44,8 @@ pub fn fallback_diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChang
 }
 
 impl BridgePlan {
-    /// The flows that a running agent keeps for the case of its crash: [`Self::fallback_flows`] and the steering lease.
-    /// Empty without steering.
+    /// Returns the flows that the agent keeps installed in case it crashes, namely
+    /// [`Self::fallback_flows`] and the steering lease. Empty if steering is disabled.
     #[doc(hidden)]
     #[must_use]
     pub fn flows_for_crash(&self, manager: &ManagerSigns) -> Vec<Flow> {
@@ -53,8 +56,8 @@ impl BridgePlan {
         flows
     }
 
-    /// The fallback flows and their overrides, if the flags are ours alone, and the [`pcp_flow`] that all lasting flows
-    /// need. Empty without steering.
+    /// Returns the [`pcp_flow`] that lasting flows depend on, plus the fallback flows and their
+    /// overrides if only we set the no-flood flags. Empty if steering is disabled.
     #[doc(hidden)]
     #[must_use]
     pub fn fallback_flows(&self, manager: &ManagerSigns) -> Vec<Flow> {
@@ -74,7 +77,7 @@ impl BridgePlan {
         let na = icmpv6(&multicast, NEIGHBOR_ADVERTISEMENT);
         let to_all = self.normal_and_followers(scope);
         let flood = |table, matches| {
-            overridden(
+            with_override(
                 fallback(table, ABOVE_CATCH_ALL, matches, &to_all),
                 Action::Normal,
             )
@@ -87,7 +90,8 @@ impl BridgePlan {
             flows.extend(flood(0, na.clone()));
         }
 
-        // `ALL` has the order of `FLOOD`, so it reaches the same ports beyond the resubmit limit.
+        // `ALL` visits ports in the same order as `FLOOD`, so it reaches the same ones when the
+        // resubmit limit is hit.
         let untracked = |matches| {
             fallback(
                 1,
@@ -102,18 +106,19 @@ impl BridgePlan {
                 dl_dst: Some(host.mac),
                 ..Match::default()
             };
-            // This flow has no override: an NA that no steering flow takes has no other way to the followers.
+            // Don't override this flow. It is the only way for an NA that misses the steering flows
+            // to reach the followers.
             flows.push(untracked(icmpv6(&to_node, NEIGHBOR_ADVERTISEMENT)));
         }
         if scope.ipv6 && !manager.has(Sign::ConntrackByMac) {
             flows.extend(flood(1, ns));
-            flows.extend(overridden(untracked(na), Action::Flood));
+            flows.extend(with_override(untracked(na), Action::Flood));
         }
         flows.extend(self.host_fallback(scope, host, manager));
         flows
     }
 
-    /// The flows for those announcements of the host that the flows above the catch-all miss.
+    /// Builds fallback flows for host announcements that the general fallback flows do not match.
     fn host_fallback(
         &self,
         scope: ServiceScope,
@@ -132,14 +137,16 @@ impl BridgePlan {
         };
         let to_all = match scope.vlan {
             None => self.normal_and_followers(scope),
-            // The host's port is an access port, whose frames only `NORMAL` tags.
+            // The host uses an access port and only `NORMAL` tags its frames, so add the tag
+            // explicitly for the followers.
             Some(vlan) => {
                 let tagged = ExtraAction::tag(vlan).into_iter().chain(self.followers());
                 std::iter::once(Action::Normal).chain(tagged).collect()
             }
         };
-        let flood =
-            |priority, matches| overridden(fallback(0, priority, matches, &to_all), Action::Normal);
+        let flood = |priority, matches| {
+            with_override(fallback(0, priority, matches, &to_all), Action::Normal)
+        };
 
         let mut flows = Vec::new();
         if scope.ipv4 && scope.vlan.is_some() {
@@ -154,10 +161,11 @@ impl BridgePlan {
         flows
     }
 
-    /// The actions that flood a frame as `NORMAL` does without our flags.
+    /// Returns actions that emulate how `NORMAL` would flood if our no-flood flags were not set.
     ///
-    /// A localnet network may use up the resubmits in `NORMAL`, whose order of ports is unknown. So on a bridge with such a
-    /// network the routers come first, and the source may get the frame twice.
+    /// `NORMAL` visits ports in an unknown order, and a localnet network may exhaust the resubmit
+    /// limit. If the bridge has one, we output to the routers first, so the source may receive the
+    /// frame twice.
     fn normal_and_followers(&self, scope: ServiceScope) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut followers = self.followers();
@@ -187,13 +195,14 @@ fn fallback(table: u8, priority: u16, matches: Match, actions: &[Action]) -> Flo
     }
 }
 
-/// A fallback flow, and its override with ovnkube-node's own action.
-fn overridden(fallback: Flow, plain: Action) -> [Flow; 2] {
-    let above = Flow {
+/// Pairs a fallback flow with a higher-priority override that applies ovnkube-node's original
+/// action.
+fn with_override(fallback: Flow, plain: Action) -> [Flow; 2] {
+    let override_flow = Flow {
         cookie: OVERRIDE_COOKIE,
         priority: fallback.priority + 1,
         actions: vec![plain],
         ..fallback.clone()
     };
-    [fallback, above]
+    [fallback, override_flow]
 }

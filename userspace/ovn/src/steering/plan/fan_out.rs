@@ -1,6 +1,8 @@
-//! OVN-Kubernetes' own flows for ARP and NDP, which steering replaces. They are planned if the gate
-//! is off and the bridge has no other manager. Outputs are in the order of newer releases: the
-//! default network first, or `NORMAL` or `FLOOD` first if that reaches the default network.
+//! Reproduces the OVN-Kubernetes ARP and NDP fan-out flows that steering replaces. They are used
+//! when the feature gate is off and nothing else manages the bridge.
+//!
+//! The output order matches newer releases, which deliver to the default network first, either
+//! directly or through `NORMAL` or `FLOOD`.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -19,16 +21,16 @@ pub(super) const FAN_OUT_PRIORITY: u16 = 10;
 /// The priority of the flows that send broadcast ARP and multicast NA from the uplink to every
 /// router.
 pub(super) const ANNOUNCEMENT_PRIORITY: u16 = 11;
-/// The priority of the flows that keep requests for the node's addresses from the followers.
+/// The priority of the flows that stop requests for node addresses from reaching the followers.
 pub(super) const NODE_ADDRESS_PRIORITY: u16 = 12;
-/// The priority of the flows that send RA and NA, which conntrack cannot track, to every router. They are in table 1,
-/// to which ovnkube-node's flow of priority 50 sends IPv6.
+/// The priority of the flows that send RA and NA to every router, since conntrack cannot track
+/// them. They live in table 1, where ovnkube-node's priority 50 flow sends IPv6 traffic.
 pub(super) const UNTRACKED_PRIORITY: u16 = 14;
 
 /// The flows that copy ARP, NDP and all other frames for the shared MAC to every router.
 ///
-/// The bridge of a separate uplink has no default network. It gets no flows for requests and
-/// announcements, and all its routers count as user-defined.
+/// A bridge for a separate uplink does not carry the default network. In that case the request and
+/// announcement flows are omitted, and every router is treated as user-defined.
 pub(super) fn fan_out(group: &BridgeGroup, followers: &BTreeSet<OfPort>) -> Vec<Flow> {
     let source = group.source.ofport;
     let user_defined: Vec<Action> = if is_default(group) {
@@ -66,8 +68,8 @@ fn all_routers(source: OfPort, followers: &BTreeSet<OfPort>) -> impl Iterator<It
         .map(output)
 }
 
-/// The fan-out of broadcast ARP and multicast NA from the uplink. OVN-Kubernetes has none for
-/// secondary localnet ports.
+/// Builds the fan-out for broadcast ARP and multicast NA from the uplink. OVN-Kubernetes does not
+/// do this for secondary localnet ports.
 fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> Vec<Flow> {
     if user_defined.is_empty() {
         return Vec::new();
@@ -78,7 +80,8 @@ fn announcements(group: &BridgeGroup, user_defined: &[Action]) -> Vec<Flow> {
         .collect()
 }
 
-/// The flows that send ARP requests and NS for the node's addresses, from any port, only to the source and `NORMAL`.
+/// Builds flows that deliver ARP requests and NS for node addresses only to the source and
+/// `NORMAL`, regardless of input port.
 fn node_addresses(group: &BridgeGroup) -> impl Iterator<Item = Flow> {
     let addresses: BTreeSet<IpAddr> = group.node_addresses.iter().copied().collect();
     let in_gateway_vlan = Match {

@@ -1,4 +1,5 @@
-//! The settings that choose a plan: OVN-Kubernetes' feature gates, and `--flows`.
+//! Settings that determine which flows are planned, namely the OVN-Kubernetes feature gates and the
+//! `--flows` option.
 
 use std::fmt;
 
@@ -10,22 +11,22 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     disable_udn_arp_ndp_flood: bool,
-    // Only the released `AgentConfig` uses these two fields. A new setting belongs in the agent's
-    // `Config`.
+    // These two fields exist only for the released `AgentConfig` API. Add new settings to the
+    // agent's `Config` instead.
     no_lasting_flows: bool,
     no_shared_lookup: bool,
 }
 
-/// The gate for steering is on, but network segmentation is off.
+/// The error returned when steering is enabled without network segmentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("disable-udn-arp-ndp-flood needs enable-network-segmentation: turn on both or neither")]
 pub struct GateError;
 
 impl Gates {
-    /// Checks the values of `enable-network-segmentation` and `disable-udn-arp-ndp-flood`.
+    /// Validates the `enable-network-segmentation` and `disable-udn-arp-ndp-flood` gates.
     ///
     /// # Errors
-    /// If the second is on without the first.
+    /// Fails if `disable_udn_arp_ndp_flood` is set without `network_segmentation`.
     pub const fn new(
         network_segmentation: bool,
         disable_udn_arp_ndp_flood: bool,
@@ -40,26 +41,26 @@ impl Gates {
         })
     }
 
-    /// Turns lasting flows on, which is the default, or off.
+    /// Enables or disables lasting flows. They are enabled by default.
     #[doc(hidden)]
     #[must_use]
-    pub const fn with_lasting_flows(mut self, is_on: bool) -> Self {
-        self.no_lasting_flows = !is_on;
+    pub const fn with_lasting_flows(mut self, enabled: bool) -> Self {
+        self.no_lasting_flows = !enabled;
         self
     }
 
-    /// Whether flows beside a manager are written so that they outlast its `replace-flows`.
+    /// Whether our flows are installed so that they survive the manager's `replace-flows`.
     #[doc(hidden)]
     #[must_use]
     pub const fn lasting_flows(self) -> bool {
         !self.no_lasting_flows
     }
 
-    /// Turns the shared lookup on, which is the default, or off.
+    /// Enables or disables the shared lookup. It is enabled by default.
     #[doc(hidden)]
     #[must_use]
-    pub const fn with_shared_lookup(mut self, is_on: bool) -> Self {
-        self.no_shared_lookup = !is_on;
+    pub const fn with_shared_lookup(mut self, enabled: bool) -> Self {
+        self.no_shared_lookup = !enabled;
         self
     }
 
@@ -91,7 +92,7 @@ pub enum Install {
 }
 
 impl fmt::Display for Install {
-    /// The same name as in JSON.
+    /// Formats the value using its JSON name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }

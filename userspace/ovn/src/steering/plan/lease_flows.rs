@@ -1,36 +1,38 @@
-//! The resolver's leases: learnt flows with a short timeout that a running agent renews. They turn packet-ins on.
+//! Defines the resolver's leases. A lease is a learnt flow with a short timeout that enables
+//! packet-ins for as long as the agent keeps renewing it.
 
 use crate::openflow::{Cookie, Lease};
 
 /// The hard timeout of a lease, in seconds since its last renewal.
 const LEASE_TIMEOUT: u16 = 2;
-/// While the agent holds this lease, the followers' requests go to the agent alone.
+/// While this lease is held, follower requests are sent only to the agent.
 #[doc(hidden)]
 pub const RESOLVER_LEASE: Lease = Lease {
     table: 54,
     cookie: Cookie::own(*b"rslv"),
     hard_timeout: LEASE_TIMEOUT,
 };
-/// While the agent holds this lease, broadcast ARP requests from the uplink make packet-ins. The agent needs them only if no
-/// eBPF program reports changed MACs.
+/// While this lease is held, broadcast ARP requests from the uplink trigger packet-ins. The agent
+/// only needs these when there is no eBPF program to report MAC changes.
 #[doc(hidden)]
 pub const BROADCAST_LEASE: Lease = Lease {
     table: 56,
     cookie: Cookie::own(*b"bcst"),
     hard_timeout: LEASE_TIMEOUT,
 };
-/// The table whose flows learn the leases. So no lease exists on a bridge without our flows, on which it would keep
-/// a starting ovnkube-node from installing its port security.
+/// The table containing the flows that learn the leases. This ensures that a lease cannot exist
+/// without our other flows. A stray lease would stop ovnkube-node from installing its port security
+/// flows at startup.
 pub(super) const RENEWAL_TABLE: u8 = 58;
 
-/// The table and the frame of the packet-out that takes or renews a lease.
+/// Returns the table and frame for a packet-out that acquires or renews `lease`.
 #[doc(hidden)]
 #[must_use]
 pub fn renewal(lease: Lease) -> (u8, [u8; 42]) {
     (RENEWAL_TABLE, renewal_frame(lease.table))
 }
 
-/// An ARP frame for Ethernet and IPv4, whose operation selects a lease.
+/// Builds an Ethernet/IPv4 ARP frame whose opcode identifies the lease to renew.
 pub(super) fn renewal_frame(operation: u8) -> [u8; 42] {
     let mut frame = [0; 42];
     // EtherType, hardware type, protocol type, the two address lengths, and the operation.

@@ -1,5 +1,5 @@
-//! Finds out from a bridge's flows how its ovnkube-node handles ARP and NDP. Releases differ, and one may replace another
-//! beneath a running agent.
+//! Infers how ovnkube-node handles ARP and NDP by inspecting its flows. This varies between
+//! releases, and the release can change while the agent is running.
 
 use std::collections::BTreeSet;
 
@@ -19,20 +19,23 @@ pub(super) const CONNTRACK_PRIORITY: u16 = 50;
 /// The priority of ovnkube-node's flows that send the host's NS and NA to `NORMAL`.
 pub(super) const HOST_NDP_PRIORITY: u16 = 102;
 
-/// What one flow of ovnkube-node shows.
+/// An ovnkube-node behaviour that can be inferred from a single flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sign {
-    /// Frames to the shared MAC go to all routers: ovnkube-node has written its whole set of flows.
+    /// Frames for the shared MAC are sent to every router. This indicates that ovnkube-node has
+    /// installed its full set of flows.
     FanOut,
-    /// Like `FanOut`, but the host's port is no access port, so the tag is removed before `NORMAL` (up to v1.1).
+    /// Like `FanOut`, but the VLAN tag is stripped before `NORMAL` because the host port is not an
+    /// access port (up to v1.1).
     FanOutWithoutTag,
-    /// The flow makes sense only with no-flood on the followers' ports (after v1.3).
+    /// The flow assumes that no-flood is set on the followers' ports (after v1.3).
     NoFlood,
-    /// Only IP to the shared MAC goes to conntrack (from v1.2 on). Before, all IPv6 from the uplink does.
+    /// Only IP traffic for the shared MAC is sent to conntrack (since v1.2). Earlier releases track
+    /// all IPv6 from the uplink.
     ConntrackByMac,
     /// Table 1 outputs NA to each router, and does not rely on `FLOOD` (after v1.3).
     NaToEachRouter,
-    /// The host's NA go to `NORMAL` (from v1.1 on).
+    /// NAs from the host are sent to `NORMAL` (since v1.1).
     HostNaToNormal,
 }
 
@@ -64,17 +67,18 @@ impl Sign {
     }
 }
 
-/// How the ovnkube-node of a bridge handles ARP and NDP, as far as its flows show that.
+/// How ovnkube-node handles ARP and NDP on a bridge, as inferred from its flows.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct ManagerSigns {
     signs: BTreeSet<Sign>,
-    /// The ports that the fan-out names.
+    /// The fan-out flow's output ports.
     routers: BTreeSet<OfPort>,
 }
 
 impl ManagerSigns {
-    /// Reads the signs. `installed` must have ovnkube-node's flows for ARP, for ICMPv6 and for the shared MAC.
+    /// Inspects `installed`, which must include ovnkube-node's flows for ARP, ICMPv6 and the shared
+    /// MAC.
     #[must_use]
     pub fn of(installed: &[InstalledFlow]) -> Self {
         let mut found = Self::default();
@@ -98,20 +102,20 @@ impl ManagerSigns {
         self.has(Sign::NoFlood)
     }
 
-    /// Whether ovnkube-node relies on floods to reach the routers. While it starts, neither this nor
-    /// [`uses_no_flood`](Self::uses_no_flood) holds.
+    /// Whether ovnkube-node relies on flooding to reach the routers. During its startup, both this
+    /// and [`uses_no_flood`](Self::uses_no_flood) return `false`.
     #[must_use]
     pub fn relies_on_floods(&self) -> bool {
         !self.routers.is_empty() && !self.uses_no_flood()
     }
 
-    /// Whether the port leads to a router that ovnkube-node reaches by floods.
+    /// Whether ovnkube-node relies on flooding to reach the router on this port.
     #[must_use]
     pub fn floods_to(&self, port: OfPort) -> bool {
         self.relies_on_floods() && self.routers.contains(&port)
     }
 
-    /// Whether ovnkube-node has a fan-out, and that lacks this port.
+    /// Whether ovnkube-node has a fan-out flow that omits this port.
     pub(crate) fn leaves_out(&self, port: OfPort) -> bool {
         !self.routers.is_empty() && !self.routers.contains(&port)
     }
@@ -121,7 +125,7 @@ impl ManagerSigns {
         self.routers.contains(&port)
     }
 
-    /// The ports in ovnkube-node's fan-out for which the group has no router.
+    /// Returns the fan-out ports that do not belong to any router in `group`.
     #[doc(hidden)]
     #[must_use]
     pub fn routers_outside(&self, group: &BridgeGroup) -> BTreeSet<OfPort> {
@@ -133,7 +137,8 @@ impl ManagerSigns {
             .collect()
     }
 
-    /// Whether the signs must be read again after this event. A fan-out in another order changes none.
+    /// Whether the flows need to be inspected again after this event. Reordering the fan-out's
+    /// outputs has no effect.
     #[must_use]
     pub fn is_outdated_by(&self, event: &FlowEvent) -> bool {
         match event {

@@ -1,5 +1,6 @@
-//! The desired state of a bridge, with the gate `disable-udn-arp-ndp-flood` of OKEP-6691 on or off.
-//! Pure: a group and the gates in; flows, port flags and a static FDB entry out.
+//! Computes the flows, port flags and static FDB entry that a bridge should have. Planning is a
+//! pure function of the bridge group and the feature gates, and covers both settings of the
+//! OKEP-6691 `disable-udn-arp-ndp-flood` gate.
 
 mod adapt;
 mod bridge_plan;
@@ -101,7 +102,7 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
         flows.push(steering_flows::catch_all());
     }
 
-    // Without steering, the routers of an uplink's own bridge get multicast by the flood.
+    // Without steering, routers on a dedicated uplink bridge rely on flooding to receive multicast.
     let (no_flood, flood) = if is_steered || is_default {
         (followers, BTreeSet::from([source]))
     } else {
@@ -117,8 +118,9 @@ pub fn plan(group: &BridgeGroup, gates: Gates, install: Install) -> BridgePlan {
     }
 }
 
-/// The static FDB entry for the shared MAC, with or without steering. Without the entry, `NORMAL` would learn that MAC
-/// on a router's port, and the host would not get its frames.
+/// Builds the static FDB entry for the shared MAC, which is needed whether or not steering is on.
+/// Otherwise `NORMAL` would learn the MAC on a router port and the host would stop receiving its
+/// frames.
 fn static_fdb(group: &BridgeGroup) -> StaticFdb {
     StaticFdb {
         port: Arc::clone(group.host.representor().unwrap_or(&group.bridge)),
@@ -137,16 +139,17 @@ fn ingress_ports(group: &BridgeGroup) -> Vec<&IngressPort> {
     ports
 }
 
-/// The changes that turn the installed flows into the desired ones. Other programs' flows in
-/// `installed` stay. Another program's catch-all flow serves as well as ours, so it is not listed
-/// in [`FlowChanges::foreign`].
+/// Computes the changes needed to turn `installed` into `desired`, leaving other programs' flows in
+/// place. A foreign catch-all flow is equivalent to ours, so it is not reported in
+/// [`FlowChanges::foreign`].
 #[must_use]
 pub fn diff(desired: &[Flow], installed: &[InstalledFlow]) -> FlowChanges {
-    // A lasting flow is not overwritten by another program's flow with its match. Of the two, the later one counts.
+    // A lasting flow can coexist with a foreign flow that has the same match. The later of the two
+    // wins, so sort ours first.
     let mut installed: Vec<&Flow> = installed.iter().map(|entry| &entry.flow).collect();
     installed.sort_by_key(|flow| flow.cookie != COOKIE);
     let mut changes = openflow::diff(COOKIE, desired, installed);
-    // A new bridge has a catch-all.
+    // A newly created bridge already has a catch-all flow.
     let catch_all = steering_flows::catch_all();
     let is_catch_all =
         |flow: &Flow| flow.key() == catch_all.key() && flow.actions == catch_all.actions;

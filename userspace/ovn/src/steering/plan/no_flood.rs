@@ -1,4 +1,4 @@
-//! Compares the ports' no-flood flags with a plan.
+//! Works out which ports need their no-flood flag changed to match a plan.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use crate::{ids::OfPort, openflow::PortDescription};
 /// No-flood flags to write, and ports that were not found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortChanges {
-    /// The flag's new value, for each port that the bridge reports with the wrong value.
+    /// The value to set on each port whose flag is currently wrong.
     pub no_flood: BTreeMap<OfPort, bool>,
-    /// Ports of the plan that the bridge does not report.
+    /// Ports that are in the plan but were not found on the bridge.
     pub missing: Vec<OfPort>,
 }
 
-/// Compares the no-flood flags of a plan with the bridge's ports. Ports that the plan does not name
-/// are ignored.
+/// Compares the planned no-flood flags with the bridge's ports. Ports that are not in the plan are
+/// ignored.
 #[must_use]
 pub fn port_changes(plan: &BridgePlan, ports: &[PortDescription]) -> PortChanges {
     let flags: BTreeMap<OfPort, bool> = ports

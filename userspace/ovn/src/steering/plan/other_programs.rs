@@ -1,13 +1,15 @@
-//! Recognises other programs' flows that affect ours.
+//! Inspects flows installed by other programs to detect whether a bridge has a manager, is still
+//! waiting for one, or is already being steered.
 
 use std::collections::BTreeMap;
 
 use super::{BridgePlan, COOKIE, cookies::MANAGER_COOKIES, diff, is_steering};
 use crate::openflow::InstalledFlow;
 
-/// A summary of OVN-Kubernetes' flows on a bridge, such as `130 flows with cookie 0xdeff105, 2 with
-/// 0x304`; `None` if there are none. A bridge with such flows has a manager, so
-/// [`Install::Complete`](super::Install::Complete) is not for it.
+/// Summarises the OVN-Kubernetes flows on a bridge, e.g.
+/// `130 flows with cookie 0xdeff105, 2 with 0x304`, or returns `None` if there are none. Such flows
+/// mean that the bridge has a manager, so [`Install::Complete`](super::Install::Complete) must not
+/// be used.
 #[must_use]
 pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
     let mut by_cookie = BTreeMap::new();
@@ -25,28 +27,29 @@ pub fn manager_flows(installed: &[InstalledFlow]) -> Option<String> {
     Some(std::iter::once(first).chain(others).collect())
 }
 
-/// Whether a bridge has at most one flow besides ours, as it has when ovs-vswitchd has just created
-/// it.
+/// Whether the bridge has at most one flow besides ours, which is the case just after ovs-vswitchd
+/// creates it.
 ///
-/// A starting ovnkube-node installs its port-security flows on the default network's bridge only if that has no more than
-/// one flow (`bootstrapOVSFlows`). Any flow of ours would keep it from that.
+/// At startup, ovnkube-node only installs its port security flows on the default network's bridge
+/// if it finds at most one flow there (see `bootstrapOVSFlows`). Adding any of our flows first
+/// would make it skip that step.
 #[must_use]
 pub fn awaits_manager(installed: &[InstalledFlow]) -> bool {
     let others = installed.iter().filter(|entry| !entry.flow.cookie.is_own());
     others.count() <= 1
 }
 
-/// Whether a flow with another cookie has the table and priority of steering flows, whatever its match. Its owner is
-/// assumed to steer the bridge and to mirror the bindings.
+/// Whether a foreign flow uses the steering table and priority, regardless of its match. If so, we
+/// assume that its owner steers the bridge and mirrors the bindings.
 #[must_use]
 pub fn is_steered_by_others(installed: &[InstalledFlow]) -> bool {
     let mut flows = installed.iter().map(|entry| &entry.flow);
     flows.any(|flow| is_steering(flow) && flow.cookie != COOKIE)
 }
 
-/// Other programs' flows that have the table, priority and match of a planned flow, as text. They
-/// show that another program steers the bridge, and ours would overwrite them. The catch-all does
-/// not count.
+/// Formats the foreign flows that have the same table, priority and match as a planned flow,
+/// excluding the catch-all. They indicate that another program is steering the bridge, and
+/// installing our flows would overwrite them.
 #[must_use]
 pub fn foreign_gate(plan: &BridgePlan, installed: &[InstalledFlow]) -> Vec<String> {
     let foreign = diff(&plan.flows, installed).foreign;

@@ -1,21 +1,21 @@
-//! The controller IDs and the meters of packet-ins. Each meter passes [`PACKET_IN_RATE`](crate::openflow::PACKET_IN_RATE)
-//! frames a second.
+//! Controller IDs and meters used to queue and rate-limit packet-ins. Each meter allows
+//! [`PACKET_IN_RATE`](crate::openflow::PACKET_IN_RATE) frames per second.
 
 use crate::openflow::Action;
 
-/// Controller ID for packet-ins of frames to the routers, which the bridge also forwards. The ID is separate, so that
-/// no host outside can fill the queue of the followers' requests.
+/// Controller ID for copies of frames that the bridge forwards to the routers. Using a separate ID
+/// stops external hosts from filling the queue for follower requests.
 pub const INGRESS_CONTROLLER_ID: u16 = 0x6e74;
 
-/// The `max_len` of packet-ins: a whole Ethernet frame, so that it can be handed on with all its
-/// options.
+/// The `max_len` for packet-ins. It covers a full Ethernet frame so that frames can be relayed with
+/// all their options.
 pub(super) const RELAYED_BYTES: u16 = 1_522;
 
-/// The ID of the meter for packet-ins of frames to the shared MAC.
+/// Meter ID for frames addressed to the shared MAC.
 pub(super) const UNICAST_METER: u32 = 0x6e73;
 
-/// The ID of the meter for packet-ins of broadcast and multicast frames, and of all requests for service addresses. It
-/// is separate, so that a broadcast storm displaces no unicast reply.
+/// Meter ID for broadcast and multicast frames, and for all requests for service addresses. Using a
+/// separate meter stops a broadcast storm from crowding out unicast replies.
 pub(super) const BROADCAST_METER: u32 = 0x6e74;
 
 /// The IDs of the OpenFlow meters that our flows use.
@@ -30,10 +30,10 @@ pub(super) const fn packet_in(meter: u32) -> Action {
     }
 }
 
-/// Controller ID for copies of the followers' requests that the bridge sends itself: without the
-/// resolver's lease, or in a flood.
+/// Controller ID for copies of follower requests that the bridge forwards directly, either because
+/// the resolver lease is not held or because the follower is flooding.
 pub const CONTROLLER_ID: u16 = 0x6e73;
 
-/// Controller ID for the followers' requests that go to the agent alone.
+/// Controller ID for follower requests that are sent only to the agent.
 #[doc(hidden)]
 pub const RESOLVER_CONTROLLER_ID: u16 = 0x6e75;

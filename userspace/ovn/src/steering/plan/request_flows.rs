@@ -1,19 +1,21 @@
-//! The flows for ARP requests and NS, and the leases by which a running agent takes them over.
+//! Builds the flows that handle ARP requests and NS, and divert them to the agent while it holds
+//! the relevant lease.
 //!
 //! ```text
 //! table 0   priority 16  broadcast ARP request from the uplink      tables 56 and 57, NORMAL
-//!           priority 15  request of the source, the host, outside   NORMAL
+//!           priority 15  request from source, host or ingress       NORMAL
 //!           priority 14  any other request from the shared MAC      tables 54 and 55
-//! table 54  NS of a follower that floods                            packet-in, NORMAL, and nothing else
+//! table 54  NS from a flooding follower                             packet-in, NORMAL, exit
 //!           RESOLVER_LEASE, if it is held                           set the mark
-//! table 55  priority 2   the mark is set                            packet-in, and nothing else
-//!           priority 1   all else                                   learn the reply's way, packet-in, NORMAL
+//! table 55  priority 2   the mark is set                            packet-in only
+//!           priority 1   otherwise                                  learn reply flow, packet-in, NORMAL
 //! table 56  BROADCAST_LEASE, if it is held                          set the mark
 //! table 57  the mark is set                                         packet-in
-//! table 58  a packet-out of the agent                               learn a lease
+//! table 58  packet-out from the agent                               learn a lease
 //! ```
 //!
-//! No flow names a follower, so their number does not depend on the networks.
+//! None of the planned flows refer to a specific follower, so the flow count is independent of the
+//! number of networks.
 
 use std::collections::BTreeSet;
 
@@ -32,23 +34,22 @@ use crate::{
     openflow::{Action, Cookie, ExtraAction, Flow, LearnReply, Lease, Match, Port, Request},
 };
 
-/// The priority of the flows for the followers' requests: directly above the flows that shadow the
-/// fan-out.
+/// The priority for follower requests, just above the flows that shadow the fan-out.
 const FOLLOWER_PRIORITY: u16 = 14;
 const EXEMPT_PRIORITY: u16 = 15;
 const BROADCAST_PRIORITY: u16 = 16;
 
-/// The hard timeout of a learnt flow for replies, in seconds. It exceeds the datapath's `max-idle`
-/// (10 s), because a repeated request renews the flow only if the datapath has forgotten the last
-/// request.
+/// The hard timeout for learnt reply flows, in seconds. It must exceed the datapath's `max-idle`
+/// (10 s), because a repeated request only renews the flow once the previous request's datapath
+/// entry has expired.
 const REPLY_TIMEOUT: u16 = 12;
-/// The cookie of the learnt flows for replies.
+/// The cookie for learnt reply flows.
 const REPLIES_COOKIE: Cookie = Cookie::own([0; 4]);
 
 /// The hard timeout of a [`flood_bypass`], in seconds.
 #[doc(hidden)]
 pub const BYPASS_TIMEOUT: u16 = 60;
-/// The priority directly above that of a learnt flow.
+/// One higher than the priority of a learnt flow.
 const ABOVE_LEASE: u16 = 0x8001;
 
 pub(super) const REQUESTS_TABLE: u8 = 55;
@@ -72,11 +73,13 @@ pub(super) fn request_flows(group: &BridgeGroup) -> Vec<Flow> {
     flows
 }
 
-/// The flows that pass the followers' requests of one IP family to the agent. Without the resolver's lease, the flows
-/// also send each request on through `NORMAL`, and learn a flow for the reply.
+/// Builds the flows that send follower requests to the agent for one IP family. When the resolver
+/// lease is not held, they also forward each request through `NORMAL` and learn a flow for the
+/// reply.
 ///
-/// The flows match the routers' shared MAC as the source MAC. Requests from the source, the host and the ingress ports
-/// only take `NORMAL`; the ingress ports are exempt because external hosts can forge the shared MAC.
+/// Follower requests are recognised by having the shared MAC as their source address. Requests from
+/// the source router, the host and the ingress ports are exempt and just use `NORMAL`. Ingress
+/// ports need the exemption because external hosts can spoof the shared MAC.
 fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow> {
     let from = |in_port| Match {
         in_port,
@@ -94,8 +97,8 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
         cookie: REPLIES_COOKIE,
         hard_timeout: REPLY_TIMEOUT,
     });
-    // An agent without the lease still hands the reply to all waiting followers; the learnt flow
-    // serves only the last one.
+    // The learnt flow only serves the most recent requester, so the agent still relays the reply to
+    // all waiting followers even without the lease.
     let without_lease = vec![learn, to_agent(CONTROLLER_ID), Action::Normal];
     let mut flows = vec![
         flow(FOLLOWER_PRIORITY, from(None), to_tables.into()),
@@ -112,8 +115,9 @@ fn from_node(group: &BridgeGroup, request: Request, matches: &Match) -> Vec<Flow
     flows
 }
 
-/// The flow that keeps one follower's flood of NS out of the queue that all followers share. The bridge sends these
-/// requests itself, and the agent gets copies in another queue. The flow is deleted together with [`RESOLVER_LEASE`].
+/// Builds a flow that keeps one follower's NS flood out of the shared request queue. The bridge
+/// forwards these requests directly and sends copies to the agent on a different queue. The flow is
+/// deleted along with [`RESOLVER_LEASE`].
 #[doc(hidden)]
 #[must_use]
 pub fn flood_bypass(port: OfPort) -> Flow {
@@ -134,7 +138,8 @@ pub fn flood_bypass(port: OfPort) -> Flow {
     }
 }
 
-/// The ports whose ARP requests and NS bypass the resolver: the source's, the host's, `LOCAL` and the ingress ports.
+/// Returns the ports whose ARP requests and NS bypass the resolver: the source, host, `LOCAL` and
+/// ingress ports.
 fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
     let ingress = group.ingress_ports().map(|port| port.ofport.into());
     let node = [
@@ -145,15 +150,16 @@ fn exempt_ports(group: &BridgeGroup) -> BTreeSet<Port> {
     ingress.chain(node).collect()
 }
 
-/// The flows for broadcast ARP requests from the uplink. These make packet-ins only under
-/// [`BROADCAST_LEASE`]: most are between other hosts, and each packet-in is an upcall.
+/// Builds the flows for broadcast ARP requests from the uplink. Packet-ins are gated on
+/// [`BROADCAST_LEASE`] because most requests are between other hosts and each costs an upcall.
 fn broadcasts(group: &BridgeGroup) -> [Flow; 3] {
     let request = Match {
         arp_op: Some(ARP_REQUEST),
         ..arp(&arriving(group, &group.uplink, Mac::BROADCAST))
     };
-    // `NORMAL` comes last: if its flood uses up the resubmits, a later resubmit would drop the frame for all receivers.
-    // The clone keeps the lease's mark from them.
+    // `NORMAL` must be last. If its flood exhausts the resubmit limit, any further resubmit would
+    // drop the frame for every receiver. Cloning stops the lease mark from leaking to those
+    // receivers.
     let to_agent = ExtraAction::CloneResubmits([BROADCAST_LEASE.table, BROADCASTS_TABLE]);
     let actions = vec![to_agent.into(), Action::Normal];
     let held = Lease::held(arp(&Match::default()));

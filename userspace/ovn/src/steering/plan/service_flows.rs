@@ -1,9 +1,9 @@
-//! Keeps ARP requests and NS for the addresses of services from the followers.
+//! Builds flows that stop ARP requests and NS for service addresses from reaching the followers.
 //!
-//! For each external or load-balancer address, ovnkube-node has an "ARP bypass" flow that outputs these requests to
-//! every port but the uplink and the patch port of the service's network. No follower has to answer them: its load
-//! balancers have `neighbor_responder=none`, and the host has the node's addresses and the EgressIPs of user-defined
-//! networks too.
+//! For each external or load-balancer address, ovnkube-node installs an "ARP bypass" flow that
+//! outputs these requests to every port except the uplink and the service network's patch port.
+//! Followers never need to answer them. Their load balancers use `neighbor_responder=none`, and the
+//! node addresses and user-defined network EgressIPs are also assigned to the host.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,21 +24,21 @@ use crate::{
     openflow::{Action, Flow, InstalledFlow, Match, Port},
 };
 
-/// The most service addresses on a bridge that get flows of ours. Their flows are restored with the
-/// steering flows, and must not delay those for long.
+/// The maximum number of service addresses per bridge that we install flows for. These flows are
+/// restored together with the steering flows, so too many would delay steering.
 pub const MAX_SERVICE_ADDRESSES: usize = 1_024;
 
-/// Our flows for the service addresses of a bridge.
+/// The flows that we install for a bridge's service addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceFlows {
     /// The flows: one for each IPv6 address, two for each IPv4 address.
     pub flows: Vec<Flow>,
     /// How many service addresses have flows.
     pub addresses: usize,
-    /// How many more addresses get no flows, because of [`MAX_SERVICE_ADDRESSES`].
+    /// How many addresses were skipped because of [`MAX_SERVICE_ADDRESSES`].
     pub over_max: usize,
-    /// The addresses with flows whose requests, except gratuitous ARP, do not reach the source: the services of the
-    /// source's own network.
+    /// The covered addresses that belong to services on the source's own network. Requests for them
+    /// do not reach the source, except for gratuitous ARP.
     pub bypassed: BTreeSet<IpAddr>,
 }
 
@@ -51,12 +51,12 @@ impl ServiceFlows {
 }
 
 impl BridgePlan {
-    /// Our flows above the ARP bypass flows among `installed`, which must hold all flows that
-    /// [`ServiceScope::matches`] selects.
+    /// Builds flows that override the ARP bypass flows in `installed`, which must include every
+    /// flow selected by [`ServiceScope::matches`].
     ///
-    /// A bypass gets no flow if it reaches no follower, if it is not as ovnkube-node writes it, or
-    /// if ours would overlap another program's flow of the same priority. If there are more than
-    /// [`MAX_SERVICE_ADDRESSES`], addresses that already have our flows go first.
+    /// A bypass flow is skipped if it does not output to any follower, if it differs from what
+    /// ovnkube-node writes, or if our override would overlap a foreign flow at the same priority.
+    /// When [`MAX_SERVICE_ADDRESSES`] is exceeded, addresses that we already cover take precedence.
     #[must_use]
     pub fn service_flows(&self, installed: &[InstalledFlow]) -> ServiceFlows {
         let Some(scope) = self.services else {
@@ -134,12 +134,13 @@ impl ServiceScope {
             },
         };
 
-        // Ours needs no ICMPv6 code: Open vSwitch reads a target only if the code is 0.
-        let mut known = their_flow.matches.clone();
-        known
+        // Our flow can omit the ICMPv6 code, because Open vSwitch only parses the target when the
+        // code is 0.
+        let mut their_matches = their_flow.matches.clone();
+        their_matches
             .other
             .retain(|field| !matches!(&**field, "icmp_code=0" | "icmpv6_code=0"));
-        if their_flow.priority != BYPASS_PRIORITY || known != matches {
+        if their_flow.priority != BYPASS_PRIORITY || their_matches != matches {
             return None;
         }
 
@@ -169,11 +170,13 @@ struct Bypass {
 }
 
 impl Bypass {
-    /// Our flows above this bypass: one for requests and, for IPv4, one for gratuitous requests.
-    /// Both send a packet-in, by which the agent corrects the routers' rows of the sender.
+    /// Builds the overrides for this bypass flow: one for requests and, for IPv4, one for
+    /// gratuitous requests. Both trigger a packet-in so that the agent can correct the routers'
+    /// rows for the sender.
     ///
-    /// A gratuitous request moves the address to another MAC, so the source must get it even if the bypass leaves the
-    /// source out: the mirror would keep the followers at the source's old MAC. The source needs the VLAN tag.
+    /// A gratuitous request moves the address to a new MAC, so it must reach the source even if the
+    /// bypass flow omits it. Otherwise the mirror would keep copying the old MAC to the followers.
+    /// The source's copy must keep its VLAN tag.
     fn flows(&self, source: OfPort) -> impl Iterator<Item = Flow> {
         let actions = |first: Option<Port>| {
             let others = self.ports.iter().filter(|port| Some(**port) != first);

@@ -1,4 +1,5 @@
-//! Which flows of a bridge concern the addresses of services.
+//! Identifies the flows on a bridge that handle ARP and NS for service addresses, including both
+//! ovnkube-node's bypass flows and our overrides.
 
 use std::net::IpAddr;
 
@@ -12,11 +13,11 @@ use crate::{
 /// The priority of ovnkube-node's ARP bypass flows.
 pub const BYPASS_PRIORITY: u16 = 110;
 
-/// The priority of our flows for requests for a service address. ovnkube-node has no flow in table
-/// 0 between 110 and 115.
+/// The priority at which we match requests for a service address. ovnkube-node does not use the
+/// priorities between 110 and 115 in table 0.
 pub(super) const REQUEST_PRIORITY: u16 = 111;
 
-/// The priority of our flows for gratuitous ARP requests for a service address.
+/// The priority at which we match gratuitous ARP for a service address.
 pub(super) const ANNOUNCEMENT_PRIORITY: u16 = 112;
 
 /// Whether our flows for service addresses have this priority.
@@ -26,8 +27,8 @@ pub const fn is_service_priority(priority: u16) -> bool {
     matches!(priority, REQUEST_PRIORITY | ANNOUNCEMENT_PRIORITY)
 }
 
-/// The ports, VLAN and IP families of a group that the flows which follow ovnkube-node's depend on, such as those for
-/// service addresses.
+/// A group's ports, VLAN and IP families. These are needed to derive our flows from ovnkube-node's,
+/// e.g. for service addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServiceScope {
     pub(super) uplink: OfPort,
@@ -54,8 +55,9 @@ impl ServiceScope {
         }
     }
 
-    /// Matches that select the flows which [`service_flows`](super::BridgePlan::service_flows) needs: ARP and ICMPv6 from
-    /// the uplink. An entry is `None` if the group lacks that IP family.
+    /// Returns matches for ARP and ICMPv6 from the uplink, which select the flows that
+    /// [`service_flows`](super::BridgePlan::service_flows) needs. An entry is `None` if the group
+    /// does not use that IP family.
     #[must_use]
     pub fn matches(self) -> [Option<Match>; 2] {
         self.protocols().map(|protocol| {
@@ -67,7 +69,7 @@ impl ServiceScope {
         })
     }
 
-    /// Whether a change of this flow of another program can change our flows.
+    /// Whether `flow` is a foreign flow that can affect our service flows.
     #[must_use]
     pub fn depends_on(self, flow: &Flow) -> bool {
         flow.cookie != COOKIE
@@ -75,7 +77,7 @@ impl ServiceScope {
             && (self.service_address(flow).is_some() || is_service_priority(flow.priority))
     }
 
-    /// The address of a service, if this is ovnkube-node's ARP bypass flow for one.
+    /// Returns the service address if `flow` is one of ovnkube-node's ARP bypass flows.
     #[doc(hidden)]
     #[must_use]
     pub fn service_address(self, flow: &Flow) -> Option<IpAddr> {
@@ -104,7 +106,7 @@ impl ServiceScope {
     }
 }
 
-/// The target address of the ARP requests or NS that a match selects, if it names one.
+/// Returns the ARP or NS target address in a match, if any.
 pub(super) fn target(matches: &Match) -> Option<IpAddr> {
     let ipv4 = matches.arp_tpa.map(IpAddr::V4);
     ipv4.or(matches.nd_target.map(IpAddr::V6))

@@ -1,17 +1,18 @@
-//! The static FDB entry by which `NORMAL` delivers frames for the shared MAC to the host.
+//! Describes the static FDB entry that makes `NORMAL` deliver frames for the shared MAC to the
+//! host.
 
 use std::sync::Arc;
 
 use crate::{ids::Mac, openflow::Port};
 
-/// A static FDB entry, as `ovs-appctl fdb/add` makes it.
+/// A static FDB entry, as created by `ovs-appctl fdb/add`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticFdb {
-    /// The port's name; the bridge's name stands for LOCAL.
+    /// The port name, or the bridge name for `LOCAL`.
     pub port: Arc<str>,
-    /// The same port, as an entry of the FDB identifies it.
+    /// The same port as it appears in FDB entries.
     pub leads_to: Port,
-    /// The VLAN, 0 for none.
+    /// The VLAN ID, or 0 if untagged.
     pub vlan: u16,
     /// The entry's MAC.
     pub mac: Mac,

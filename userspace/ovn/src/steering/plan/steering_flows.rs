@@ -1,4 +1,5 @@
-//! The steering flows of OKEP-6691, for when the gate is on.
+//! Builds the OKEP-6691 steering flows, which deliver incoming ARP and NDP to the source instead of
+//! every router when the feature gate is on.
 
 use super::{
     COOKIE,
@@ -10,22 +11,23 @@ use crate::{
     openflow::{Action, Flow, Match, Protocol},
 };
 
-/// The priority of steering flows. It is above OVN-Kubernetes' 50, which sends IPv6 to conntrack,
-/// and below the services' ARP bypass at 110.
+/// The priority of steering flows. It sits between the OVN-Kubernetes flow that sends IPv6 to
+/// conntrack (50) and the service ARP bypass flows (110).
 pub const STEERING_PRIORITY: u16 = 52;
 
 /// The priority of [`shadows`]. It is directly above OVN-Kubernetes' fan-out of broadcast ARP and
 /// multicast NA (11) and its filter for the node's addresses (12), so that only these are shadowed.
 pub(super) const SHADOW_PRIORITY: u16 = 13;
 
-/// The priority of [`from_inside`]. It is above the flows for requests, which would keep the host's
-/// unicast requests from the source.
+/// The priority of [`from_inside`]. It must be above the request flows, which would otherwise stop
+/// the host's unicast requests from reaching the source.
 const INSIDE_PRIORITY: u16 = 16;
 
-/// The table of the learnt flows, which lead a reply to the router that sent the request. OVN-Kubernetes uses no table beyond 11.
+/// The table for learnt flows that direct a reply back to the requesting router. OVN-Kubernetes
+/// only uses tables up to 11.
 pub(crate) const REPLIES_TABLE: u8 = 52;
 
-/// The priority of the flows that pass a router's frames from the shared MAC.
+/// The priority of the flows that allow router frames sent from the shared MAC.
 const EGRESS_PRIORITY: u16 = 10;
 /// The priority of the flows that drop a router's frames from any other MAC.
 const EGRESS_DROP_PRIORITY: u16 = 9;
@@ -72,7 +74,7 @@ pub(super) fn icmpv6(matches: &Match, icmpv6_type: u8) -> Match {
     }
 }
 
-/// Matches frames to `dl_dst` that arrive by an ingress port, in the gateway VLAN.
+/// Matches frames for `dl_dst` that arrive on an ingress port in the gateway VLAN.
 pub(super) fn arriving(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) -> Match {
     Match {
         in_port: Some(ingress.ofport.into()),
@@ -82,15 +84,15 @@ pub(super) fn arriving(group: &BridgeGroup, ingress: &IngressPort, dl_dst: Mac) 
     }
 }
 
-/// The actions that bring a frame to the followers that wait for it: a packet-in, by which the
-/// agent serves them all, and a lookup of the learnt flows, which serve the last requester while no
-/// agent runs.
+/// Returns the actions that deliver a frame to waiting followers. The packet-in lets the agent
+/// relay it to all of them, while the learnt flows still serve the most recent requester if the
+/// agent is down.
 fn to_followers(meter: u32) -> Vec<Action> {
     vec![packet_in(meter), Action::Resubmit(REPLIES_TABLE)]
 }
 
-/// Whether an action is a packet-in or a lookup of the learnt flows. neighsteer adds these to the
-/// flows of OKEP-6691.
+/// Whether the action is a packet-in or a learnt flow lookup, which neighsteer adds on top of the
+/// OKEP-6691 flows.
 pub(crate) const fn is_for_followers(action: &Action) -> bool {
     matches!(
         action,
@@ -100,8 +102,9 @@ pub(crate) const fn is_for_followers(action: &Action) -> bool {
     )
 }
 
-/// The flows that send one ingress port's ARP, NS, NA and RA for the shared MAC to the source, to `NORMAL` (which
-/// learns the sender and delivers to the host) and, except RAs, to the waiting followers.
+/// Builds the flows that steer ARP, NS, NA and RA addressed to the shared MAC on one ingress port.
+/// Frames are sent to the source and to `NORMAL`, which learns the sender and delivers to the host.
+/// Everything except RAs is also sent to waiting followers.
 pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
     let to_bridge = arriving(group, ingress, group.bridge_mac);
     let source = Action::Output(group.source.ofport.into());
@@ -117,7 +120,7 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
 
     steered.into_iter().map(move |matches| {
         let mut actions = match matches.icmpv6_type {
-            // OVN makes no binding from an RA.
+            // OVN does not learn bindings from RAs.
             Some(ROUTER_ADVERTISEMENT) => Vec::new(),
             _ => to_followers(UNICAST_METER),
         };
@@ -126,8 +129,9 @@ pub(super) fn steering(group: &BridgeGroup, ingress: &IngressPort) -> impl Itera
     })
 }
 
-/// Steers ARP to the shared MAC from all ports but the ingress ports, mainly the host's replies; `None` without IPv4.
-/// NDP needs no such flow: ovnkube-node sends the host's NAs to `NORMAL`.
+/// Steers ARP for the shared MAC that arrives on non-ingress ports, which is mostly replies from
+/// the host. Returns `None` if IPv4 is disabled. NDP does not need an equivalent, because
+/// ovnkube-node sends the host's NAs to `NORMAL`.
 pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
     if !group.ipv4 {
         return None;
@@ -142,13 +146,13 @@ pub(super) fn from_inside(group: &BridgeGroup) -> Option<Flow> {
     Some(flow(INSIDE_PRIORITY, arp(&to_bridge), actions))
 }
 
-/// The flows that shadow OVN-Kubernetes' fan-out of broadcast ARP and multicast NA on one ingress
-/// port. They output to `NORMAL`, whose flood reaches the source but no follower. Followers that
-/// wait for the frame get it from the agent.
+/// Builds the flows that shadow the OVN-Kubernetes fan-out of broadcast ARP and multicast NA on one
+/// ingress port. They output to `NORMAL`, which floods to the source but not the followers. The
+/// agent relays the frame to any followers that are waiting for it.
 ///
-/// A multicast NS for the node's address still takes the flow of priority 12, which outputs to the source and
-/// to `NORMAL`: two copies to one router, however many followers there are, as without neighsteer. All other
-/// multicast NDP reaches the catch-all by itself.
+/// A multicast NS for the node's address still hits the priority 12 flow, which outputs to the
+/// source and `NORMAL`. As without neighsteer, one router receives two copies regardless of the
+/// number of followers. All other multicast NDP falls through to the catch-all.
 pub(super) fn shadows(group: &BridgeGroup, ingress: &IngressPort) -> impl Iterator<Item = Flow> {
     announcements(group, ingress).map(|matches| {
         let mut actions = to_followers(BROADCAST_METER);
@@ -173,8 +177,8 @@ pub(super) fn announcements(
     matches.into_iter()
 }
 
-/// The flows that drop a gateway router's frames unless they come from the shared MAC. They are not
-/// for secondary localnet networks, whose workloads have MACs of their own.
+/// Builds flows that drop a gateway router's frames unless they are sent from the shared MAC. These
+/// do not apply to secondary localnet networks, whose workloads use their own MACs.
 pub(super) fn egress_validation(
     group: &BridgeGroup,
     patch_ports: impl IntoIterator<Item = OfPort>,
@@ -195,7 +199,7 @@ pub(super) fn egress_validation(
     })
 }
 
-/// The flow of priority 0, which sends all other frames to `NORMAL`.
+/// Builds the priority 0 flow that sends all remaining frames to `NORMAL`.
 pub(super) fn catch_all() -> Flow {
     flow(CATCH_ALL_PRIORITY, Match::default(), vec![Action::Normal])
 }

@@ -1,16 +1,20 @@
-//! The steering lease: a flow with an idle timeout that owns all other flows of an agent, except the fallback flows.
+//! Defines the steering lease, a flow with an idle timeout that owns all the agent's other flows
+//! except the fallback flows.
 //!
-//! Each change of a flow table makes ovs-vswitchd revalidate all datapath flows. So our flows have no timeout, and are
-//! never renewed. The agent renews the lease with a packet-out, which changes no table. If the lease expires,
-//! ovs-vswitchd deletes the flows that it owns, and frames take the flows of ovnkube-node again.
+//! Any flow table change makes ovs-vswitchd revalidate every datapath flow, so our other flows are
+//! installed without timeouts and never renewed. Instead, the agent keeps the lease alive with a
+//! packet-out, which does not modify any table. If the lease expires, ovs-vswitchd deletes the
+//! flows it owns and traffic falls back to ovnkube-node's flows.
 //!
 //! Two mistakes make ovs-vswitchd abort:
 //!
-//! * **Writing the lease without its spacer.** ovs-vswitchd walks its list of flows with a timeout, and remembers the
-//!   next entry before it expires one. It aborts if the lease has deleted that entry, and the entry has expired too. The
-//!   spacer is the lease's next entry, because it follows the lease in the same bundle, and the lease does not own it.
-//! * **Deleting the lease in a bundle that adds flows.** The deletion takes the half-added flows with it. The lease has
-//!   a cookie of its own, so that earlier releases do not delete it after a rollback.
+//! * **Installing the lease without its spacer.** While walking its list of flows with timeouts,
+//!   ovs-vswitchd saves the next entry before expiring the current one. It aborts if the lease
+//!   deletes that saved entry and the entry has also expired. The spacer is a flow that the lease
+//!   does not own, added right after it in the same bundle so that it is the next entry.
+//! * **Deleting the lease in a bundle that adds flows.** This also deletes the partially added
+//!   flows. The lease uses a separate cookie so that older releases do not delete it after a
+//!   rollback.
 
 use super::{
     cookies::{COOKIE, OVERRIDE_COOKIE},
@@ -20,18 +24,19 @@ use super::{
 };
 use crate::openflow::{Action, Cookie, ExtraAction, Flow, Match};
 
-/// The cookie of the leases on the external bridge and on the integration bridge, and of their spacers.
+/// The cookie for the leases and their spacers, on both the external and integration bridges.
 #[doc(hidden)]
 pub const LEASE_COOKIE: Cookie = Cookie::own(*b"leas");
 
-/// The lease's idle timeout in seconds. It outlasts a handover.
+/// The lease's idle timeout in seconds, long enough to survive a handover.
 const TIMEOUT: u16 = 3;
 const SPACER_TABLE: u8 = 59;
-/// The ARP operation of a renewal. 0.4.0 uses 59 for a flow of its own.
-const OPERATION: u8 = 58;
+/// The ARP opcode in renewal frames. Opcode 59 is taken by a flow in 0.4.0.
+const RENEWAL_OPCODE: u8 = 58;
 
-/// The tables and cookies of the flows that the lease owns. Learnt flows go with the flows that learn them.
-const OWNED: [(u8, Cookie); 6] = [
+/// The (table, cookie) pairs that the lease owns. Learnt flows are deleted along with the flows
+/// that created them.
+const OWNED_FLOWS: [(u8, Cookie); 6] = [
     (0, COOKIE),
     (REQUESTS_TABLE, COOKIE),
     (BROADCASTS_TABLE, COOKIE),
@@ -45,7 +50,7 @@ const OWNED: [(u8, Cookie); 6] = [
 #[must_use]
 pub fn steering_lease_flow() -> Flow {
     let mut actions = vec![Action::Resubmit(SPACER_TABLE), ExtraAction::Exit.into()];
-    for (table, cookie) in OWNED {
+    for (table, cookie) in OWNED_FLOWS {
         actions.push(ExtraAction::Owns(table, cookie).into());
     }
     flow(RENEWAL_TABLE, actions)
@@ -56,11 +61,11 @@ pub(super) fn lease_and_spacer() -> [Flow; 2] {
     [steering_lease_flow(), flow(SPACER_TABLE, Vec::new())]
 }
 
-/// The table and the frame of the packet-out that renews the lease and its spacer.
+/// Returns the table and frame for a packet-out that renews the lease and its spacer.
 #[doc(hidden)]
 #[must_use]
 pub fn steering_renewal() -> (u8, [u8; 42]) {
-    (RENEWAL_TABLE, renewal_frame(OPERATION))
+    (RENEWAL_TABLE, renewal_frame(RENEWAL_OPCODE))
 }
 
 /// The idle timeout of a lasting flow, in seconds; 0 for none.
@@ -80,7 +85,7 @@ fn flow(table: u8, actions: Vec<Action>) -> Flow {
         table,
         priority: 1,
         matches: Match {
-            arp_op: Some(OPERATION.into()),
+            arp_op: Some(RENEWAL_OPCODE.into()),
             ..arp(&Match::default())
         },
         actions,

@@ -1,4 +1,5 @@
-//! Which addresses of a bridge are redirected, and until when.
+//! Starts a redirect when a neighbour announces a new MAC, and removes it once the routers have
+//! caught up or it times out. Also enforces the limits on redirect count and flapping.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -17,64 +18,68 @@ use crate::{
     },
 };
 
-/// The most redirects that a bridge has at once.
+/// The maximum number of concurrent redirects per bridge.
 pub(super) const MAX_REDIRECTS: usize = 64;
-/// The most redirects of addresses that are not next hops. The rest of `MAX_REDIRECTS` is reserved for next hops.
+/// The maximum number of redirects for ordinary hosts. The rest of `MAX_REDIRECTS` is reserved for
+/// next hops.
 pub(super) const MAX_HOST_REDIRECTS: usize = 48;
-/// The most old MACs that one redirect rewrites.
+/// The maximum number of old MACs per redirect.
 const MAX_OLD_MACS: usize = 4;
-/// The most addresses whose MAC changes are tracked. Further addresses get no redirect, unless they are next hops.
+/// The maximum number of addresses whose MAC changes are tracked. Once it is reached, an untracked
+/// address is only redirected if it is a next hop.
 pub(super) const MAX_MOVERS: usize = 1_024;
-/// The most moves of one address within [`WINDOW_MS`] that get a redirect.
+/// How many times an address may change MAC within [`WINDOW_MS`] and still be redirected.
 const MAX_MOVES: usize = 3;
 const WINDOW_MS: u64 = 60_000;
-/// How long after the last announcement a redirect lasts if OVN does not learn that MAC, ms.
+/// How long to keep a redirect after the last announcement if OVN does not learn the new MAC.
 pub(super) const UNCONFIRMED_MS: u64 = 10_000;
-/// The longest time that a redirect lasts, ms.
+/// The maximum lifetime of a redirect.
 pub(super) const MAX_LIFE_MS: u64 = 60_000;
-/// After this many counter readings in a row without a packet to an old MAC, ovn-controller is
-/// taken to have applied the new rows.
+/// How many consecutive counter readings must show no traffic to an old MAC before we assume that
+/// ovn-controller has applied the new rows.
 const IDLE_READINGS: u8 = 3;
 
 #[derive(Debug)]
-struct Active {
+struct ActiveRedirect {
     redirect: Redirect,
     started: Millis,
-    announced: Millis,
+    announced_at: Millis,
     /// The neighbour's MAC in the source router's row at the last update.
     source: Option<Mac>,
-    /// MACs that were announced before the present one, and that the source may still learn first.
-    overtaken: BTreeSet<Mac>,
-    /// Whether the source's row has the new MAC or, if the source has no row, a follower's has.
+    /// Previously announced MACs that the source may still learn before the current one.
+    earlier_macs: BTreeSet<Mac>,
+    /// Whether the source has learnt the new MAC. If the source does not have a row, any follower's
+    /// row is used instead.
     is_confirmed: bool,
     has_old_rows: bool,
     idle_readings: u8,
 }
 
-impl Active {
+impl ActiveRedirect {
     fn deadline(&self) -> Millis {
         let latest = self.started.after(MAX_LIFE_MS);
         if self.is_confirmed {
             latest
         } else {
-            latest.min(self.announced.after(UNCONFIRMED_MS))
+            latest.min(self.announced_at.after(UNCONFIRMED_MS))
         }
     }
 
-    /// Updates the redirect from the routers' current rows. Returns why it ends, if it does.
+    /// Updates the redirect from the routers' current rows. Returns the reason if it should be
+    /// removed.
     fn update(&mut self, rows: &Bindings, now: Millis) -> Option<End> {
         let Redirect { from, to, .. } = &self.redirect;
-        // An unexpected MAC in a row means that OVN has learnt from a frame that made no packet-in.
-        let former = mem::replace(&mut self.source, rows.source);
-        let is_unexpected = |mac: Mac| mac != *to && !self.overtaken.contains(&mac);
+        // An unexpected MAC means that OVN learnt from a frame that did not trigger a packet-in.
+        let previous = mem::replace(&mut self.source, rows.source);
+        let is_unexpected = |mac: Mac| mac != *to && !self.earlier_macs.contains(&mac);
         if rows.is_static
-            || (former != rows.source && rows.source.is_some_and(is_unexpected))
+            || (previous != rows.source && rows.source.is_some_and(is_unexpected))
             || rows.macs.iter().any(|mac| mac != to && !from.contains(mac))
         {
             return Some(End::Superseded);
         }
-        if former != rows.source && rows.source == Some(*to) {
-            self.overtaken.clear();
+        if previous != rows.source && rows.source == Some(*to) {
+            self.earlier_macs.clear();
         }
         self.is_confirmed = match rows.source {
             Some(mac) => mac == *to,
@@ -96,7 +101,7 @@ impl Active {
     }
 }
 
-/// The times of an address's last MAC changes, the oldest first.
+/// Timestamps of an address's recent MAC changes, oldest first.
 #[derive(Debug, Default)]
 struct Moves(VecDeque<Millis>);
 
@@ -116,23 +121,24 @@ impl Moves {
     }
 }
 
-/// The active redirects of one bridge, and the MAC changes of the last minute, by which flapping is detected.
+/// Tracks a bridge's active redirects, along with the last minute of MAC changes for flap
+/// detection.
 #[derive(Debug, Default)]
 pub struct Redirects {
-    active: BTreeMap<IpAddr, Active>,
+    active: BTreeMap<IpAddr, ActiveRedirect>,
     moves: BTreeMap<IpAddr, Moves>,
-    /// The MAC that each next hop has announced last, and when: its rows may not show it yet.
+    /// The latest MAC announced by each next hop, and when. The rows may not reflect it yet.
     next_hops: BTreeMap<IpAddr, (Mac, Millis)>,
     started: u64,
     skipped: u64,
 }
 
 impl Redirects {
-    /// Starts redirects for `announcements`, which are in order of arrival, and ends those that are
-    /// over. `rows` returns the routers' current bindings of an address. Returns the starts and
-    /// ends.
+    /// Starts redirects for `announcements`, removes finished ones, and returns an event for each
+    /// change. `announcements` must be in arrival order, and `rows` looks up the routers' current
+    /// bindings for an address.
     ///
-    /// Call it also when rows or the group have changed, after
+    /// This must also be called when the rows or the group change, after
     /// [`count_packets`](Self::count_packets), and at [`next_deadline`](Self::next_deadline).
     pub fn update(
         &mut self,
@@ -155,7 +161,7 @@ impl Redirects {
                 Some(End::Withdrawn)
             };
             if let Some(end) = end {
-                events.push(ended(active, end));
+                events.push(end_event(active, end));
             }
             end.is_none()
         });
@@ -179,7 +185,7 @@ impl Redirects {
                 Outcome::Skipped(end) => {
                     self.skipped += 1;
                     if let Some(active) = self.active.remove(&ip) {
-                        events.push(ended(&active, end));
+                        events.push(end_event(&active, end));
                     }
                 }
             }
@@ -203,15 +209,15 @@ impl Redirects {
         now: Millis,
     ) -> Outcome {
         let mut from = BTreeSet::new();
-        let mut overtaken = BTreeSet::new();
+        let mut earlier_macs = BTreeSet::new();
         if let Some(active) = self.active.get_mut(&ip) {
             if active.redirect.to == mac {
-                active.announced = now;
+                active.announced_at = now;
                 return Outcome::Unchanged;
             }
-            // Rows and ovn-controller lag, so a router may have, or still get, any of the earlier
-            // MACs.
-            overtaken.extend(active.overtaken.iter().chain([&active.redirect.to]));
+            // The rows and ovn-controller lag behind, so a router may be using, or may yet learn,
+            // any of the earlier MACs.
+            earlier_macs.extend(active.earlier_macs.iter().chain([&active.redirect.to]));
             from.extend(active.redirect.from.iter().chain([&active.redirect.to]));
         }
 
@@ -238,7 +244,7 @@ impl Redirects {
             return Outcome::Skipped(End::Superseded);
         }
 
-        let mut active = Active {
+        let mut active = ActiveRedirect {
             redirect: Redirect {
                 ip,
                 from,
@@ -246,9 +252,9 @@ impl Redirects {
                 routed: BTreeSet::new(),
             },
             started: now,
-            announced: now,
+            announced_at: now,
             source: rows.source,
-            overtaken,
+            earlier_macs,
             is_confirmed: false,
             has_old_rows: true,
             idle_readings: 0,
@@ -259,8 +265,9 @@ impl Redirects {
         Outcome::Started
     }
 
-    /// Counts a MAC change, and returns whether it is within `MAX_MOVES` and `MAX_MOVERS`. Refused changes count too,
-    /// so a disputed address gets no redirect until the dispute ends.
+    /// Records a MAC change and returns whether it is within the `MAX_MOVES` and `MAX_MOVERS`
+    /// limits. Rejected changes are recorded too, so a disputed address is not redirected until it
+    /// stabilises.
     fn count_move(&mut self, ip: IpAddr, is_next_hop: bool, now: Millis) -> bool {
         if !self.moves.contains_key(&ip) {
             self.moves.retain(|_, moves| moves.count(now) > 0);
@@ -273,9 +280,10 @@ impl Redirects {
         moves.count(now) <= MAX_MOVES
     }
 
-    /// Sets `routed` of each redirect. A routed packet does not name its next hop. So packets to an
-    /// old MAC are redirected only if all next hops that routers may have at that MAC are
-    /// redirected to the same new one.
+    /// Recomputes `routed` for every redirect.
+    ///
+    /// A routed packet does not carry its next hop's IP address. We can therefore only rewrite an
+    /// old MAC if every next hop that might resolve to it is being redirected to the same new MAC.
     fn update_routed(
         &mut self,
         group: &BridgeGroup,
@@ -302,20 +310,20 @@ impl Redirects {
                 rows.macs.extend(last.map(|(mac, _)| mac));
                 let redirect = self.active.get(hop).map(|active| active.redirect.clone());
                 let moves = self.moves.get(hop).map_or(0, |moves| moves.count(now));
-                let may_have_any = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
-                hop_states.push((*is_ipv4, rows.macs, redirect, may_have_any));
+                let is_mac_unknown = rows.is_static || (moves > MAX_MOVES && redirect.is_none());
+                hop_states.push((*is_ipv4, rows.macs, redirect, is_mac_unknown));
             }
         }
 
-        for (ip, Active { redirect, .. }) in &mut self.active {
+        for (ip, ActiveRedirect { redirect, .. }) in &mut self.active {
             let is_unambiguous = |old: &&Mac| {
                 let mut family = hop_states
                     .iter()
                     .filter(|(is_ipv4, ..)| *is_ipv4 == ip.is_ipv4());
-                family.all(|(_, macs, other, may_have_any)| match other {
+                family.all(|(_, macs, other, is_mac_unknown)| match other {
                     Some(other) if other.from.contains(old) => other.to == redirect.to,
                     Some(other) => other.to != **old,
-                    None => !may_have_any && !macs.contains(old),
+                    None => !is_mac_unknown && !macs.contains(old),
                 })
             };
             let is_routed = hops.contains(&(*ip, ip.is_ipv4()))
@@ -333,8 +341,8 @@ impl Redirects {
         }
     }
 
-    /// Records a reading of the flows' counters. `in_use` holds the old MACs that packets were sent
-    /// to since the last reading.
+    /// Records a flow counter reading. `in_use` holds the old MACs that have seen traffic since the
+    /// previous reading.
     pub fn count_packets(&mut self, in_use: &BTreeSet<Mac>) {
         for active in self.active.values_mut() {
             let is_idle = active.redirect.from.is_disjoint(in_use) && !active.has_old_rows;
@@ -346,18 +354,18 @@ impl Redirects {
         }
     }
 
-    /// Ends all redirects.
+    /// Removes all redirects and returns an event for each.
     pub fn withdraw(&mut self) -> Vec<Event> {
         mem::take(&mut self.active)
             .into_values()
-            .map(|active| ended(&active, End::Withdrawn))
+            .map(|active| end_event(&active, End::Withdrawn))
             .collect()
     }
 
     /// When the next redirect times out; `None` if there is none.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.active.values().map(Active::deadline).min()
+        self.active.values().map(ActiveRedirect::deadline).min()
     }
 
     /// The active redirects, sorted by address.
@@ -385,15 +393,16 @@ impl Redirects {
     }
 }
 
-/// The effect of an announcement on the redirect of its sender's address.
+/// How an announcement affected the redirect for its sender.
 enum Outcome {
     Unchanged,
     Started,
-    /// The announcement starts no redirect. An active one for its address ends, for this reason.
+    /// No redirect was started. Any existing redirect for the address is removed with the given
+    /// reason.
     Skipped(End),
 }
 
-fn ended(active: &Active, end: End) -> Event {
+fn end_event(active: &ActiveRedirect, end: End) -> Event {
     Event {
         redirect: active.redirect.clone(),
         end: Some(end),

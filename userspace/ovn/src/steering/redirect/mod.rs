@@ -1,11 +1,13 @@
-//! Redirects: when a neighbour gets another MAC, flows rewrite the old one until all routers have the new one.
+//! Redirects traffic when a neighbour's MAC changes, using temporary flows that rewrite the old MAC
+//! until every router has learnt the new one.
 //!
-//! ovn-controller takes up to a second for the rows of 500 routers; a few flows take milliseconds.
+//! ovn-controller can take up to a second to apply the rows for 500 routers, whereas installing a
+//! few flows takes milliseconds.
 //!
-//! * [`Announcement`]: a frame that OVN learns from.
-//! * [`Redirects`]: which addresses of a bridge are redirected, and until when.
-//! * [`Routing`]: where else routers send packets for off-link addresses.
-//! * [`flows()`]: their flows.
+//! * [`Announcement`] is a frame that OVN learns from.
+//! * [`Redirects`] tracks which addresses on a bridge are redirected and for how long.
+//! * [`Routing`] tracks the other next hops that routers use for off-link traffic.
+//! * [`flows()`] builds the flows for a set of redirects.
 
 mod lifecycle;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Any announcements, with rows that follow at any pace.
+//! Property test that interleaves random announcements with arbitrarily delayed row updates, and
+//! checks that redirects never rewrite a packet to a stale MAC.
 
 use std::collections::VecDeque;
 
@@ -9,6 +10,10 @@ use super::tests::{GATEWAY, HOST, Node, OTHER_HOST, REMOTE, SECOND_GATEWAY, ip, 
 /// The first two are next hops.
 const ADDRESSES: [&str; 4] = [GATEWAY, SECOND_GATEWAY, HOST, OTHER_HOST];
 
+// Indices into the per-address entries in `Node::rows`.
+const SOURCE: usize = 0;
+const FOLLOWER: usize = 1;
+
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Announce(u8),
@@ -16,9 +21,9 @@ enum Step {
     Learn,
     /// OVN's meter drops the oldest announcement that the source has not seen.
     Drop,
-    /// The follower gets the source's row.
+    /// The source's row is copied to the follower.
     Mirror,
-    /// A router's row ages.
+    /// A router's row ages out.
     Age(usize),
     ReadCounters,
     Wait(u64),
@@ -37,38 +42,38 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// `Node::send` fails on flows that could loop, or of which the switch could choose either.
+    /// `Node::send` also panics if the flows could loop or match ambiguously.
     #[test]
-    fn a_packet_keeps_its_mac_or_gets_the_last_that_its_neighbour_has_announced(
-        first in prop::array::uniform4(0..3_u8),
+    fn packets_are_only_rewritten_to_latest_announced_mac(
+        initial_macs in prop::array::uniform4(0..3_u8),
         steps in prop::collection::vec((0..ADDRESSES.len(), step()), 0..40),
     ) {
-        let mut last = first.map(mac);
-        let mut node = Node::with(&ADDRESSES.into_iter().zip(last).collect::<Vec<_>>());
+        let mut latest_macs = initial_macs.map(mac);
+        let mut node = Node::with(&ADDRESSES.into_iter().zip(latest_macs).collect::<Vec<_>>());
         let mut unseen = ADDRESSES.map(|_| VecDeque::new());
         for (index, step) in steps {
             let address = ADDRESSES[index];
             let mut rows = node.rows[&ip(address)];
             match step {
                 Step::Announce(new) => {
-                    last[index] = mac(new);
+                    latest_macs[index] = mac(new);
                     unseen[index].push_back(mac(new));
                     node.announce(address, mac(new));
                 }
-                Step::Learn => rows[0] = unseen[index].pop_front().or(rows[0]),
+                Step::Learn => rows[SOURCE] = unseen[index].pop_front().or(rows[SOURCE]),
                 Step::Drop => drop(unseen[index].pop_front()),
-                Step::Mirror => rows[1] = rows[0].or(rows[1]),
+                Step::Mirror => rows[FOLLOWER] = rows[SOURCE].or(rows[FOLLOWER]),
                 Step::Age(router) => rows[router] = None,
                 Step::ReadCounters => node.read_counters(&[]),
                 Step::Wait(ms) => node.wait(ms),
             }
             node.set_rows(address, rows);
             for (index, address) in ADDRESSES.into_iter().enumerate() {
-                let routed = if index < 2 { Some(REMOTE) } else { None };
+                let remote = if index < 2 { Some(REMOTE) } else { None };
                 for row in node.rows[&ip(address)].into_iter().flatten() {
-                    for to in routed.into_iter().chain([address]) {
-                        let sent = node.send(to, row);
-                        prop_assert!(sent == row || sent == last[index], "{to} by {address}: {sent}");
+                    for to in remote.into_iter().chain([address]) {
+                        let final_mac = node.send(to, row);
+                        prop_assert!(final_mac == row || final_mac == latest_macs[index], "{to} via {address}: {final_mac}");
                     }
                 }
             }

@@ -1,4 +1,5 @@
-//! Redirects as `status`, `events`, `why` and the metrics show them.
+//! Serialisable types that describe redirects for the `status`, `events` and `why` commands and for
+//! metrics.
 
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 
@@ -6,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{base::text::names, ids::Mac};
 
-/// A rewrite of the destination MAC in the routers' packets to one neighbour, from its old MACs to
-/// its new one.
+/// Rewrites the destination MAC of packets that routers send to a neighbour, replacing its old MACs
+/// with the new one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redirect {
     /// The neighbour's IP address.
@@ -16,8 +17,7 @@ pub struct Redirect {
     pub from: BTreeSet<Mac>,
     /// The new MAC that the neighbour has announced.
     pub to: Mac,
-    /// The MACs of `from` that are also rewritten in packets routed through the neighbour as a next
-    /// hop.
+    /// The subset of `from` that is also rewritten in packets using this neighbour as a next hop.
     pub routed: BTreeSet<Mac>,
 }
 
@@ -34,33 +34,34 @@ impl fmt::Display for Redirect {
     }
 }
 
-/// Why a redirect has ended.
+/// The reason a redirect was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum End {
-    /// No row has an old MAC, and no packet has had one for two seconds.
+    /// All rows are up to date, and no packet has used an old MAC for two seconds.
     Followed,
-    /// OVN did not learn the new MAC within 10 s of its last announcement, or the redirect has lasted 60 s.
+    /// OVN did not learn the new MAC within 10 s of its last announcement, or the redirect reached
+    /// its 60 s lifetime.
     Timeout,
-    /// The address has got another MAC than the redirect's new one, or a static binding.
+    /// The address moved to yet another MAC or now has a static binding.
     Superseded,
     /// The address changes its MAC too often.
     Flapping,
-    /// The bridge is not steered any more or has not taken the flows, or the address is no longer a
-    /// neighbour's.
+    /// The bridge is no longer steered, the flows could not be installed, or the address no longer
+    /// belongs to a neighbour.
     Withdrawn,
-    /// A reason that only a newer agent knows.
+    /// An unrecognised reason reported by a newer agent.
     #[serde(other)]
     Unknown,
 }
 
-/// The start or the end of a redirect.
+/// Reports that a redirect was started or removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The redirect.
     #[serde(flatten)]
     pub redirect: Redirect,
-    /// Why the redirect has ended; `None` if it has started.
+    /// Why the redirect was removed, or `None` for a start event.
     pub end: Option<End>,
 }
 
@@ -82,7 +83,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// The redirects of one bridge.
+/// A bridge's active redirects and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -90,7 +91,6 @@ pub struct Status {
     pub active: Vec<Redirect>,
     /// How many redirects have started.
     pub started: u64,
-    /// How many announcements of a new MAC started no redirect, because of a limit or an unusable
-    /// MAC.
+    /// How many announced MAC changes were not redirected because of a limit or an unusable MAC.
     pub skipped: u64,
 }

@@ -1,10 +1,12 @@
-//! The flows of redirects.
+//! Builds the OpenFlow flows that implement redirects.
 //!
-//! A packet to an old MAC takes a flow in table 0 once. That flow looks it up in [`TABLE`], which may rewrite the MAC, and
-//! then in table 0 again, so that the manager's flows handle it as usual.
+//! A packet addressed to an old MAC hits an entry flow in table 0 exactly once. That flow resubmits
+//! it to [`TABLE`], which may rewrite the MAC, and then back to table 0 so that the manager's flows
+//! handle it as usual.
 //!
-//! Packets that are not a router's must not reach [`TABLE`]. A lookup there makes Open vSwitch match their destination
-//! address in the datapath flow, so the host's tunnels would need one for each other node.
+//! Only packets from routers may reach [`TABLE`]. A lookup there makes Open vSwitch include the
+//! destination address in the datapath flow, so the host's tunnel traffic would need one datapath
+//! flow per remote node.
 
 use std::{
     collections::BTreeSet,
@@ -21,23 +23,23 @@ use crate::{
     openflow::{Cookie, Match, Protocol, Rewrite, RewriteFlow},
 };
 
-/// The cookie of redirect flows: `neigrdir` in ASCII. Its upper half is that of all our cookies.
+/// The cookie for redirect flows (`neigrdir` in ASCII). All our cookies share the same upper half.
 pub const COOKIE: Cookie = Cookie::own(*b"rdir");
 /// The OpenFlow table whose flows rewrite the destination MAC.
 pub const TABLE: u8 = 53;
-/// The interval at which the agent installs redirect flows again so that they do not time out, ms.
+/// How often the agent reinstalls redirect flows to stop them from expiring, in milliseconds.
 pub const RENEW_MS: u64 = 1_000;
-/// The hard timeout of a redirect's flows, s. It is short, because a dead agent would not notice
-/// that the address moves back.
+/// The hard timeout for redirect flows, in seconds. It is short because a dead agent would not
+/// notice the address moving back.
 const HARD_TIMEOUT: u16 = 5;
-/// The hard timeout of the flows that exempt packets from a rewrite, s. Flows expire one by one,
-/// and no rewrite may outlive its exemptions.
+/// The hard timeout for flows that exempt packets from rewriting, in seconds. Flows expire
+/// individually, and a rewrite must not outlive its exemptions.
 const EXEMPTION_TIMEOUT: u16 = HARD_TIMEOUT + 1;
 
-/// The priority of the flows in table 0 that lead to [`TABLE`]: above all flows of OVN-Kubernetes
-/// (700 at most).
+/// The priority of the table 0 flows that resubmit to [`TABLE`]. It is above all OVN-Kubernetes
+/// flows, which go up to 700.
 const ENTRY_PRIORITY: u16 = 1_000;
-/// The priority of the flows in table 0 that keep other senders than routers out of [`TABLE`].
+/// The priority of the table 0 flows that keep non-router traffic out of [`TABLE`].
 const BYPASS_PRIORITY: u16 = ENTRY_PRIORITY + 1;
 const NDP_PRIORITY: u16 = 40;
 const ADDRESS_PRIORITY: u16 = 30;
@@ -49,8 +51,7 @@ const LINK_LOCAL: Prefix = Prefix {
     address: IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)),
     length: 10,
 };
-/// The ICMPv6 types NS and NA. Like ARP they are not rewritten: they are meant for the MAC that
-/// they are sent to.
+/// The ICMPv6 types for NS and NA. Like ARP, these target a specific MAC and are never rewritten.
 const NDP_TYPES: [u8; 2] = [135, 136];
 
 /// The flows that implement a bridge's redirects; empty without redirects.
@@ -83,7 +84,7 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
             flows.insert(flow(ADDRESS_PRIORITY, &to_old, address, rewrite));
             if redirect.routed.contains(old) {
                 flows.insert(flow(ROUTED_PRIORITY, &to_old, None, rewrite));
-                for prefix in not_routed(group, redirect.ip) {
+                for prefix in direct_prefixes(group, redirect.ip) {
                     flows.insert(flow(ON_LINK_PRIORITY, &to_old, Some(prefix), Rewrite::Keep));
                 }
             }
@@ -96,11 +97,11 @@ pub fn flows(group: &BridgeGroup, redirects: &[Redirect]) -> BTreeSet<RewriteFlo
 }
 
 impl Redirect {
-    /// The old MACs that this redirect rewrites in packets to `address`, if routers send those
-    /// packets to the redirected neighbour.
+    /// Returns the old MACs that are rewritten in packets for `address`, assuming that routers
+    /// forward them to the redirected neighbour.
     #[must_use]
     pub fn rewritten(&self, group: &BridgeGroup, address: IpAddr) -> BTreeSet<Mac> {
-        let is_exempt = not_routed(group, self.ip).any(|prefix| prefix.contains(address));
+        let is_exempt = direct_prefixes(group, self.ip).any(|prefix| prefix.contains(address));
         if address == self.ip {
             self.from.clone()
         } else if is_exempt || address.is_ipv4() != self.ip.is_ipv4() {
@@ -111,8 +112,8 @@ impl Redirect {
     }
 }
 
-/// The destinations in the IP family of `next_hop` that routers reach directly.
-fn not_routed(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item = Prefix> {
+/// Returns the directly reachable prefixes in the same IP family as `next_hop`.
+fn direct_prefixes(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item = Prefix> {
     let on_link = &group.on_link;
     let subnets = || {
         on_link
@@ -120,16 +121,16 @@ fn not_routed(group: &BridgeGroup, next_hop: IpAddr) -> impl Iterator<Item = Pre
             .chain(on_link.masquerade())
             .chain([LINK_LOCAL])
     };
-    let outside = on_link
+    let off_subnet_hops = on_link
         .next_hops()
         .filter(move |hop| !subnets().any(|subnet| subnet.contains(*hop)));
     subnets()
-        .chain(outside.map(host))
+        .chain(off_subnet_hops.map(host))
         .filter(move |prefix| prefix.address.is_ipv4() == next_hop.is_ipv4())
 }
 
-/// The flows that exempt packets from the host and from outside. The host shares the routers' MAC
-/// but has its own neighbour table, and hosts outside can forge that MAC.
+/// Builds the flows that exempt host and external traffic. The host shares the routers' MAC but has
+/// its own neighbour table, and external hosts can spoof that MAC.
 fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = RewriteFlow> {
     let ports = group
         .ingress_ports()
@@ -138,7 +139,7 @@ fn bypasses(group: &BridgeGroup, protocol: Protocol) -> impl Iterator<Item = Rew
     ports.map(move |port| RewriteFlow {
         table: 0,
         priority: BYPASS_PRIORITY,
-        // Without the old MAC, so that the number of these flows does not grow with the redirects.
+        // Don't match on the old MAC, so that all redirects can share these flows.
         matches: Match {
             in_port: Some(port),
             dl_src: Some(group.bridge_mac),

@@ -1,4 +1,5 @@
-//! Redirects of next hops, with the routes and policies that the agent monitors.
+//! Tests how static routes and routing policies affect whether traffic through a next hop is
+//! redirected.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::{
     steering::redirect::tests::{GATEWAY, GROUP, HOST, HOST6, Node, REMOTE, mac},
 };
 
-/// A node whose gateway and one more host are at one MAC, and its northbound rows.
+/// A test node and its northbound rows. Initially, the gateway shares its MAC with another host.
 struct Northbound {
     node: Node,
     rows: Rows,
@@ -27,7 +28,8 @@ impl Northbound {
         }
     }
 
-    /// Inserts a row, or deletes it if there are no columns. Returns the conditions that change, as JSON.
+    /// Inserts a row, or deletes it if `columns` is empty. Returns the monitor conditions that
+    /// changed, as JSON.
     fn set(&mut self, table: &str, id: u128, columns: &[(&str, Datum)]) -> Vec<String> {
         let names = columns.iter().map(|(name, _)| Arc::from(*name)).collect();
         let values = columns.iter().map(|(_, value)| value.clone()).collect();
@@ -68,7 +70,7 @@ impl Northbound {
         self.set(POLICY, 9, &columns);
     }
 
-    /// Moves the gateway, and returns whether packets for off-link addresses follow.
+    /// Changes the gateway's MAC and returns whether off-link traffic is redirected too.
     fn is_routed(&mut self) -> bool {
         self.node.announce(GATEWAY, mac(2));
         assert_eq!(self.node.send(GATEWAY, mac(1)), mac(2));
@@ -77,7 +79,7 @@ impl Northbound {
 }
 
 #[test]
-fn routed_packets_stay_if_a_route_may_lead_to_another_address_at_the_old_mac() {
+fn ambiguous_route_prevents_redirecting_routed_traffic() {
     let external = &[&*GROUP.followers[0].external_port][..];
     for (prefix, next_hop, port, is_routed) in [
         ("192.0.2.0/24", HOST, &[][..], false),
@@ -90,7 +92,7 @@ fn routed_packets_stay_if_a_route_may_lead_to_another_address_at_the_old_mac() {
         ("192.0.2.0/24", "", &["rtoj-GR_node"], true),
         ("2001:db8::/32", "", external, true),
         ("10.244.0.0/16", "100.64.0.1", &[], true),
-        // It has a static binding, which is not on the wire.
+        // The masquerade next hop has a static binding and does not exist on the wire.
         ("10.96.0.0/16", "169.254.0.4", &[], true),
     ] {
         let mut northbound = Northbound::new();
@@ -100,7 +102,7 @@ fn routed_packets_stay_if_a_route_may_lead_to_another_address_at_the_old_mac() {
 }
 
 #[test]
-fn a_reroute_policy_counts_while_it_exists() {
+fn reroute_policy_blocks_routed_redirect_until_deleted() {
     for column in ["nexthop", "nexthops"] {
         let mut northbound = Northbound::new();
         northbound.policy("allow", column, HOST);
@@ -113,7 +115,7 @@ fn a_reroute_policy_counts_while_it_exists() {
 }
 
 #[test]
-fn a_policy_counts_for_the_families_that_it_may_match_and_with_a_port_for_any_next_hop() {
+fn policy_effect_depends_on_ip_family_and_output_port() {
     for (matches, next_hop, port, is_routed) in [
         ("ip4.dst == 192.0.2.1", HOST6, &[][..], false),
         ("pkt.mark == 1", HOST6, &[], false),
@@ -134,7 +136,7 @@ fn a_policy_counts_for_the_families_that_it_may_match_and_with_a_port_for_any_ne
 }
 
 #[test]
-fn a_next_hop_of_a_policy_that_moves_takes_along_what_is_routed() {
+fn routed_traffic_follows_policy_next_hop() {
     let mut northbound = Northbound {
         node: Node::with(&[(HOST, mac(1))]),
         rows: Rows::default(),
@@ -145,7 +147,7 @@ fn a_next_hop_of_a_policy_that_moves_takes_along_what_is_routed() {
 }
 
 #[test]
-fn only_routes_without_a_port_are_monitored_by_row_and_no_condition_is_sent_twice() {
+fn portless_routes_are_monitored_by_uuid_without_duplicates() {
     let mut northbound = Northbound::new();
     let port = [
         ("name", text("rtoe")),

@@ -1,4 +1,5 @@
-//! Redirects of a recorded node, judged by where their flows send packets.
+//! Tests redirects on a recorded topology by simulating flow lookups and checking each packet's
+//! final destination MAC.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,7 +66,7 @@ fn frame(address: &str, mac: Mac) -> Vec<u8> {
         .unwrap()
 }
 
-/// A source and a follower with their rows, and the redirects.
+/// A simulated node with one source and one follower. Entries in `rows` are `[source, follower]`.
 #[derive(Default)]
 pub(super) struct Node {
     pub(super) rows: BTreeMap<IpAddr, [Option<Mac>; 2]>,
@@ -73,7 +74,7 @@ pub(super) struct Node {
     pub(super) redirects: Redirects,
     pub(super) routing: Routing,
     now: Millis,
-    ends: Vec<End>,
+    end_reasons: Vec<End>,
 }
 
 impl Node {
@@ -83,7 +84,7 @@ impl Node {
                 .iter()
                 .map(|(at, mac)| (ip(at), [Some(*mac); 2]))
                 .collect(),
-            // As on every node.
+            // Every node has a static binding for the masquerade next hop.
             statics: [ip("169.254.0.4")].into(),
             ..Self::default()
         }
@@ -101,7 +102,7 @@ impl Node {
         let events = self
             .redirects
             .update(&GROUP, &self.routing, announcements, rows, self.now);
-        self.ends
+        self.end_reasons
             .extend(events.iter().filter_map(|event| event.end));
     }
 
@@ -133,7 +134,7 @@ impl Node {
         flows(&GROUP, &self.redirects.active())
     }
 
-    /// The MAC with which a router's packet reaches the manager's flows.
+    /// Runs a router's packet through the redirect flows and returns its final destination MAC.
     pub(super) fn send(&self, to: &str, mac: Mac) -> Mac {
         self.send_from(GROUP.source.ofport.into(), to, mac)
     }
@@ -149,12 +150,13 @@ impl Node {
         let lookup = |table, mac| {
             let matching = flows.iter().filter(|flow| {
                 let matches = &flow.matches;
-                let is_in = |(address, length)| Prefix { address, length }.contains(to);
+                let contains_destination =
+                    |(address, length)| Prefix { address, length }.contains(to);
                 flow.table == table
                     && matches.in_port.is_none_or(|wanted| wanted == port)
                     && matches.dl_dst.is_none_or(|wanted| wanted == mac)
                     && matches.protocol.is_none_or(|wanted| wanted == protocol)
-                    && flow.destination.is_none_or(is_in)
+                    && flow.destination.is_none_or(contains_destination)
             });
             let highest = matching.clone().map(|flow| flow.priority).max()?;
             let actions: BTreeSet<_> = matching
@@ -178,7 +180,7 @@ impl Node {
 }
 
 #[test]
-fn only_packets_for_the_address_that_has_moved_are_redirected() {
+fn only_moved_address_is_redirected() {
     let mut node = Node::with(&[(HOST, A), (OTHER_HOST, A), (GATEWAY, A), (HOST6, A)]);
     node.announce(HOST, B);
     assert_eq!(node.send(HOST, A), B);
@@ -192,7 +194,7 @@ fn only_packets_for_the_address_that_has_moved_are_redirected() {
 }
 
 #[test]
-fn a_next_hop_takes_along_what_is_routed_in_its_family_and_nothing_on_link() {
+fn next_hop_redirect_covers_off_link_traffic_in_same_family() {
     let mut node = Node::with(&[(GATEWAY, A), (GATEWAY6, A), (HOST, A), (SECOND_GATEWAY, C)]);
     node.announce(GATEWAY, B);
     assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B; 2]);
@@ -205,39 +207,51 @@ fn a_next_hop_takes_along_what_is_routed_in_its_family_and_nothing_on_link() {
 }
 
 #[test]
-fn a_redirect_names_the_packets_that_its_flows_rewrite() {
+fn rewritten_macs_agree_with_flows() {
     let mut node = Node::with(&[(GATEWAY, A)]);
     node.announce(GATEWAY, B);
     let [redirect] = node.redirects.active().try_into().unwrap();
     for address in [GATEWAY, REMOTE, HOST, FAR_GATEWAY, "2001:db8::7"] {
-        let is_named = redirect.rewritten(&GROUP, ip(address)).contains(&A);
-        assert_eq!(is_named, node.send(address, A) == B, "{address}");
+        let is_rewritten = redirect.rewritten(&GROUP, ip(address)).contains(&A);
+        assert_eq!(is_rewritten, node.send(address, A) == B, "{address}");
     }
 }
 
 #[test]
-fn routed_packets_stay_while_another_next_hop_may_be_at_the_old_mac() {
+fn routed_traffic_is_not_redirected_if_old_mac_is_ambiguous() {
     let mut node = Node::with(&[(GATEWAY, A), (SECOND_GATEWAY, A)]);
     node.announce(GATEWAY, B);
     assert_eq!([GATEWAY, REMOTE].map(|to| node.send(to, A)), [B, A]);
     node.announce(SECOND_GATEWAY, B);
-    assert_eq!(node.send(REMOTE, A), B, "both have moved to one MAC");
+    assert_eq!(
+        node.send(REMOTE, A),
+        B,
+        "both next hops moved to the same MAC"
+    );
     node.announce(SECOND_GATEWAY, C);
     assert_eq!(node.send(REMOTE, A), A);
 
     let mut node = Node::with(&[(GATEWAY, A)]);
     node.announce(GATEWAY, B);
     node.announce(SECOND_GATEWAY, A);
-    assert_eq!(node.send(REMOTE, A), A, "routers are about to learn it");
+    assert_eq!(
+        node.send(REMOTE, A),
+        A,
+        "second gateway just claimed the old MAC"
+    );
 
     let mut node = Node::with(&[(GATEWAY, A)]);
     node.statics.insert(ip(SECOND_GATEWAY));
     node.announce(GATEWAY, B);
-    assert_eq!(node.send(REMOTE, A), A, "its static MAC is not known");
+    assert_eq!(
+        node.send(REMOTE, A),
+        A,
+        "second gateway's static MAC is unknown"
+    );
 }
 
 #[test]
-fn addresses_may_swap_their_macs_move_on_and_move_back() {
+fn redirects_handle_mac_swaps_and_repeated_moves() {
     let mut node = Node::with(&[(HOST, A), (OTHER_HOST, B)]);
     node.announce(HOST, B);
     node.announce(OTHER_HOST, A);
@@ -248,11 +262,11 @@ fn addresses_may_swap_their_macs_move_on_and_move_back() {
         node.set_rows(HOST, [Some(B), Some(A)]);
         assert_eq!([A, B, next].map(|old| node.send(HOST, old)), [next; 3]);
     }
-    assert_eq!(node.ends, []);
+    assert_eq!(node.end_reasons, []);
 }
 
 #[test]
-fn a_redirect_ends_once_all_rows_have_followed_and_no_packet_needs_it() {
+fn redirect_is_removed_once_rows_converge_and_flows_are_idle() {
     let mut node = Node::with(&[(HOST, A)]);
     node.announce(HOST, B);
     node.set_rows(HOST, [Some(B), Some(A)]);
@@ -260,7 +274,7 @@ fn a_redirect_ends_once_all_rows_have_followed_and_no_packet_needs_it() {
         node.read_counters(&[]);
     }
     node.set_rows(HOST, [Some(B); 2]);
-    // ovn-controller is behind.
+    // ovn-controller has not applied the rows yet, so packets still use the old MAC.
     for _ in 0..20 {
         node.read_counters(&[A]);
     }
@@ -269,12 +283,15 @@ fn a_redirect_ends_once_all_rows_have_followed_and_no_packet_needs_it() {
     }
     assert_eq!(node.send(HOST, A), B);
     node.read_counters(&[]);
-    assert_eq!((node.flows().len(), &*node.ends), (0, &[End::Followed][..]));
+    assert_eq!(
+        (node.flows().len(), &*node.end_reasons),
+        (0, &[End::Followed][..])
+    );
     assert_eq!(node.redirects.next_deadline(), None);
 }
 
 #[test]
-fn a_redirect_times_out_soon_if_ovn_does_not_learn_the_mac_and_later_in_any_case() {
+fn unconfirmed_redirect_expires_sooner_than_confirmed() {
     for (source, lifetime_ms) in [(A, UNCONFIRMED_MS), (B, MAX_LIFE_MS)] {
         let mut node = Node::with(&[(HOST, A)]);
         node.announce(HOST, B);
@@ -283,23 +300,23 @@ fn a_redirect_times_out_soon_if_ovn_does_not_learn_the_mac_and_later_in_any_case
         node.wait(lifetime_ms - 1);
         assert_eq!(node.send(HOST, A), B);
         node.wait(1);
-        assert_eq!(node.ends, [End::Timeout]);
+        assert_eq!(node.end_reasons, [End::Timeout]);
     }
 }
 
 #[test]
-fn a_move_that_only_ovn_has_seen_ends_the_redirect() {
+fn unexpected_mac_in_rows_supersedes_redirect() {
     for rows in [[Some(A); 2], [Some(C), Some(A)], [None, Some(C)]] {
         let mut node = Node::with(&[(HOST, A)]);
         node.announce(HOST, B);
         node.set_rows(HOST, [Some(B), Some(A)]);
         node.set_rows(HOST, rows);
-        assert_eq!(node.ends, [End::Superseded], "{rows:?}");
+        assert_eq!(node.end_reasons, [End::Superseded], "{rows:?}");
     }
 }
 
 #[test]
-fn a_disputed_address_is_left_to_the_rows_until_it_is_steady() {
+fn flapping_address_is_not_redirected_until_stable() {
     let mut node = Node::with(&[(HOST, A)]);
     for turn in 0..1_000 {
         let mac = [B, A][turn % 2];
@@ -308,7 +325,7 @@ fn a_disputed_address_is_left_to_the_rows_until_it_is_steady() {
         assert_eq!(node.flows().is_empty(), turn >= 3, "{turn}");
         node.wait(250);
     }
-    assert_eq!(node.ends, [End::Flapping]);
+    assert_eq!(node.end_reasons, [End::Flapping]);
     let status = node.redirects.status();
     assert_eq!((status.started, status.skipped), (3, 997));
     node.wait(60_000);
@@ -317,7 +334,7 @@ fn a_disputed_address_is_left_to_the_rows_until_it_is_steady() {
 }
 
 #[test]
-fn hosts_cannot_take_the_room_of_a_next_hop_or_grow_the_tables() {
+fn host_redirects_are_bounded_and_cannot_starve_next_hops() {
     let mut node = Node::with(&[(GATEWAY, A)]);
     let hosts = (0..2_000).map(|number| Ipv4Addr::from_bits(0xac12_1000 + number));
     let frames = hosts.map(|host| {
@@ -333,7 +350,7 @@ fn hosts_cannot_take_the_room_of_a_next_hop_or_grow_the_tables() {
 }
 
 #[test]
-fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
+fn frames_ignored_by_ovn_do_not_start_redirects() {
     let request = |address| {
         let request = Neighbour {
             message: Message::ArpRequest,
@@ -374,8 +391,8 @@ fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
         ("a request from outside the network", request(FAR_GATEWAY)),
         ("hop limit 254", patched(HOST6, 25, &[254])),
         ("ICMPv6 code 1", patched(HOST6, 59, &[1])),
-        ("the option of an NS in an NA", patched(HOST6, 82, &[1])),
-        ("a cut frame", frame(HOST6, B)[..86].to_vec()),
+        ("an NA with an NS option", patched(HOST6, 82, &[1])),
+        ("a truncated frame", frame(HOST6, B)[..86].to_vec()),
         ("a remote address", frame(REMOTE, B)),
         ("the node's address", frame("172.18.0.3", B)),
         ("a masquerade address", frame("169.254.0.4", B)),
@@ -387,7 +404,7 @@ fn a_frame_that_ovn_would_not_learn_from_starts_no_redirect() {
 }
 
 #[test]
-fn no_redirect_leads_from_or_to_a_mac_that_is_no_hosts_or_past_a_static_binding() {
+fn unusable_macs_and_static_bindings_are_not_redirected() {
     for unusable in [Mac([3, 0, 0, 0, 0, 1]), Mac([0; 6]), GROUP.bridge_mac] {
         let mut node = Node::with(&[(HOST, A), (GATEWAY, unusable)]);
         node.announce(GATEWAY, B);
@@ -404,7 +421,7 @@ fn no_redirect_leads_from_or_to_a_mac_that_is_no_hosts_or_past_a_static_binding(
 }
 
 #[test]
-fn an_event_is_a_sentence_and_one_of_a_newer_agent_is_read() {
+fn event_formats_and_accepts_unknown_end_reason() {
     let mut node = Node::with(&[(GATEWAY, A)]);
     node.announce(GATEWAY, B);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! On a DPU: the host behind a representor, and IPv4 alone.
+//! Tests planning on a DPU, where the host sits behind a representor port and only IPv4 is used.
 
 use std::net::IpAddr;
 
@@ -26,7 +26,8 @@ fn representors() -> Representors {
     representors
 }
 
-/// Uplink, representor, two followers and a secondary localnet network, dual stack.
+/// Builds a dual-stack node with an uplink, a representor, two followers and a secondary localnet
+/// network.
 fn node(vlan: i64) -> Node {
     let mut node = Node::with_two_followers(|default| default.vlan = vlan, [7]);
     node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
@@ -63,19 +64,22 @@ fn the_flows_of_a_dpu_are_as_they_were_reviewed() {
 }
 
 #[test]
-fn the_host_is_behind_the_representor_and_has_ipv4_alone() {
+fn host_is_behind_representor_and_ipv4_only() {
     let topology = topology(&node(0), &on_dpu(None));
     let group = topology.group("breth0").unwrap();
     let HostEndpoint::Representor { name, ofport } = &group.host else {
         panic!("{:?}", group.host);
     };
     assert_eq!((&**name, i64::from(ofport.get())), ("pf0hpf", REPRESENTOR));
-    assert_eq!(&*group.uplink.name, "eth0", "the other port of type system");
+    assert_eq!(
+        &*group.uplink.name, "eth0",
+        "uplink should be the other system port"
+    );
     let ingress: Vec<u16> = group
         .ingress_ports()
         .map(|port| port.ofport.get())
         .collect();
-    assert_eq!(ingress, [1, 7], "what the host sends is not from outside");
+    assert_eq!(ingress, [1, 7], "representor must not be an ingress port");
     assert!(group.ipv4 && !group.ipv6);
     assert_eq!(
         group.node_addresses,
@@ -84,7 +88,7 @@ fn the_host_is_behind_the_representor_and_has_ipv4_alone() {
 }
 
 #[test]
-fn the_annotated_address_counts_instead_of_ovns() {
+fn annotated_address_overrides_ovn_address() {
     let topology = topology(&node(0), &on_dpu(Some("10.1.1.10")));
     let group = topology.group("breth0").unwrap();
     assert_eq!(
@@ -104,7 +108,7 @@ fn the_annotated_address_counts_instead_of_ovns() {
 }
 
 #[test]
-fn an_entry_that_leads_to_the_bridge_itself_does_not_reach_a_host_behind_a_representor() {
+fn static_fdb_entry_must_point_to_representor() {
     let topology = topology(&node(0), &on_dpu(None));
     let group = topology.group("breth0").unwrap();
     let plan = plan(group, on(), Install::Overlay);
@@ -124,11 +128,11 @@ fn an_entry_that_leads_to_the_bridge_itself_does_not_reach_a_host_behind_a_repre
 }
 
 #[test]
-fn a_bridge_without_its_representor_is_left_out_with_the_reason() {
-    let alone = Node::with_two_followers(|_| (), []);
-    let without = topology(&alone, &on_dpu(None));
-    assert_eq!(without.groups, []);
-    let bridge = without
+fn bridge_without_representor_is_skipped_with_reason() {
+    let bare_node = Node::with_two_followers(|_| (), []);
+    let result = topology(&bare_node, &on_dpu(None));
+    assert_eq!(result.groups, []);
+    let bridge = result
         .skipped
         .iter()
         .find(|skipped| &*skipped.object == "breth0");
@@ -137,10 +141,10 @@ fn a_bridge_without_its_representor_is_left_out_with_the_reason() {
     let reason = bridge.reason.to_string();
     assert!(reason.contains("eth0: physical port 0"), "{reason}");
     assert!(reason.contains("--host-representor"), "{reason}");
-    let mut unnumbered = alone;
+    let mut unnumbered = bare_node;
     unnumbered.port("breth0", "pf0hpf", "", number(-1), &[]);
-    let without = topology(&unnumbered, &on_dpu(None));
-    let reasons: Vec<String> = without.skipped.iter().map(ToString::to_string).collect();
+    let result = topology(&unnumbered, &on_dpu(None));
+    let reasons: Vec<String> = result.skipped.iter().map(ToString::to_string).collect();
     assert!(
         reasons.contains(&"breth0: port pf0hpf has no OpenFlow number (yet)".to_owned()),
         "{reasons:?}"
@@ -148,11 +152,11 @@ fn a_bridge_without_its_representor_is_left_out_with_the_reason() {
 }
 
 #[test]
-fn an_uplink_that_is_taken_for_a_representor_is_named() {
-    let reason = |node: &Node, named: &str| {
-        let named = std::iter::once(named.parse().unwrap()).collect();
+fn uplink_configured_as_representor_is_reported() {
+    let reason = |node: &Node, host_representor: &str| {
+        let host_representor = std::iter::once(host_representor.parse().unwrap()).collect();
         let mut dpu = Dpu {
-            representors: Representors::new(named),
+            representors: Representors::new(host_representor),
             address: None,
         };
         let vf = SwitchPort {
@@ -179,9 +183,9 @@ fn an_uplink_that_is_taken_for_a_representor_is_named() {
         node.port("breth0", "pf0hpf", "", number(REPRESENTOR), &[]);
         node
     };
-    let only = reason(&node_with_uplink("ens3", &[]), "ens3");
+    let message = reason(&node_with_uplink("ens3", &[]), "ens3");
     let expected = "it has no uplink beside ens3, pf0hpf, which lead to the host: ";
-    assert!(only.starts_with(expected), "{only}");
+    assert!(message.starts_with(expected), "{message}");
     for (uplink, ids) in [("ens3", &[("bridge-uplink", "ens3")][..]), ("eth0", &[])] {
         let reason = reason(&node_with_uplink(uplink, ids), uplink);
         assert!(
@@ -192,7 +196,7 @@ fn an_uplink_that_is_taken_for_a_representor_is_named() {
 }
 
 #[test]
-fn a_node_that_is_no_dpu_does_not_look_for_representors() {
+fn non_dpu_node_ignores_representors() {
     let mut node = Node::with_two_followers(|_| (), []);
     let mut expected = node.topology();
     let group = expected.groups.first_mut().unwrap();

@@ -1,4 +1,5 @@
-//! The flows for the time without an agent. The source has port 2, and the followers 3 and 4.
+//! Tests for the fallback flows that take over when the agent is not running. The source is on port
+//! 2 and the followers are on ports 3 and 4.
 
 use super::*;
 use crate::openflow::{ExtraAction, parse_dump};
@@ -8,7 +9,8 @@ const V1_1: &str =
 const V1_3: &str = "priority=50, ipv6, dl_dst=02:42:ac:12:00:03, actions=drop";
 const V1_4: &str = "priority=12, arp, arp_op=1, arp_tpa=172.18.0.3, actions=output:2,NORMAL";
 
-/// The signs of v1.1, v1.3 and v1.4. Each release has the flows of the former too.
+/// Returns the signs for ovnkube-node v1.1, v1.3 and v1.4. Each release also includes the flows
+/// from earlier ones.
 fn managers() -> [ManagerSigns; 3] {
     let flows = [V1_1, V1_3, V1_4].map(|flow| format!("cookie={MANAGER_COOKIE}, {flow}\n"));
     [1, 2, 3].map(|count| ManagerSigns::of(&parse_dump(&flows[..count].concat()).unwrap()))
@@ -29,7 +31,7 @@ fn actions(flows: &[Flow], table: u8, priority: u16) -> Vec<String> {
 }
 
 #[test]
-fn the_lease_owns_every_flow_but_those_that_our_own_flags_need() {
+fn lease_owns_all_flows_except_fallbacks() {
     let plan = steering(&[7]);
     let lease = steering_lease_flow();
     for manager in managers() {
@@ -47,7 +49,7 @@ fn the_lease_owns_every_flow_but_those_that_our_own_flags_need() {
 }
 
 #[test]
-fn fallback_flows_repeat_a_flood_for_the_followers_and_overrides_do_not() {
+fn fallbacks_output_to_followers_but_overrides_do_not() {
     let [v1_1, v1_3, _] = managers().map(|manager| steering(&[]).fallback_flows(&manager));
     for (flows, table) in [(&v1_3, 0), (&v1_1, 0), (&v1_1, 1)] {
         assert_eq!(actions(flows, table, 1), ["NORMAL,output:3,output:4"]);
@@ -59,13 +61,14 @@ fn fallback_flows_repeat_a_flood_for_the_followers_and_overrides_do_not() {
 }
 
 #[test]
-fn with_a_localnet_network_the_routers_come_before_the_flood() {
-    let flows = steering(&[7]).fallback_flows(&managers()[1]);
+fn router_outputs_precede_flood_with_localnet() {
+    let [_, v1_3, _] = managers();
+    let flows = steering(&[7]).fallback_flows(&v1_3);
     assert_eq!(actions(&flows, 0, 1), ["output:2,output:3,output:4,NORMAL"]);
 }
 
 #[test]
-fn no_two_flows_share_a_match_and_an_empty_plan_deletes_them_all() {
+fn flow_keys_are_unique_and_empty_plan_deletes_all() {
     let plan = steering(&[7]);
     for manager in managers() {
         let flows = plan.flows_for_crash(&manager);

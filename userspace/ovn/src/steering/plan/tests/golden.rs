@@ -1,10 +1,11 @@
-//! Every case, as text that is reviewed like code.
+//! Snapshot tests that render the plan for each combination of gate, install mode, IP family and
+//! VLAN. Review snapshot changes as carefully as code.
 
 use std::fmt::Write as _;
 
 use super::*;
 
-/// The families by the addresses of the source's external port.
+/// Each IP family, paired with the addresses to assign to the source's external port.
 const FAMILIES: [(&str, &[&str]); 3] = [
     ("IPv4", &["172.18.0.3/16"]),
     ("IPv6", &["fd00::3/64"]),
@@ -13,7 +14,8 @@ const FAMILIES: [(&str, &[&str]); 3] = [
 const VLANS: [(&str, i64); 2] = [("", 0), ("_vlan", 1024)];
 const SECONDARY: [i64; 3] = [7, 8, 9];
 
-/// Two routers on a bridge of their own, where the first by name is the source.
+/// Builds a group with two routers on a dedicated bridge. The one that sorts first by name is the
+/// source.
 fn uplink_group(addresses: &[&str], vlan: i64) -> BridgeGroup {
     let mut node = Node::new(&[]);
     node.bridge("br-up", "ens7", &[]);
@@ -63,9 +65,9 @@ pub(super) fn render(text: &mut String, title: &str, plan: &BridgePlan) {
     text.push('\n');
 }
 
-/// The cases of one set of flows: families, and on the default network's bridge the number of
-/// secondary localnet ports.
-fn cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
+/// Renders plans for every IP family, returning the text for the default bridge and the uplink
+/// bridge. The default bridge also varies the number of secondary localnet ports.
+fn render_cases(gates: Gates, install: Install, vlan: i64) -> (String, String) {
     let plan = |group: &BridgeGroup| plan(group, gates, install);
     let mut default = String::new();
     let mut uplink = String::new();
@@ -90,7 +92,7 @@ fn each_set_of_flows_is_as_it_was_reviewed() {
     ];
     for (set, gates, install) in sets {
         for (suffix, vlan) in VLANS {
-            let (default, uplink) = cases(gates, install, vlan);
+            let (default, uplink) = render_cases(gates, install, vlan);
             insta::assert_snapshot!(format!("default_{set}{suffix}"), default);
             insta::assert_snapshot!(format!("uplink_{set}{suffix}"), uplink);
         }
@@ -98,17 +100,17 @@ fn each_set_of_flows_is_as_it_was_reviewed() {
 }
 
 #[test]
-fn an_overlay_with_the_gate_off_is_empty() {
+fn overlay_is_empty_when_gate_is_off() {
     for (_, vlan) in VLANS {
         for (_, addresses) in FAMILIES {
             let default = default_group(addresses, vlan, &SECONDARY);
             for group in [default, uplink_group(addresses, vlan)] {
                 let plan = plan(&group, Gates::default(), Install::Overlay);
-                let nothing = BridgePlan {
+                let empty_plan = BridgePlan {
                     shares_no_flood: plan.shares_no_flood,
                     ..BridgePlan::empty(&group.bridge)
                 };
-                assert_eq!(plan, nothing);
+                assert_eq!(plan, empty_plan);
                 assert!(plan.is_empty() && plan.flood.is_empty());
             }
         }
@@ -117,8 +119,8 @@ fn an_overlay_with_the_gate_off_is_empty() {
 
 #[test]
 fn today_a_node_without_user_defined_networks_fans_nothing_out() {
-    let alone = Node::new(&[Network::default_network()]).topology();
-    let group = alone.group("breth0").unwrap();
+    let topology = Node::new(&[Network::default_network()]).topology();
+    let group = topology.group("breth0").unwrap();
     let mut text = String::new();
     let plan = plan(group, Gates::default(), Install::Complete);
     render(&mut text, "no followers", &plan);

@@ -1,3 +1,5 @@
+//! Tests for validating gates and diffing a plan against a bridge, plus shared test helpers.
+
 mod dpu;
 mod fallback;
 mod golden;
@@ -18,14 +20,15 @@ pub(super) fn on() -> Gates {
     Gates::new(true, true).unwrap()
 }
 
-/// The group of `breth0` with two followers (3 and 4), and with changes to it.
+/// Builds the `breth0` group with followers on ports 3 and 4, after applying `change` to the
+/// default network.
 pub(super) fn group(change: impl Fn(&mut Network), secondary: &[i64]) -> BridgeGroup {
     let node = Node::with_two_followers(change, secondary.iter().copied());
     node.topology().group("breth0").unwrap().clone()
 }
 
 #[test]
-fn the_second_gate_needs_the_first() {
+fn steering_requires_network_segmentation() {
     assert_eq!(Gates::new(false, true), Err(GateError));
     assert!(Gates::new(true, true).unwrap().steering());
     assert!(!Gates::new(true, false).unwrap().steering());
@@ -38,7 +41,7 @@ fn installed(flows: &[Flow]) -> Vec<InstalledFlow> {
 }
 
 #[test]
-fn an_applied_plan_leaves_no_difference() {
+fn diff_is_empty_after_applying_plan() {
     let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
     assert_eq!(diff(&plan.flows, &[]).add.len(), 31);
     let changes = diff(&plan.flows, &installed(&plan.flows));
@@ -46,7 +49,7 @@ fn an_applied_plan_leaves_no_difference() {
 }
 
 #[test]
-fn a_bridge_that_gets_another_address_is_steered_by_that_of_its_routers() {
+fn plan_keeps_router_mac_when_bridge_mac_changes() {
     let node = Node::with_two_followers(|_| {}, []);
     let mut rows = node.rows();
     let build_group = |rows: &crate::model::rows::Rows| {
@@ -57,10 +60,10 @@ fn a_bridge_that_gets_another_address_is_steered_by_that_of_its_routers() {
     let before = build_group(&rows);
     assert_eq!(before.mac_trouble(), None);
     let mut interfaces = rows.interfaces.values_mut();
-    let own = interfaces
+    let bridge_interface = interfaces
         .find(|interface| &*interface.name == "breth0")
         .unwrap();
-    own.mac_in_use = "02:42:ac:12:00:77".parse().ok();
+    bridge_interface.mac_in_use = "02:42:ac:12:00:77".parse().ok();
     let after = build_group(&rows);
     assert_eq!(after.policy(), before.policy());
     for install in [Install::Overlay, Install::Complete] {
@@ -72,7 +75,7 @@ fn a_bridge_that_gets_another_address_is_steered_by_that_of_its_routers() {
 }
 
 #[test]
-fn with_the_gate_off_our_flows_go_and_those_of_others_stay() {
+fn disabling_gate_deletes_only_our_flows() {
     let on = plan(&group(|_| {}, &[]), on(), Install::Overlay);
     let mut on_bridge = installed(&on.flows);
     let foreign =
@@ -86,7 +89,7 @@ fn with_the_gate_off_our_flows_go_and_those_of_others_stay() {
 }
 
 #[test]
-fn only_flags_that_differ_are_written_and_other_ports_are_left_alone() {
+fn port_changes_only_touch_planned_ports_with_wrong_flag() {
     let plan = plan(&group(|_| {}, &[7]), on(), Install::Overlay);
     let port = |number: i64, no_flood| PortDescription {
         ofport: OfPort::from_column(Some(number)).unwrap(),
@@ -110,7 +113,7 @@ fn only_flags_that_differ_are_written_and_other_ports_are_left_alone() {
 }
 
 #[test]
-fn only_a_static_entry_to_the_host_counts() {
+fn fdb_entry_must_be_static_and_point_to_host() {
     let plan = plan(
         &group(|network| network.vlan = 5, &[]),
         on(),
@@ -135,14 +138,14 @@ fn only_a_static_entry_to_the_host_counts() {
 }
 
 #[test]
-fn a_set_of_flows_is_parsed_from_its_exact_name() {
+fn install_mode_parses_from_exact_name() {
     assert_eq!(Install::default(), Install::Overlay);
     for install in [Install::Overlay, Install::Complete] {
-        let read = Install::from_str(&install.to_string(), false);
-        assert_eq!(read, Ok(install));
-        let word = serde_json::to_string(&install).unwrap();
-        assert_eq!(word, format!("\"{install}\""));
-        assert_eq!(serde_json::from_str::<Install>(&word).unwrap(), install);
+        let parsed = Install::from_str(&install.to_string(), false);
+        assert_eq!(parsed, Ok(install));
+        let json = serde_json::to_string(&install).unwrap();
+        assert_eq!(json, format!("\"{install}\""));
+        assert_eq!(serde_json::from_str::<Install>(&json).unwrap(), install);
     }
     assert!(Install::from_str("Overlay", false).is_err());
 }
@@ -153,7 +156,7 @@ fn dump(lines: &[&str]) -> Vec<InstalledFlow> {
 }
 
 #[test]
-fn a_bridge_with_flows_of_ovn_kubernetes_has_a_manager() {
+fn manager_is_detected_from_ovn_kubernetes_cookies() {
     let ours = format!("cookie={COOKIE}, priority=13, arp, actions=NORMAL");
     let service = "cookie=0x9f2c61d7a3e0b845, priority=110, tcp, actions=output:2";
     let catch_all = "priority=0, actions=NORMAL";
@@ -173,7 +176,7 @@ fn a_bridge_with_flows_of_ovn_kubernetes_has_a_manager() {
 }
 
 #[test]
-fn another_program_with_the_gate_is_known_by_flows_in_the_place_of_ours() {
+fn foreign_steering_is_detected_from_conflicting_flows() {
     let wanted = plan(&group(|_| {}, &[]), on(), Install::Overlay);
     let mut on_bridge = installed(&wanted.flows);
     let fan_out =
@@ -191,7 +194,7 @@ fn another_program_with_the_gate_is_known_by_flows_in_the_place_of_ours() {
 }
 
 #[test]
-fn the_catch_all_of_another_serves_as_well_as_ours() {
+fn equivalent_foreign_catch_all_is_accepted() {
     let wanted = plan(&group(|_| {}, &[]), on(), Install::Complete);
     let count = wanted.flows.len();
     let changes = diff(&wanted.flows, &dump(&["priority=0, actions=NORMAL"]));

@@ -1,4 +1,4 @@
-//! Properties of the plan that hold for every group.
+//! Property tests that check plan invariants against randomly generated bridge groups.
 
 use std::net::IpAddr;
 
@@ -68,7 +68,7 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
                 (followers, secondary),
                 (mac, on_dpu),
                 vlan,
-                families,
+                (ipv4, ipv6),
                 addresses,
             )| {
                 let mut ofports = ofports.into_iter();
@@ -97,8 +97,8 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
                     uplink_path: None,
                     is_egress_gateway: false,
                     gateway_vlan: vlan,
-                    ipv4: families.0,
-                    ipv6: families.1,
+                    ipv4,
+                    ipv6,
                     node_addresses: addresses,
                     on_link: std::sync::Arc::default(),
                 }
@@ -106,7 +106,7 @@ fn any_group() -> impl Strategy<Value = BridgeGroup> {
         )
 }
 
-fn any_set() -> impl Strategy<Value = (Gates, Install)> {
+fn any_settings() -> impl Strategy<Value = (Gates, Install)> {
     (
         prop_oneof![Just(on()), Just(Gates::default())],
         prop_oneof![Just(Install::Overlay), Just(Install::Complete)],
@@ -114,7 +114,7 @@ fn any_set() -> impl Strategy<Value = (Gates, Install)> {
 }
 
 /// Generates a group, and a copy with shuffled ports and addresses.
-fn permuted() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> {
+fn group_and_permutation() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> {
     any_group().prop_flat_map(|group| {
         let lists = (
             Just(group.followers.clone()).prop_shuffle(),
@@ -135,33 +135,34 @@ fn permuted() -> impl Strategy<Value = (BridgeGroup, BridgeGroup)> {
 
 proptest! {
     #[test]
-    fn the_order_of_ports_and_addresses_does_not_matter(
-        (group, other) in permuted(),
-        (gates, install) in any_set(),
+    fn plan_is_independent_of_port_and_address_order(
+        (group, other) in group_and_permutation(),
+        (gates, install) in any_settings(),
     ) {
         prop_assert_eq!(plan(&group, gates, install), plan(&other, gates, install));
     }
 
     #[test]
-    fn frames_are_output_to_gateway_routers_of_the_group_alone(
+    fn flows_only_output_to_group_routers(
         group in any_group(),
-        (gates, install) in any_set(),
+        (gates, install) in any_settings(),
     ) {
         let source = group.source.ofport;
         let followers: BTreeSet<OfPort> = group.followers.iter().map(|router| router.ofport).collect();
         for flow in plan(&group, gates, install).flows {
-            // Egress validation alone drops.
+            // Only the egress validation flows may drop frames.
             let drops = flow.priority == 9 && flow.matches.in_port.is_some();
             prop_assert_eq!(flow.actions.is_empty(), drops, "{}", flow);
             prop_assert!(!flow.to_string().contains("output:,"), "{}", flow);
             for action in &flow.actions {
-                let known = match action {
+                let is_allowed = match action {
                     Action::Output(Port::Number(port)) => {
                         *port == source || (!gates.steering() && followers.contains(port))
                     }
                     Action::Normal | Action::Flood => true,
                     Action::MeteredController { .. } | Action::Learn(_) | Action::Resubmit(52..=57) => true,
-                    // Only a lease can keep a frame from going on.
+                    // A frame may only be diverted to the agent without being forwarded while a
+                    // lease is held.
                     Action::Controller { .. } => {
                         flow.actions.contains(&Action::Normal) || flow.matches == Lease::held(flow.matches.clone())
                     }
@@ -169,14 +170,14 @@ proptest! {
                     Action::Other(_) => [RESOLVER_LEASE, BROADCAST_LEASE].map(Action::from).contains(action),
                     _ => false,
                 };
-                prop_assert!(known, "{}", flow);
+                prop_assert!(is_allowed, "{}", flow);
             }
         }
     }
 
-    /// A resubmit after a flood that has reached the limit would drop the frame for all ports.
+    /// If a flood exhausts the resubmit limit, a later resubmit would drop the frame on every port.
     #[test]
-    fn nothing_but_outputs_follows_a_flood(group in any_group()) {
+    fn flood_is_only_followed_by_outputs(group in any_group()) {
         for flow in plan(&group, on(), Install::Complete).flows {
             let flood = flow.actions.iter().skip_while(|action| !matches!(action, Action::Normal | Action::Flood));
             prop_assert!(flood.skip(1).all(|action| matches!(action, Action::Output(_))), "{}", flow);
@@ -184,16 +185,16 @@ proptest! {
     }
 
     #[test]
-    fn an_overlay_has_the_same_flows_for_any_number_of_followers(group in any_group()) {
-        let alone = BridgeGroup { followers: Vec::new(), ..group.clone() };
+    fn overlay_is_independent_of_follower_count(group in any_group()) {
+        let no_followers = BridgeGroup { followers: Vec::new(), ..group.clone() };
         let flows = |group| plan(group, on(), Install::Overlay).flows;
-        prop_assert_eq!(flows(&group), flows(&alone));
+        prop_assert_eq!(flows(&group), flows(&no_followers));
     }
 
     #[test]
-    fn neither_the_source_nor_a_port_of_another_kind_is_ever_without_flood(
+    fn no_flood_is_only_set_on_followers(
         group in any_group(),
-        (gates, install) in any_set(),
+        (gates, install) in any_settings(),
     ) {
         let plan = plan(&group, gates, install);
         let source = BTreeSet::from([group.source.ofport]);
@@ -207,9 +208,9 @@ proptest! {
     }
 
     #[test]
-    fn flows_have_distinct_keys_and_are_parsed_back(
+    fn flows_have_unique_keys_and_round_trip(
         group in any_group(),
-        (gates, install) in any_set(),
+        (gates, install) in any_settings(),
     ) {
         let flows = plan(&group, gates, install).flows;
         let keys: BTreeSet<FlowKey> = flows.iter().map(Flow::key).collect();

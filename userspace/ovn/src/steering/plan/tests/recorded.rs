@@ -1,4 +1,4 @@
-//! Plans on nodes of OVN-Kubernetes that were recorded.
+//! Tests planning against state recorded from real OVN-Kubernetes nodes.
 
 use super::{golden::render, *};
 use crate::fixtures::Recorded;
@@ -9,11 +9,11 @@ fn plans_on_recorded_nodes_are_as_they_were_reviewed() {
         assert!(node.rows().unreadable.is_empty());
         let mut text = String::new();
         for group in &node.topology().groups {
-            for (what, install) in [
+            for (mode, install) in [
                 ("overlay", Install::Overlay),
                 ("complete", Install::Complete),
             ] {
-                let title = format!("{}, {what}", group.bridge);
+                let title = format!("{}, {mode}", group.bridge);
                 render(&mut text, &title, &plan(group, on(), install));
             }
         }
@@ -22,7 +22,7 @@ fn plans_on_recorded_nodes_are_as_they_were_reviewed() {
 }
 
 #[test]
-fn an_overlay_fits_ovnkube_beside_egress_ips_in_local_mode_and_on_a_vlan() {
+fn overlay_coexists_with_recorded_ovnkube_flows() {
     for (node, vlan) in [
         (Recorded::EGRESS_IP, 0),
         (Recorded::LOCAL_GATEWAY, 0),
@@ -50,7 +50,7 @@ fn an_overlay_fits_ovnkube_beside_egress_ips_in_local_mode_and_on_a_vlan() {
 }
 
 #[test]
-fn an_upgrade_replaces_the_flows_from_outside_in_place_and_deletes_those_of_each_follower() {
+fn upgrade_only_deletes_per_follower_flows() {
     for (node, released) in Recorded::UPGRADED {
         let group = &node.topology().groups[0];
         let plan = plan(group, on(), Install::Overlay);

@@ -1,11 +1,12 @@
-//! Our flows above ovnkube-node's ARP bypass for service addresses.
+//! Tests for the flows that override ovnkube-node's ARP bypass for service addresses.
 
 use std::net::Ipv4Addr;
 
 use super::*;
 use crate::{fixtures::Recorded, openflow::parse_dump};
 
-/// The ARP bypass for a service of the default network (port 2), with two followers and a localnet port.
+/// An ARP bypass flow for a service on the default network (port 2). The bridge also has two
+/// followers and a localnet port.
 const BYPASS: &str = "cookie=0xabc, priority=110, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5, \
                       actions=output:3,output:4,output:7,LOCAL";
 
@@ -14,11 +15,12 @@ fn service_flows(installed: &str) -> ServiceFlows {
     plan.service_flows(&parse_dump(installed).unwrap())
 }
 
-/// The flows for an address of a recorded node, without cookie and packet-in.
-fn recorded(node: Recorded, address: &str) -> Vec<String> {
+/// Formats the service flows for `address` on a recorded node, omitting the cookie and packet-in
+/// action.
+fn recorded_flows(node: Recorded, address: &str) -> Vec<String> {
     let plan = plan(&node.topology().groups[0], on(), Install::Overlay);
     let flows = plan.service_flows(&node.observed(&plan).flows).flows;
-    let brief = flows.into_iter().map(|mut flow| {
+    let summaries = flows.into_iter().map(|mut flow| {
         assert_eq!(flow.cookie, COOKIE);
         assert!(is_for_followers(&flow.actions.remove(0)));
         format!(
@@ -28,21 +30,21 @@ fn recorded(node: Recorded, address: &str) -> Vec<String> {
             flow.actions_text()
         )
     });
-    brief.filter(|flow| flow.contains(address)).collect()
+    summaries.filter(|flow| flow.contains(address)).collect()
 }
 
 #[test]
-fn a_request_goes_to_the_same_ports_but_the_followers_and_an_announcement_to_the_source_too() {
-    // 13 is a localnet port.
+fn requests_skip_followers_and_announcements_reach_source() {
+    // Port 13 is a localnet port.
     assert_eq!(
-        recorded(Recorded::EGRESS_IP, "172.18.0.50"),
+        recorded_flows(Recorded::EGRESS_IP, "172.18.0.50"),
         [
             "111, in_port=1, arp, arp_op=1, arp_tpa=172.18.0.50: output:13,LOCAL",
             "112, in_port=1, arp, arp_op=1, arp_spa=172.18.0.50, arp_tpa=172.18.0.50: output:2,output:13,LOCAL",
         ]
     );
     assert_eq!(
-        recorded(Recorded::EGRESS_IP, "::51"),
+        recorded_flows(Recorded::EGRESS_IP, "::51"),
         [
             "111, in_port=1, icmp6, icmpv6_type=135, nd_target=fd00:172:18::51: output:2,output:13,LOCAL"
         ]
@@ -50,8 +52,8 @@ fn a_request_goes_to_the_same_ports_but_the_followers_and_an_announcement_to_the
 }
 
 #[test]
-fn on_a_gateway_vlan_the_host_gets_no_tag_and_the_source_gets_an_announcement_with_it() {
-    let flows = recorded(Recorded::VLAN, "172.18.0.51");
+fn vlan_tag_is_stripped_except_for_announcements_to_source() {
+    let flows = recorded_flows(Recorded::VLAN, "172.18.0.51");
     let [request, announcement] = flows.as_slice() else {
         panic!("{flows:?}");
     };
@@ -69,7 +71,7 @@ fn on_a_gateway_vlan_the_host_gets_no_tag_and_the_source_gets_an_announcement_wi
 }
 
 #[test]
-fn a_flow_that_is_not_as_ovnkube_writes_it_or_reaches_no_follower_is_left_alone() {
+fn bypass_is_ignored_if_unrecognised_or_without_followers() {
     assert_eq!(service_flows(BYPASS).addresses, 1);
     for (part, other) in [
         ("priority=110", "priority=109"),
@@ -92,7 +94,7 @@ fn a_flow_that_is_not_as_ovnkube_writes_it_or_reaches_no_follower_is_left_alone(
 }
 
 #[test]
-fn no_flow_of_ours_overlaps_one_of_another_program_at_its_priority() {
+fn service_flows_never_overlap_foreign_flows() {
     for (other, addresses) in [
         ("priority=111, in_port=1, arp, arp_op=1, arp_tpa=5.5.5.5", 0),
         ("priority=112, in_port=1, arp", 0),
@@ -105,7 +107,7 @@ fn no_flow_of_ours_overlaps_one_of_another_program_at_its_priority() {
 }
 
 #[test]
-fn beyond_the_max_a_new_service_takes_no_flow_from_an_older_one() {
+fn new_service_does_not_evict_existing_ones_at_limit() {
     let bypass = |number: usize| {
         let address = Ipv4Addr::from_bits(0x0500_0000 + u32::try_from(number).unwrap());
         BYPASS.replace("5.5.5.5", &address.to_string())
@@ -127,7 +129,7 @@ fn beyond_the_max_a_new_service_takes_no_flow_from_an_older_one() {
 }
 
 #[test]
-fn without_steering_a_service_gets_no_flow() {
+fn service_flows_require_steering() {
     for install in [Install::Overlay, Install::Complete] {
         let plan = plan(&group(|_| {}, &[]), Gates::default(), install);
         assert_eq!(plan.service_flows(&parse_dump(BYPASS).unwrap()).flows, []);
@@ -135,7 +137,7 @@ fn without_steering_a_service_gets_no_flow() {
 }
 
 #[test]
-fn our_flows_are_the_same_for_500_followers_as_for_5() {
+fn service_flows_are_independent_of_follower_count() {
     let flows = [5, 500].map(|followers: i64| {
         let mut plan = plan(&group(|_| {}, &[]), on(), Install::Overlay);
         let ports = 10..10 + followers;

@@ -1,4 +1,5 @@
-//! The exact strings of the two design documents, with the names of ports filled in.
+//! Checks the planned flows against the exact flow strings in OKEP-6691 and the OVN-Kubernetes
+//! bridge design document, with port placeholders filled in.
 
 use super::*;
 
@@ -6,7 +7,8 @@ const DEFAULT_PATCH: u16 = 2;
 const UDN_PATCHES: [u16; 2] = [3, 4];
 const UPLINK: u16 = 1;
 
-/// OVN-Kubernetes, "External Bridge (breth0) OpenFlow Design": today's flows.
+/// The flows without steering, from "External Bridge (breth0) OpenFlow Design" in the
+/// OVN-Kubernetes docs.
 const BRETH0: [&str; 10] = [
     "priority=10, table=0, dl_dst=<bridgeMAC>, actions=output:<patch-default>,output:<patch-udn1>,...,NORMAL",
     "priority=10, table=0, in_port=<patch-X>, dl_src=<bridgeMAC>, actions=output:NORMAL",
@@ -20,9 +22,12 @@ const BRETH0: [&str; 10] = [
     "priority=14, table=1, icmp6, icmpv6_type=136, actions=FLOOD,output:<udn1-patch>,output:<udn2-patch>,...",
 ];
 
-/// OKEP-6691, scenarios 1 to 3 and "IPv6 NDP": priority, match and actions with the gate on. Its
-/// text names the NDP messages by their types: the match is that of ARP with `icmp6` in its place. `controller`
-/// and `resubmit` are ours: they take a reply to the followers that wait for it.
+/// The (priority, match, actions) of each flow with the gate on, from OKEP-6691 scenarios 1 to 3
+/// and "IPv6 NDP".
+///
+/// The OKEP only lists the NDP message types, so those matches are derived from the ARP one by
+/// substituting `icmp6`. We add the `controller` and `resubmit` actions to deliver replies to
+/// waiting followers.
 const OKEP: [(u16, &str, &str); 6] = [
     (
         52,
@@ -48,7 +53,8 @@ const OKEP: [(u16, &str, &str); 6] = [
     (0, "", "NORMAL"),
 ];
 
-/// What neighsteer adds to the OKEP in table 0: packet-ins of broadcast replies and announcements.
+/// Table 0 flows that neighsteer adds to the OKEP to trigger packet-ins for broadcast replies and
+/// announcements.
 const SHADOWS: [(u16, &str, &str); 2] = [
     (
         13,
@@ -62,22 +68,23 @@ const SHADOWS: [(u16, &str, &str); 2] = [
     ),
 ];
 
-/// One string, for one of the ports that `<patch-X>` and `<ext-ingress>` stand for, as we render
-/// it: no doubled spaces, and `NORMAL` for `output:NORMAL`, which is the same action.
-fn fill_in(template: &str, group: &BridgeGroup, any: u16) -> String {
+/// Expands a flow template, substituting `ofport` for `<patch-X>` and `<ext-ingress>`. To match our
+/// formatting, this also collapses double spaces and shortens `output:NORMAL` to the equivalent
+/// `NORMAL`.
+fn fill_in(template: &str, group: &BridgeGroup, ofport: u16) -> String {
     let [udn1, udn2] = UDN_PATCHES.map(|port| port.to_string());
     let default = DEFAULT_PATCH.to_string();
     let list = format!("{udn1},output:{udn2}");
     let mac = group.bridge_mac.to_string();
-    let any = any.to_string();
+    let ofport = ofport.to_string();
     let text = [
         ("<udn1-patch>,output:<udn2-patch>,...", list.as_str()),
         ("<udn1-patch>,...", &list),
         ("<patch-udn1>,...", &list),
         ("<patch-default>", &default),
         ("<default-patch>", &default),
-        ("<patch-X>", &any),
-        ("<ext-ingress>", &any),
+        ("<patch-X>", &ofport),
+        ("<ext-ingress>", &ofport),
         ("<phys>", &UPLINK.to_string()),
         ("<bridgeMAC>", &mac),
         ("output:NORMAL", "NORMAL"),
@@ -99,23 +106,23 @@ fn lines(plan: &BridgePlan) -> BTreeSet<String> {
 }
 
 #[test]
-fn todays_flows_are_those_of_the_bridge_design_and_no_others() {
+fn gate_off_flows_match_bridge_design() {
     let group = group(|_| {}, &[]);
     let patches = std::iter::once(DEFAULT_PATCH).chain(UDN_PATCHES);
-    let designed: BTreeSet<String> = patches
-        .flat_map(|any| BRETH0.map(|template| fill_in(template, &group, any)))
+    let expected: BTreeSet<String> = patches
+        .flat_map(|ofport| BRETH0.map(|template| fill_in(template, &group, ofport)))
         .collect();
-    assert_eq!(designed.len(), BRETH0.len() + 2 * UDN_PATCHES.len());
+    assert_eq!(expected.len(), BRETH0.len() + 2 * UDN_PATCHES.len());
     let plan = plan(&group, Gates::default(), Install::Complete);
-    assert_eq!(lines(&plan), designed);
+    assert_eq!(lines(&plan), expected);
 }
 
 #[test]
-fn the_flows_with_the_gate_on_are_those_of_the_okep_and_the_resolvers() {
+fn gate_on_flows_match_okep_plus_resolver_flows() {
     let group = group(|_| {}, &[7, 8]);
     let patches = || std::iter::once(DEFAULT_PATCH).chain(UDN_PATCHES);
     let ingress = [UPLINK, 7, 8];
-    let mut designed = BTreeSet::new();
+    let mut expected = BTreeSet::new();
     for (priority, matches, actions) in OKEP.into_iter().chain(SHADOWS) {
         let comma = if matches.is_empty() { "" } else { ", " };
         let template = format!("priority={priority}, table=0{comma}{matches}, actions={actions}");
@@ -124,25 +131,29 @@ fn the_flows_with_the_gate_on_are_those_of_the_okep_and_the_resolvers() {
         } else {
             patches().collect()
         };
-        designed.extend(ports.iter().map(|any| fill_in(&template, &group, *any)));
+        expected.extend(
+            ports
+                .iter()
+                .map(|ofport| fill_in(&template, &group, *ofport)),
+        );
     }
-    // The companion of egress validation, which the OKEP leaves to the bridge design.
-    designed.extend(patches().map(|any| fill_in(BRETH0[2], &group, any)));
+    // The drop flow for egress validation is only specified in the bridge design document.
+    expected.extend(patches().map(|ofport| fill_in(BRETH0[2], &group, ofport)));
     assert_eq!(
-        designed.len(),
+        expected.len(),
         6 * ingress.len() + 2 * patches().count() + 1
     );
-    // The snapshots have the text of these.
-    let resolvers = request_flows::request_flows(&group)
+    // The exact text of the resolver flows is covered by the snapshot tests.
+    let resolver_flows = request_flows::request_flows(&group)
         .into_iter()
         .chain(steering_flows::from_inside(&group));
-    designed.extend(resolvers.map(|flow| flow.to_string()));
-    assert_eq!(lines(&plan(&group, on(), Install::Complete)), designed);
+    expected.extend(resolver_flows.map(|flow| flow.to_string()));
+    assert_eq!(lines(&plan(&group, on(), Install::Complete)), expected);
     let overlay = lines(&plan(&group, on(), Install::Overlay));
     let steering = |line: &&String| line.contains("priority=52,");
-    let designed: BTreeSet<&String> = designed.iter().filter(steering).collect();
+    let expected: BTreeSet<&String> = expected.iter().filter(steering).collect();
     assert_eq!(
         overlay.iter().filter(steering).collect::<BTreeSet<_>>(),
-        designed
+        expected
     );
 }
