@@ -1,4 +1,5 @@
-//! How the crate reports a setting that it accepts although kubectl refuses it, or that it ignores.
+//! The callback used to warn about settings that this crate ignores, or accepts even though kubectl
+//! would reject them.
 
-/// Shows a warning to the user. The text is fixed, so it cannot quote a secret.
+/// Shows a warning to the user. Messages are static strings, so they cannot leak secrets.
 pub type Warn = fn(&'static str);

@@ -1,4 +1,4 @@
-//! Prints the ports and flows of a bridge, then what changes, until it is interrupted:
+//! Prints a bridge's ports and flows, then streams changes until interrupted:
 //!
 //! ```text
 //! cargo run -p neighsteer-openflow --example watch_bridge -- /var/run/openvswitch br0

@@ -1,8 +1,8 @@
-//! Ports and meters, as a bridge describes them.
+//! Port descriptions and meter statistics reported by a bridge.
 
 use crate::OfPort;
 
-/// A port as the bridge describes it over OpenFlow.
+/// An OpenFlow port description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortDescription {
     /// The OpenFlow port number.

@@ -1,4 +1,4 @@
-//! Why an operation on a bridge failed.
+//! The error type for OpenFlow operations.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -7,7 +7,7 @@ use crate::{
     wire::{Version, WireError},
 };
 
-/// Why an operation on a bridge failed.
+/// An error returned by an operation on a bridge.
 #[derive(Debug, thiserror::Error)]
 pub enum SwitchError {
     /// The management socket is missing: there is no such bridge, or ovs-vswitchd is not running.
@@ -18,7 +18,7 @@ pub enum SwitchError {
     SocketMissing {
         /// The bridge's name.
         bridge: String,
-        /// Where the socket should be.
+        /// The expected socket path.
         socket: PathBuf,
     },
     /// The management socket exists, but refuses connections.
@@ -29,14 +29,14 @@ pub enum SwitchError {
         /// The management socket's path.
         socket: PathBuf,
     },
-    /// The connection failed with an I/O error other than a missing socket, a refusal or a close by the bridge.
+    /// An I/O error not covered by `SocketMissing`, `Refused` or `Closed`.
     #[error("cannot {operation} on bridge {bridge}")]
     Connection {
         /// The bridge's name.
         bridge: String,
-        /// What was attempted, such as `list the flows`.
+        /// The failed operation, such as `list the flows`.
         operation: &'static str,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -48,7 +48,7 @@ pub enum SwitchError {
     Closed {
         /// The bridge's name.
         bridge: String,
-        /// What was attempted, such as `list the flows`.
+        /// The failed operation, such as `list the flows`.
         operation: &'static str,
     },
     /// The operation timed out.
@@ -59,7 +59,7 @@ pub enum SwitchError {
     Timeout {
         /// The bridge's name.
         bridge: String,
-        /// What was attempted, such as `list the flows`.
+        /// The failed operation, such as `list the flows`.
         operation: &'static str,
         /// The timeout that expired.
         after: Duration,
@@ -72,7 +72,7 @@ pub enum SwitchError {
     Version {
         /// The bridge's name.
         bridge: String,
-        /// The version that is needed.
+        /// The required version.
         version: Version,
     },
     /// The bridge sent a malformed OpenFlow message.
@@ -80,7 +80,7 @@ pub enum SwitchError {
     Malformed {
         /// The bridge's name.
         bridge: String,
-        /// What was attempted, such as `list the flows`.
+        /// The failed operation, such as `list the flows`.
         operation: &'static str,
         /// The structure that could not be decoded.
         #[source]
@@ -91,9 +91,9 @@ pub enum SwitchError {
     Endless {
         /// The bridge's name.
         bridge: String,
-        /// What was attempted, such as `list the flows`.
+        /// The failed operation, such as `list the flows`.
         operation: &'static str,
-        /// The most entries that are accepted.
+        /// The maximum number of entries.
         limit: usize,
     },
     /// The bridge rejected a request.
@@ -106,7 +106,7 @@ pub enum SwitchError {
         /// The OpenFlow error's name, for example `OFPBAC_BAD_OUT_PORT`.
         error: String,
     },
-    /// The bridge has no such port.
+    /// The port does not exist on the bridge.
     #[error("bridge {bridge} has no port {ofport}")]
     NoSuchPort {
         /// The bridge's name.

@@ -1,4 +1,4 @@
-//! Asynchronous messages of a bridge: flow updates, port status and packet-ins.
+//! Events that a bridge sends asynchronously: flow updates, port status changes and packet-ins.
 
 use crate::{Flow, Port, PortDescription};
 
@@ -11,8 +11,9 @@ pub enum FlowEvent {
     Deleted(Flow),
     /// A flow's actions or cookie changed. Holds its new state.
     Modified(Flow),
-    /// The bridge's queue of updates is full. Deletions are still reported. Added and modified
-    /// flows are reported just before [`FlowEvent::Resumed`], once each, in their latest state.
+    /// The bridge's update queue is full. Deletions are still reported, but additions and
+    /// modifications are deferred until just before [`FlowEvent::Resumed`], when each affected flow
+    /// is reported once in its latest state.
     Paused,
     /// The bridge has caught up after [`FlowEvent::Paused`].
     Resumed,
@@ -34,6 +35,6 @@ pub enum PortEvent {
 pub struct FrameCopy {
     /// The frame's ingress port.
     pub in_port: Port,
-    /// The frame from its Ethernet header on, possibly truncated.
+    /// The frame, starting at the Ethernet header. May be truncated.
     pub bytes: Vec<u8>,
 }

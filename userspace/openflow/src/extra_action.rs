@@ -1,38 +1,44 @@
-//! Actions that can be sent to a bridge, but have no variant in the released [`Action`].
+//! Additional actions that this crate can encode but that are not part of the public [`Action`]
+//! enum.
 
 use std::fmt;
 
 use crate::{Action, Cookie};
 
-/// An action without a variant in [`Action`], which cannot get one without breaking its users' `match`.
+/// An action kept out of [`Action`] because adding a variant would be a breaking change.
 ///
-/// [`Action::Other`] carries it in the syntax of ovs-ofctl. Convert with `into` and [`of`](Self::of).
+/// It is stored in [`Action::Other`] as a string in ovs-ofctl syntax. Use `into` and
+/// [`of`](Self::of) to convert between the two.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExtraAction {
     /// Like [`Action::Flood`], but also outputs to ports with no-flood.
     All,
-    /// Skips all further actions, also those of the flows that have resubmitted the frame.
+    /// Skips all remaining actions, including any in the flows that resubmitted the frame.
     Exit,
     /// Adds an 802.1Q tag.
     PushVlan,
     /// Sets `vlan_vid`, which includes the bit 0x1000 for a tagged frame.
     SetVlanVid(u16),
-    /// Resubmits a copy of the frame to two tables, so that later actions do not see what these change.
+    /// Resubmits a clone of the frame to two tables, so that any changes they make are invisible to
+    /// later actions.
     CloneResubmits([u8; 2]),
-    /// Makes the switch delete a table's flows with this cookie when the last flow with this action is deleted or
-    /// expires. It is a `learn` with `delete_learned`, which must not run: put [`Exit`](Self::Exit) before it.
+    /// Ties the lifetime of other flows to this one. When the last flow with this action is deleted
+    /// or expires, the switch deletes all flows with the given table and cookie.
+    ///
+    /// This is encoded as a `learn` with `delete_learned`. It must never execute, so put
+    /// [`Exit`](Self::Exit) before it.
     Owns(u8, Cookie),
 }
 
 impl ExtraAction {
-    /// The actions that tag an untagged frame.
+    /// Returns the actions that add a VLAN tag to an untagged frame.
     #[must_use]
     pub fn tag(vlan: u16) -> [Action; 2] {
         [Self::PushVlan, Self::SetVlanVid(0x1000 | vlan)].map(Action::from)
     }
 
-    /// The extra action that an action carries, if any.
+    /// Extracts the extra action stored in `action`, if any.
     #[must_use]
     pub fn of(action: &Action) -> Option<Self> {
         match action {
@@ -41,7 +47,7 @@ impl ExtraAction {
         }
     }
 
-    /// Parses the text that [`Display`](fmt::Display) writes; `None` for any other.
+    /// Parses the [`Display`](fmt::Display) format. Returns `None` for anything else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let between = |start, end| text.strip_prefix::<&str>(start)?.strip_suffix::<&str>(end);
         if let Some(vid) = between("set_field:", "->vlan_vid") {
@@ -93,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_action_gives_back_the_extra_action_that_it_carries() {
+    fn extra_actions_round_trip_through_action() {
         for extra in [
             ExtraAction::All,
             ExtraAction::Exit,

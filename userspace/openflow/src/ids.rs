@@ -9,17 +9,18 @@ use crate::OfPort;
 pub struct Cookie(pub u64);
 
 impl Cookie {
-    /// The upper half of all cookies of neighsteer: `neig` in ASCII.
+    /// The upper 32 bits of every neighsteer cookie: `neig` in ASCII.
     const OWN: u64 = 0x6e65_6967;
 
-    /// The cookie of neighsteer whose lower half is these four ASCII characters.
+    /// Creates a neighsteer cookie with the four ASCII characters in `name` as its lower 32 bits.
     #[doc(hidden)]
     #[must_use]
     pub const fn own(name: [u8; 4]) -> Self {
         Self(Self::OWN << 32 | u32::from_be_bytes(name) as u64)
     }
 
-    /// Whether a flow with this cookie is neighsteer's, or was learnt by a flow of neighsteer.
+    /// Returns `true` if the cookie belongs to neighsteer. This includes flows created by its
+    /// `learn` actions.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_own(self) -> bool {
@@ -39,10 +40,10 @@ impl fmt::Debug for Cookie {
     }
 }
 
-/// A port of a bridge, in a match or an action.
+/// A bridge port referenced by a match or an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Port {
-    /// An ordinary port, by its OpenFlow number.
+    /// A regular port, identified by its OpenFlow port number.
     Number(OfPort),
     /// The bridge's internal port to the host (`LOCAL`).
     Local,

@@ -1,7 +1,8 @@
-//! Flows that `ovs-ofctl -O OpenFlow13 replace-flows` leaves in place.
+//! Lasting flows, which are encoded so that they survive `ovs-ofctl -O OpenFlow13 replace-flows`.
 //!
-//! That command reads all flows, and deletes each unknown one by its exact match. OpenFlow 1.3 cannot express a match on
-//! one bit of the VLAN priority (PCP), so such a flow is read with another match, and the deletion misses it.
+//! That command dumps all flows and deletes each unknown one by exact match. OpenFlow 1.3 cannot
+//! express a match on a single bit of the VLAN priority (PCP), so such a flow is dumped with a
+//! different match and the deletion misses it.
 //!
 //! A lasting flow is therefore written as two halves, one for each value of that bit. Together they match the same frames
 //! as the ordinary flow. This crate reads them as one [`Flow`].
@@ -16,18 +17,18 @@ const VID_AND_PRESENT: u16 = 0x1fff;
 const LOWEST_PCP_BIT: u16 = 0x2000;
 const PCP: u16 = 0xe000;
 
-/// The hard timeout of a lasting flow in seconds; 0 for none.
+/// Returns the hard timeout for a lasting flow in seconds, or 0 for no timeout.
 #[doc(hidden)]
 pub type HardTimeout = fn(&Flow) -> u16;
 
-/// A flow's timeouts in seconds; 0 for none.
+/// A flow's timeouts in seconds. Zero disables a timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Timeouts {
     pub(crate) idle: u16,
     pub(crate) hard: u16,
 }
 
-/// A match on `vlan_tci`, which takes the place of `dl_vlan`.
+/// A masked match on `vlan_tci`, used instead of `dl_vlan`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tci {
     pub(crate) value: u16,
@@ -35,13 +36,14 @@ pub(crate) struct Tci {
 }
 
 impl Tci {
-    /// The lasting match for frames without a tag. It needs no second half.
+    /// Matches untagged frames. A lasting flow with this match doesn't need a second half.
     pub(crate) const UNTAGGED: Self = Self {
         value: 0,
         mask: u16::MAX,
     };
 
-    /// The two lasting matches for the frames of a VLAN; for `None`, for all frames.
+    /// Returns the two matches that together cover all frames on `vlan`, or all frames if `vlan` is
+    /// `None`.
     pub(crate) fn halves(vlan: Option<u16>) -> Vec<Self> {
         let (value, mask) = vlan.map_or((0, 0), |vlan| (PRESENT | vlan, VID_AND_PRESENT));
         let half = |bit| Self {
@@ -63,10 +65,11 @@ impl Tci {
     }
 }
 
-/// The flow that makes Open vSwitch match the whole PCP in its datapath flows. With the halves alone it would match one
-/// bit, and tc offloads no such flow for tagged packets.
+/// Returns a dummy flow that forces Open vSwitch to match the whole PCP in its datapath flows.
+/// Otherwise they would match only the bit that the halves use, and tc cannot offload such flows
+/// for tagged packets.
 ///
-/// It takes no traffic: its ARP operation is unassigned.
+/// The flow matches an unassigned ARP opcode, so it doesn't affect traffic.
 #[doc(hidden)]
 #[must_use]
 pub fn pcp_flow(cookie: Cookie) -> Flow {
@@ -83,7 +86,8 @@ pub fn pcp_flow(cookie: Cookie) -> Flow {
     }
 }
 
-/// Whether a flow has the table, priority and match of [`pcp_flow`]. [`Match`] has no field for its PCP.
+/// Recognises [`pcp_flow`] by its table, priority and match, since [`Match`] cannot represent the
+/// PCP itself.
 fn is_pcp_flow(flow: &Flow) -> bool {
     flow.key() == pcp_flow(flow.cookie).key()
 }
@@ -97,7 +101,7 @@ pub(crate) fn strip_pcp_match(mut flow: Flow) -> Flow {
     flow
 }
 
-/// Merges the halves in a dump, and adds up their counters.
+/// Merges the two halves of each lasting flow in a dump, summing their counters.
 pub(crate) fn merge(dump: impl Iterator<Item = InstalledFlow>) -> Vec<InstalledFlow> {
     let mut merged: Vec<InstalledFlow> = Vec::new();
     let mut positions = HashMap::new();
@@ -126,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_flow_with_the_priority_of_the_pcp_flow_has_two_halves() {
+    fn other_flow_at_pcp_flow_priority_has_two_halves() {
         let masks = |flow| Tci::of(flow).iter().map(|tci| tci.mask).collect::<Vec<_>>();
         let pcp = pcp_flow(Cookie(7));
         let other = Flow {

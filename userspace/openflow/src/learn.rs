@@ -7,23 +7,23 @@ use crate::Cookie;
 /// A `learn` action (ovs-actions(7)) for an ARP request or NS. The learnt flow outputs the reply to
 /// the request's ingress port.
 ///
-/// The learnt flow matches only the low ten bits of the request's target address. That bounds these
-/// flows at 1,024 for each kind of request; the action's own `limit` does not count requests that a
-/// controller sends.
+/// The learnt flow matches only the low ten bits of the target address, which caps the number of
+/// learnt flows at 1,024 per request kind. The action's own `limit` would not work, because it
+/// ignores requests sent by a controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LearnReply {
     /// Whether the action is for ARP requests or NS.
     pub request: Request,
-    /// The table of the learnt flow.
+    /// The table to add the learnt flow to.
     pub table: u8,
-    /// The cookie of the learnt flow. The switch deletes learnt flows together with the last flow
-    /// that learns them (`delete_learned`).
+    /// The learnt flow's cookie. The switch deletes learnt flows once the last flow with this
+    /// action is removed (`delete_learned`).
     pub cookie: Cookie,
-    /// Seconds from the last matching request until the switch deletes the learnt flow.
+    /// The learnt flow expires this many seconds after the last matching request.
     pub hard_timeout: u16,
 }
 
-/// The kind of a neighbour request.
+/// The type of neighbour request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Request {
     /// An ARP request.
@@ -48,7 +48,7 @@ impl fmt::Display for LearnReply {
 }
 
 impl LearnReply {
-    /// Parses exactly the text that [`Display`](fmt::Display) writes; `None` for any other.
+    /// Parses the exact [`Display`](fmt::Display) format. Returns `None` for anything else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (table, cookie, hard_timeout) = parse_arguments(text)?;
         let learn = Self {
@@ -69,7 +69,7 @@ impl LearnReply {
     }
 }
 
-/// The table, cookie and hard timeout in the text of a `learn` action.
+/// Extracts the table, cookie and hard timeout from a formatted `learn` action.
 pub(crate) fn parse_arguments(text: &str) -> Option<(u8, Cookie, u16)> {
     let value = |name: &str| {
         let (_, rest) = text.split_once(name)?;

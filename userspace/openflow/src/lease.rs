@@ -1,25 +1,27 @@
-//! A flow that exists only while a program renews it.
+//! Leases are learnt flows that expire unless they are renewed. A lease marks packets, so other
+//! flows can match on the mark to apply only while the lease is held.
 
 use std::fmt;
 
 use crate::{Action, Cookie, Match};
 
-/// The packet mark that a lease sets: `neig` in ASCII. A register cannot be used: earlier releases
-/// cannot delete a flow that matches on one, which they must do after a rollback.
+/// The packet mark set by a lease: `neig` in ASCII. We can't use a register, because older releases
+/// would be unable to delete flows that match on it after a rollback.
 const MARK: u32 = 0x6e65_6967;
 
-/// A `learn` action whose learnt flow sets a mark on every packet in its table, until its hard timeout.
+/// A `learn` action that installs a flow to mark every packet in a table until a hard timeout
+/// expires.
 ///
-/// Running the action again restarts the timeout without a revalidation, which a flow-mod would
-/// cause. The switch deletes the learnt flow together with the last flow that has this action.
+/// Running the action again resets the timeout and, unlike a flow-mod, doesn't trigger
+/// revalidation. The switch deletes the learnt flow once the last flow with this action is removed.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The table of the learnt flow.
+    /// The table to add the learnt flow to.
     pub table: u8,
     /// The cookie of the learnt flow.
     pub cookie: Cookie,
-    /// Seconds from the last renewal until the switch deletes the learnt flow.
+    /// The learnt flow expires this many seconds after the last renewal.
     pub hard_timeout: u16,
 }
 
@@ -32,7 +34,7 @@ impl Lease {
         matches
     }
 
-    /// Parses exactly the text that [`Display`](fmt::Display) writes; `None` for any other.
+    /// Parses the exact [`Display`](fmt::Display) format. Returns `None` for anything else.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (table, cookie, hard_timeout) = crate::learn::parse_arguments(text)?;
         let lease = Self {

@@ -1,4 +1,4 @@
-//! The match of a flow.
+//! Match criteria, which select the frames that a flow applies to.
 
 use std::{
     collections::BTreeSet,
@@ -33,7 +33,7 @@ impl Protocol {
 }
 
 impl fmt::Display for Protocol {
-    /// The keyword in the syntax of ovs-ofctl(8).
+    /// Writes the protocol's ovs-ofctl(8) keyword.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Arp => "arp",
@@ -69,16 +69,16 @@ pub struct Match {
     pub icmpv6_type: Option<u8>,
     /// The target address of a Neighbor Solicitation or Advertisement.
     pub nd_target: Option<Ipv6Addr>,
-    /// Other or masked fields, as text in the style of ovs-ofctl. Of these, only the multicast bit of `dl_dst` can be
-    /// sent to a bridge.
+    /// Masked fields and any fields not listed above, in ovs-ofctl syntax. The only one that can be
+    /// sent to a bridge is the `dl_dst` multicast bit.
     pub other: BTreeSet<Box<str>>,
 }
 
-/// The field in [`Match::other`] for frames to a broadcast or multicast MAC.
+/// The [`Match::other`] entry that matches broadcast and multicast frames.
 pub(crate) const MULTICAST: &str = "dl_dst=01:00:00:00:00:00/01:00:00:00:00:00";
 
 impl Match {
-    /// The match for all frames to a broadcast or multicast MAC.
+    /// Returns a match for all broadcast and multicast frames.
     #[doc(hidden)]
     #[must_use]
     pub fn multicast() -> Self {
@@ -88,7 +88,7 @@ impl Match {
         }
     }
 
-    /// Whether every frame matches.
+    /// Returns `true` if no fields are set, so that every frame matches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -105,7 +105,7 @@ pub(crate) fn set<T>(field: &mut Option<T>, value: Option<T>) -> bool {
 }
 
 impl fmt::Display for Match {
-    /// The match in the syntax of ovs-ofctl(8).
+    /// Formats the match in ovs-ofctl(8) syntax.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fn field(name: &str, value: Option<impl fmt::Display>) -> Option<String> {
             value.map(|value| format!("{name}{value}"))

@@ -1,5 +1,5 @@
-//! The limit on metered packet-ins.
+//! The rate limit applied to metered packet-ins.
 
-/// The rate (packets per second) and the burst size of the meter of an
-/// [`crate::Action::MeteredController`].
+/// The meter rate for [`crate::Action::MeteredController`], in packets per second. Also used as the
+/// burst size.
 pub const PACKET_IN_RATE: u32 = 500;

@@ -1,4 +1,5 @@
-//! The connection that reads, monitors and writes [`PipelineFlow`]s.
+//! A long-lived connection for reading, monitoring and writing [`PipelineFlow`]s on OVN's
+//! integration bridge.
 
 pub use crate::pipeline_flow::{Field, Fields, PipelineAction, PipelineEvent, PipelineFlow};
 use crate::{
@@ -16,7 +17,7 @@ impl Pipeline {
     /// Connects to a bridge.
     ///
     /// # Errors
-    /// Like all methods: if the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request, as do the other methods.
     pub async fn connect(switch: &Switch, bridge: &str) -> Result<Self, SwitchError> {
         let operation = "maintain the shared lookup";
         let mut session = switch.connect(bridge, operation, Version::V1_3).await?;
@@ -24,8 +25,8 @@ impl Pipeline {
         Ok(Self(session))
     }
 
-    /// The flows with this cookie, if one is given, and with at least these fields. Call this
-    /// before [`monitor`](Self::monitor), whose events would mix with the result.
+    /// Lists the flows whose match includes `fields`, optionally filtered by cookie. Call this
+    /// before [`monitor`](Self::monitor), or monitor events will be mixed into the result.
     pub async fn dump(
         &mut self,
         cookie: Option<Cookie>,
@@ -42,13 +43,13 @@ impl Pipeline {
         Ok(flows.collect())
     }
 
-    /// Adds a monitor for a table's flows with at least these fields. Each installed flow has an
-    /// event when this returns.
+    /// Starts monitoring the flows in `table` whose match includes `fields`. By the time this
+    /// returns, an event has been queued for each existing flow.
     pub async fn monitor(&mut self, table: u8, fields: &Fields) -> Result<(), SwitchError> {
         self.request(Request::PipelineEvents(table, fields)).await
     }
 
-    /// Subscribes to the packet-ins of [`PipelineAction::PacketIn`].
+    /// Subscribes to packet-ins sent by [`PipelineAction::PacketIn`].
     pub async fn watch_packet_ins(&mut self) -> Result<(), SwitchError> {
         self.0.send(Request::ControllerId(CONTROLLER_ID))?;
         self.0.send(Request::ChooseEvents(Events::Frames))?;
@@ -56,7 +57,8 @@ impl Pipeline {
         self.request(Request::Barrier).await
     }
 
-    /// Adds a meter that passes `rate` packets a second. Only flows that are written afterwards use it.
+    /// Adds a meter limited to `rate` packets per second. It only applies to flows written after
+    /// this call.
     pub async fn add_meter(&mut self, meter: u32, rate: u32) -> Result<(), SwitchError> {
         self.0.send(Request::AddMeter(meter, rate))?;
         self.request(Request::Barrier).await
@@ -69,7 +71,7 @@ impl Pipeline {
         self.request(Request::Barrier).await
     }
 
-    /// Waits until there are events to take. Cancel-safe.
+    /// Waits until at least one event is queued. Cancel-safe.
     pub async fn changed(&mut self) -> Result<(), SwitchError> {
         while self.0.pipeline_events.as_ref().is_none_or(Vec::is_empty) {
             self.0.next_event().await?;
@@ -77,7 +79,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// The monitors' events since the last call.
+    /// Drains the events received since the last call.
     pub fn take_events(&mut self) -> Vec<PipelineEvent> {
         self.0
             .pipeline_events
@@ -85,7 +87,8 @@ impl Pipeline {
             .unwrap_or_default()
     }
 
-    /// Deletes and then adds flows, in one bundle. `idle_timeout` gives a flow's timeout in seconds, or 0 for none.
+    /// Deletes and then adds flows in a single bundle. `idle_timeout` returns each flow's timeout
+    /// in seconds, or 0 for no timeout.
     pub async fn write(
         &mut self,
         delete: &[&PipelineFlow],

@@ -1,4 +1,5 @@
-//! Flows that match and change registers, as those of OVN's pipeline on the integration bridge do.
+//! Types for flows that match and set registers, like the ones in OVN's pipeline on the integration
+//! bridge.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use crate::Cookie;
 /// Controller ID for packet-ins from the integration bridge.
 pub(crate) const CONTROLLER_ID: u16 = 0x6e76;
 
-/// A field that a [`PipelineFlow`] matches or changes as a whole.
+/// A field that a [`PipelineFlow`] matches or sets without a mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field {
     /// `metadata`.
@@ -18,11 +19,11 @@ pub enum Field {
     EthType,
     /// `reg0` to `reg15`.
     Reg(u8),
-    /// Any other or masked field. It cannot be written.
+    /// A masked or unsupported field. Cannot be encoded.
     Other,
 }
 
-/// A match: the value of each field.
+/// The fields to match and their required values.
 pub type Fields = BTreeMap<Field, u64>;
 
 /// An action of a [`PipelineFlow`].
@@ -34,7 +35,7 @@ pub enum PipelineAction {
     Resubmit(u8),
     /// Causes a [`PipelineEvent::PacketIn`].
     PacketIn {
-        /// The meter that limits the packet-ins. The packet itself continues in any case.
+        /// The meter that rate-limits the packet-ins. The original packet is unaffected.
         meter: u32,
     },
     /// [`ExtraAction::Exit`](crate::ExtraAction::Exit).
@@ -43,7 +44,7 @@ pub enum PipelineAction {
     Owns(u8, Cookie),
 }
 
-/// A flow of the integration bridge.
+/// A flow on the integration bridge.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PipelineFlow {
     /// The flow's table.
@@ -54,17 +55,19 @@ pub struct PipelineFlow {
     pub cookie: Cookie,
     /// The flow's match.
     pub fields: Fields,
-    /// The flow's actions. A dump has only `Set` and `Resubmit`, and a flow monitor has none.
+    /// The flow's actions. Dumps only include `Set` and `Resubmit`, and flow monitors omit actions
+    /// entirely.
     pub actions: Vec<PipelineAction>,
 }
 
-/// What a dump, a flow monitor or a packet-in reports.
+/// An event from a flow dump, a flow monitor or a packet-in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PipelineEvent {
     /// The flow is installed, or was added or modified.
     Present(PipelineFlow),
-    /// The flow has expired, or another connection has deleted it.
+    /// The flow expired or was deleted by another connection.
     Deleted(PipelineFlow),
-    /// A packet has run [`PipelineAction::PacketIn`]. The fields are its Ethernet type and the registers that are not 0.
+    /// A packet hit [`PipelineAction::PacketIn`]. Contains its Ethernet type and non-zero
+    /// registers.
     PacketIn(Fields),
 }

@@ -1,4 +1,4 @@
-//! Items of earlier releases that the agent no longer uses.
+//! Public items that the agent no longer uses, kept for compatibility with earlier releases.
 
 use crate::Cookie;
 
@@ -8,7 +8,7 @@ use crate::Cookie;
 pub struct FlowCounter {
     /// The flow's cookie.
     pub cookie: Cookie,
-    /// The whole seconds since the flow was added.
+    /// The flow's age in whole seconds.
     pub seconds: u32,
     /// How many packets have matched the flow.
     pub packets: u64,

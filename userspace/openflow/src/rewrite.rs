@@ -1,4 +1,4 @@
-//! The connection that writes one cookie's [`RewriteFlow`]s.
+//! Installs and monitors a set of [`RewriteFlow`]s that share a cookie.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +12,8 @@ use crate::{
     wire::{Message, Request, Version},
 };
 
-/// An OpenFlow connection that writes one cookie's flows for rewriting destination MACs on one bridge. It stays open,
-/// so that a write takes one round trip.
+/// Manages the flows that rewrite destination MACs on a bridge under a given cookie. The OpenFlow
+/// connection is kept open so that a write takes a single round trip.
 #[derive(Debug)]
 pub struct RewriteTable {
     session: Session,
@@ -26,11 +26,12 @@ pub struct RewriteTable {
 }
 
 impl Switch {
-    /// Opens a connection for the rewrite flows with this cookie, and monitors `table`. If that
-    /// table has leftover flows with the cookie, deletes the cookie's flows in all tables.
+    /// Opens a connection for managing rewrite flows under `cookie` and starts monitoring `table`.
+    /// If the table contains leftover flows with that cookie, the cookie is first purged from all
+    /// tables.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn rewrite_table(
         &self,
         bridge: &str,
@@ -60,7 +61,7 @@ impl Switch {
     /// Deletes all flows with this cookie.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn delete_by_cookie(&self, bridge: &str, cookie: Cookie) -> Result<(), SwitchError> {
         let mut session = self.connect(bridge, "delete flows", Version::V1_3).await?;
         session.send(Request::DeleteByCookie(cookie))?;
@@ -69,31 +70,32 @@ impl Switch {
 }
 
 impl RewriteTable {
-    /// Whether the last write had no flows, or there was none. Flows that have timed out since still count.
+    /// Returns `true` if nothing has been written yet or the last write was empty. Flow expiry is
+    /// not taken into account.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.written.is_empty()
     }
 
-    /// Replaces the previously written flows with `flows`, in one bundle. All timeouts restart, and
-    /// flows that stay keep their counters.
+    /// Replaces the previously written flows with `flows` in a single bundle. All timeouts are
+    /// reset, and unchanged flows keep their counters.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request. It may then have some of the flows:
-    /// reconnect, which deletes them.
+    /// Fails if the bridge is unreachable or rejects a request. Some flows may be left installed;
+    /// reconnect to delete them.
     pub async fn write(&mut self, flows: BTreeSet<RewriteFlow>) -> Result<(), SwitchError> {
         if flows.is_empty() && self.is_empty() {
             return Ok(());
         }
         self.session.send(Request::OpenBundle)?;
         for flow in self.written.difference(&flows) {
-            for tci in self.forms(flow) {
+            for tci in self.tci_matches(flow) {
                 self.session
                     .send(Request::DeleteRewrite(self.cookie, flow, tci))?;
             }
         }
         for flow in &flows {
-            for tci in self.forms(flow) {
+            for tci in self.tci_matches(flow) {
                 self.session
                     .send(Request::AddRewrite(self.cookie, flow, tci))?;
             }
@@ -102,10 +104,11 @@ impl RewriteTable {
         self.request(Request::CommitBundle).await.map(drop)
     }
 
-    /// How many packets the installed flows have rewritten, by their original Ethernet destination.
+    /// Returns the number of packets rewritten by the installed flows, keyed by original
+    /// destination MAC.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn packets(&mut self) -> Result<BTreeMap<Mac, u64>, SwitchError> {
         let mut packets = BTreeMap::<Mac, u64>::new();
         for part in self.request(Request::Flows(Some(self.cookie))).await? {
@@ -125,11 +128,11 @@ impl RewriteTable {
         Ok(packets)
     }
 
-    /// Waits until one of our flows in the monitored table is deleted, by any connection or by its
-    /// timeout. Cancel-safe.
+    /// Waits until one of our flows in the monitored table expires or is deleted by any connection.
+    /// Cancel-safe.
     ///
     /// # Errors
-    /// If the connection has ended.
+    /// Fails if the connection is lost.
     pub async fn deletion(&mut self) -> Result<(), SwitchError> {
         while !mem::take(&mut self.has_deletion) {
             let message = self.session.next_event().await?.message;
@@ -138,8 +141,9 @@ impl RewriteTable {
         Ok(())
     }
 
-    /// The forms in which a flow is written; `None` is the ordinary one.
-    fn forms(&self, flow: &RewriteFlow) -> Vec<Option<Tci>> {
+    /// Returns the `vlan_tci` match for each flow-mod needed to write `flow`. An ordinary
+    /// (non-lasting) flow yields a single `None`.
+    fn tci_matches(&self, flow: &RewriteFlow) -> Vec<Option<Tci>> {
         if !self.is_lasting {
             return vec![None];
         }

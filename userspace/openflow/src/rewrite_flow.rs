@@ -16,11 +16,12 @@ pub enum Rewrite {
     Once(u8),
     /// Sets the Ethernet destination.
     Destination(Mac),
-    /// No action. The flow exempts its packets from the rewrite flows of lower priority.
+    /// Does nothing, which exempts matching packets from lower-priority rewrite flows.
     Keep,
 }
 
-/// One of the flows that together replace the destination MAC of packets, as after a failover. It has a hard timeout.
+/// One of a set of flows that rewrite destination MACs, for example after a failover. Expires after
+/// a hard timeout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RewriteFlow {
     /// The flow's table.
@@ -33,6 +34,6 @@ pub struct RewriteFlow {
     pub destination: Option<(IpAddr, u8)>,
     /// What the flow does with a packet.
     pub action: Rewrite,
-    /// Seconds from the last write until the switch deletes the flow.
+    /// The flow expires this many seconds after it was last written.
     pub hard_timeout: u16,
 }

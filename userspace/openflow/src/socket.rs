@@ -1,4 +1,5 @@
-//! Unix sockets. The kubectl plugin links this crate on Windows, where tokio has none and connecting fails.
+//! A portability shim for Unix sockets. The kubectl plugin links this crate on Windows, where tokio
+//! doesn't support them, so connecting always fails there.
 
 use std::{io, path::Path};
 

@@ -1,4 +1,5 @@
-//! Operations on a bridge: flows, ports, meters and packet-outs.
+//! The OpenFlow client. Provides one-shot operations to list and modify a bridge's flows, ports and
+//! meters, and to send packet-outs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,8 +15,8 @@ use crate::{
     wire::{Message, Request, Version},
 };
 
-/// An OpenFlow client for the bridges of one ovs-vswitchd. Each operation opens its own connection, which takes less
-/// than a millisecond and leaves nothing to keep alive.
+/// An OpenFlow client for the bridges of one ovs-vswitchd instance. Each operation opens its own
+/// connection, which takes under a millisecond and avoids the need for keepalives.
 #[derive(Clone, Debug)]
 pub struct Switch {
     rundir: PathBuf,
@@ -26,8 +27,8 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// A handle on the bridges whose management sockets are `<rundir>/<bridge>.mgmt`. Each
-    /// operation times out after ten seconds.
+    /// Creates a client that connects to `<rundir>/<bridge>.mgmt`. Operations time out after ten
+    /// seconds by default.
     #[must_use]
     pub fn new(rundir: impl Into<PathBuf>) -> Self {
         Self {
@@ -53,8 +54,9 @@ impl Switch {
         self
     }
 
-    /// Sets the idle timeout of lasting flows in seconds; 0 for none. A flow with an idle timeout matches only frames
-    /// without a VLAN priority, because its other half would expire.
+    /// Sets the idle timeout for lasting flows in seconds, with 0 meaning no timeout. A flow with
+    /// an idle timeout is only installed for frames without a VLAN priority, since its other half
+    /// would expire.
     #[doc(hidden)]
     #[must_use]
     pub fn with_idle_timeout(mut self, idle_timeout: fn(&Flow) -> u16) -> Self {
@@ -62,14 +64,14 @@ impl Switch {
         self
     }
 
-    /// Whether this client adds lasting flows.
+    /// Returns whether this client adds lasting flows.
     #[doc(hidden)]
     #[must_use]
     pub const fn has_lasting_flows(&self) -> bool {
         self.lasting.is_some()
     }
 
-    /// The requests that add a flow in this client's form.
+    /// Returns the requests needed to add `flow`, as a lasting flow if those are enabled.
     pub(crate) fn additions<'a>(&self, flow: &'a Flow) -> Vec<Request<'a>> {
         let Some(hard_timeout) = self.lasting else {
             return vec![Request::Add(flow)];
@@ -86,13 +88,14 @@ impl Switch {
         halves.into_iter().map(add).collect()
     }
 
-    /// The directory of the bridges' management sockets.
+    /// Returns the directory containing the management sockets.
     #[must_use]
     pub fn rundir(&self) -> &Path {
         &self.rundir
     }
 
-    /// Opens a connection for one operation. Errors quote `operation`, such as `list the flows`.
+    /// Opens a connection for a single operation. `operation` describes it in error messages, e.g.
+    /// `list the flows`.
     pub(crate) async fn connect(
         &self,
         bridge: &str,
@@ -102,10 +105,10 @@ impl Switch {
         Session::connect(&self.rundir, self.timeout, bridge, operation, version).await
     }
 
-    /// The flows of a bridge: those with exactly this cookie, or all of them.
+    /// Lists a bridge's flows, optionally filtered by exact cookie.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn dump_flows(
         &self,
         bridge: &str,
@@ -114,10 +117,10 @@ impl Switch {
         self.list_flows(bridge, Request::Flows(cookie)).await
     }
 
-    /// The flows of a bridge whose match is `matches` or narrower.
+    /// Lists the flows whose match is at least as specific as `matches`.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn dump_flows_matching(
         &self,
         bridge: &str,
@@ -146,7 +149,7 @@ impl Switch {
     /// Sends frames through `NORMAL` (packet-out), as if they had arrived on the port `from`.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn switch_frames(
         &self,
         bridge: &str,
@@ -163,10 +166,10 @@ impl Switch {
         }
     }
 
-    /// Resubmits a frame to a table (packet-out), and waits until the bridge has done that.
+    /// Resubmits a frame to a table (packet-out) and waits for the bridge to process it.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     #[doc(hidden)]
     pub async fn resubmit(&self, bridge: &str, table: u8, frame: &[u8]) -> Result<(), SwitchError> {
         let mut session = self.connect(bridge, "send frames", Version::V1_0).await?;
@@ -177,10 +180,10 @@ impl Switch {
         }
     }
 
-    /// The statistics of a bridge's meters.
+    /// Returns statistics for each meter on a bridge.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn meters(&self, bridge: &str) -> Result<Vec<Meter>, SwitchError> {
         let mut session = self
             .connect(bridge, "list the meters", Version::V1_3)
@@ -197,7 +200,8 @@ impl Switch {
     /// Meters that the new flows use are added first; a rejected meter is ignored.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request. A rejected bundle changes no flow.
+    /// Fails if the bridge is unreachable or rejects a request. If the bundle is rejected, no flows
+    /// are changed.
     pub async fn change_flows(
         &self,
         bridge: &str,
@@ -218,8 +222,9 @@ impl Switch {
             })
             .collect();
         for meter in meters {
-            // A flow binds to its meter when it is added, so the meter comes first. Adding it fails
-            // if it exists or the datapath has no meters; the flows work in both cases.
+            // Flows bind to their meter when they are added, so add the meter first. This fails if
+            // it already exists or the datapath doesn't support meters, but the flows work either
+            // way.
             session.send(Request::AddMeter(meter, PACKET_IN_RATE))?;
             session.send_and_wait(Request::Barrier).await?;
         }
@@ -253,11 +258,11 @@ impl Switch {
         Ok(())
     }
 
-    /// The IDs among `meters` that exist on the bridge with exactly the settings that
-    /// [`Switch::change_flows`] gives a meter.
+    /// Returns the subset of `meters` that exist on the bridge and are configured exactly as
+    /// [`Switch::change_flows`] would create them.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn packet_in_meters(
         &self,
         bridge: &str,
@@ -278,10 +283,10 @@ impl Switch {
             .collect())
     }
 
-    /// The ID and the rate of each meter whose rate is in packets per second.
+    /// Returns `(ID, rate)` for each meter whose rate is in packets per second.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn meter_rates(&self, bridge: &str) -> Result<Vec<(u32, u32)>, SwitchError> {
         let mut session = self
             .connect(bridge, "list the meters", Version::V1_3)
@@ -300,7 +305,7 @@ impl Switch {
     /// Deletes the meters with these IDs.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn delete_meters(&self, bridge: &str, meters: &[u32]) -> Result<(), SwitchError> {
         if meters.is_empty() {
             return Ok(());
@@ -315,10 +320,11 @@ impl Switch {
         }
     }
 
-    /// Adds flows in one bundle. Each replaces a flow with the same table, priority and match, whatever its cookie.
+    /// Adds flows in a single bundle, replacing existing flows with the same table, priority and
+    /// match regardless of cookie.
     ///
     /// # Errors
-    /// As [`Switch::change_flows`].
+    /// See [`Switch::change_flows`].
     pub async fn add_flows(&self, bridge: &str, flows: &[Flow]) -> Result<(), SwitchError> {
         let changes = FlowChanges {
             add: flows.to_vec(),
@@ -327,11 +333,11 @@ impl Switch {
         self.change_flows(bridge, &changes).await
     }
 
-    /// Deletes, in one bundle, the installed flows with exactly the cookie, table, priority and match of one of
-    /// `flows`.
+    /// Deletes `flows` in a single bundle. The cookie, table, priority and match must all be
+    /// identical.
     ///
     /// # Errors
-    /// As [`Switch::change_flows`].
+    /// See [`Switch::change_flows`].
     pub async fn delete_flows(&self, bridge: &str, flows: &[Flow]) -> Result<(), SwitchError> {
         let changes = FlowChanges {
             delete: flows.to_vec(),
@@ -343,7 +349,7 @@ impl Switch {
     /// Outputs frames to one port (packet-out), and returns once the bridge has processed them.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn output(
         &self,
         bridge: &str,
@@ -360,10 +366,10 @@ impl Switch {
         }
     }
 
-    /// The ports of a bridge except LOCAL, sorted by number.
+    /// Lists a bridge's ports in numerical order, excluding LOCAL.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn ports(&self, bridge: &str) -> Result<Vec<PortDescription>, SwitchError> {
         let mut session = self
             .connect(bridge, "list the ports", Version::V1_0)
@@ -371,10 +377,11 @@ impl Switch {
         Ok(ports(&session.list(Request::Ports).await?))
     }
 
-    /// The ports with `OFPPC_NO_RECV` or `OFPPC_NO_FWD`, each with the action of `ovs-ofctl mod-port` that clears the flag.
+    /// Lists the ports that have `OFPPC_NO_RECV` or `OFPPC_NO_FWD` set, along with the
+    /// `ovs-ofctl mod-port` action that clears the flag.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     #[doc(hidden)]
     pub async fn blocked_ports(
         &self,
@@ -398,7 +405,8 @@ impl Switch {
     /// does not stop the others.
     ///
     /// # Errors
-    /// The first failure: the bridge is unreachable, lacks a port, or rejects a change.
+    /// Returns the first error if the bridge is unreachable, a port is missing, or a change is
+    /// rejected.
     pub async fn set_no_flood(
         &self,
         bridge: &str,
@@ -443,7 +451,8 @@ impl Switch {
     }
 }
 
-/// The requests that delete the lasting or the ordinary form of a flow. Only neighsteer's flows have a lasting form.
+/// Returns the requests needed to delete a flow in either its lasting or its ordinary form. Only
+/// neighsteer's flows have a lasting form.
 pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
     if !is_lasting {
         return vec![Request::Delete(flow)];
@@ -457,7 +466,8 @@ pub(crate) fn deletions(flow: &Flow, is_lasting: bool) -> Vec<Request<'_>> {
         .collect()
 }
 
-/// The ports in a multipart reply, with their MACs, by port number.
+/// Indexes the ports in a multipart reply by number. Each entry holds the description, MAC and
+/// `OFPPC_*` flags.
 fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac, u32)> {
     let ports = parts.iter().filter_map(|part| match part {
         Message::Ports(ports) => Some(ports),
@@ -469,7 +479,7 @@ fn ports_by_number(parts: &[Message]) -> BTreeMap<OfPort, &(PortDescription, Mac
         .collect()
 }
 
-/// The ports in a multipart reply, sorted by number.
+/// Returns the ports in a multipart reply, sorted by number.
 pub(crate) fn ports(parts: &[Message]) -> Vec<PortDescription> {
     let ports = ports_by_number(parts).into_values();
     ports.map(|(port, ..)| port.clone()).collect()

@@ -30,12 +30,13 @@ pub type PortWatch = Watch<PortEvent>;
 pub type FrameWatch = Watch<FrameCopy>;
 
 impl Switch {
-    /// Lists a bridge's flows and subscribes to their updates, without a gap (Open vSwitch ≥ 3.0).
-    /// Covers the flows whose match equals or narrows one of `matches`, or all flows if `matches`
-    /// is empty. Does not filter by cookie.
+    /// Lists a bridge's flows and subscribes to updates without missing any in between (Open
+    /// vSwitch ≥ 3.0). Covers flows that are at least as specific as one of `matches`, or all flows
+    /// if `matches` is empty. Does not filter by cookie.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request, or a match has a field in [`Match::other`].
+    /// Fails if the bridge is unreachable or rejects a request, or a match has a field in
+    /// [`Match::other`].
     pub async fn watch_flows(
         &self,
         bridge: &str,
@@ -70,7 +71,7 @@ impl Switch {
     /// but an event may repeat what the list already shows.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn watch_ports(
         &self,
         bridge: &str,
@@ -92,11 +93,11 @@ impl Switch {
         Ok((ports, watch))
     }
 
-    /// Subscribes to the packet-ins of [`Action::Controller`](crate::Action::Controller) with this
-    /// ID. Open vSwitch queues about a hundred unread ones, and drops the rest.
+    /// Subscribes to packet-ins sent by [`Action::Controller`](crate::Action::Controller) with the
+    /// given ID. Open vSwitch queues about a hundred unread packet-ins and drops the rest.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request.
+    /// Fails if the bridge is unreachable or rejects a request.
     pub async fn watch_frames(&self, bridge: &str, id: u16) -> Result<FrameWatch, SwitchError> {
         let mut session = self
             .connect(bridge, "watch for frames", Version::V1_0)
@@ -115,17 +116,20 @@ impl Switch {
 }
 
 impl FlowWatch {
-    /// Adds flows in the form that `switch` uses, and deletes their other form. That takes one bundle and one round trip on
-    /// this connection, and causes no events here. Timeouts restart, and counters stay. The flows' meters must exist.
+    /// Adds `flows` in lasting or ordinary form, depending on how `switch` is configured, and
+    /// deletes any copies in the other form. Their meters must already exist.
+    ///
+    /// This takes a single bundle and round trip, and doesn't generate events on this watch.
+    /// Timeouts are reset and counters are preserved.
     ///
     /// # Errors
-    /// If the bridge is unreachable or rejects a request. Events may then be lost.
+    /// Fails if the bridge is unreachable or rejects a request. Events may then be lost.
     #[doc(hidden)]
     pub async fn write(&mut self, switch: &Switch, flows: &[Flow]) -> Result<(), SwitchError> {
         self.session.restart_timeout();
         self.session.send(Request::OpenBundle)?;
         for flow in flows {
-            // The addition comes first, so that the switch keeps what the flow has learnt.
+            // Add before deleting, so that the switch keeps any flows learnt by this one.
             let other_form = switch::deletions(flow, !switch.has_lasting_flows());
             for request in switch.additions(flow).into_iter().chain(other_form) {
                 self.session.send(request)?;
@@ -143,7 +147,7 @@ impl FrameWatch {
     /// sent while [`Watch::next`] is awaited.
     ///
     /// # Errors
-    /// If the frame is too long for a message.
+    /// Fails if the frame is too long for a message.
     pub fn switch(&mut self, from: OfPort, frame: &[u8]) -> Result<(), SwitchError> {
         self.session.send(Request::Switch { from, frame }).map(drop)
     }
@@ -151,15 +155,15 @@ impl FrameWatch {
     /// Queues a packet-out to one port. It is sent while [`Watch::next`] is awaited.
     ///
     /// # Errors
-    /// If the frame is too long for a message.
+    /// Fails if the frame is too long for a message.
     pub fn output(&mut self, to: OfPort, frame: &[u8]) -> Result<(), SwitchError> {
         self.session.send(Request::Output { to, frame }).map(drop)
     }
 
-    /// Like [`Self::output`], to the bridge's own port.
+    /// Like [`Self::output`], but sends to the bridge's LOCAL port.
     ///
     /// # Errors
-    /// If the frame is too long for a message.
+    /// Fails if the frame is too long for a message.
     #[doc(hidden)]
     pub fn output_local(&mut self, frame: &[u8]) -> Result<(), SwitchError> {
         self.session.send(Request::OutputLocal(frame)).map(drop)
@@ -169,7 +173,7 @@ impl FrameWatch {
     /// awaited.
     ///
     /// # Errors
-    /// If the frame is too long for a message.
+    /// Fails if the frame is too long for a message.
     #[doc(hidden)]
     pub fn resubmit(&mut self, table: u8, frame: &[u8]) -> Result<(), SwitchError> {
         self.session
@@ -177,17 +181,17 @@ impl FrameWatch {
             .map(drop)
     }
 
-    /// Queues a barrier request, whose reply [`Self::next_or_barrier`] reports.
+    /// Queues a barrier request. Use [`Self::next_or_barrier`] to wait for the reply.
     ///
     /// # Errors
-    /// If the request cannot be encoded.
+    /// Fails if the request cannot be encoded.
     #[doc(hidden)]
     pub fn barrier(&mut self) -> Result<(), SwitchError> {
         self.barrier = Some(self.session.send(Request::Barrier)?);
         Ok(())
     }
 
-    /// How many queued bytes have not been written to the bridge yet.
+    /// Returns how many queued bytes have not been written to the bridge yet.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self) -> usize {
@@ -210,7 +214,8 @@ impl<E> Watch<E> {
     /// this call, so call it again within seconds.
     ///
     /// # Errors
-    /// If the connection has ended. Events may then be lost, so the caller must list everything again.
+    /// Fails if the connection is lost. Events may have been missed, so the caller must list
+    /// everything again.
     pub async fn next(&mut self) -> Result<E, SwitchError> {
         loop {
             if let Some(event) = self.next_or_barrier().await? {
@@ -222,7 +227,7 @@ impl<E> Watch<E> {
     /// Like [`Self::next`], but returns `None` for the reply to the last barrier request.
     ///
     /// # Errors
-    /// If the connection has ended.
+    /// Fails if the connection is lost.
     #[doc(hidden)]
     pub async fn next_or_barrier(&mut self) -> Result<Option<E>, SwitchError> {
         loop {
@@ -240,8 +245,8 @@ impl<E> Watch<E> {
         }
     }
 
-    /// How many received messages were not events of this kind. More than 0 means that the bridge
-    /// ignores the subscription's filter or has rejected a packet-out.
+    /// Returns the number of unexpected messages received. A non-zero count means that the bridge
+    /// is ignoring the subscription filter or has rejected a packet-out.
     #[must_use]
     pub const fn ignored(&self) -> u64 {
         self.ignored

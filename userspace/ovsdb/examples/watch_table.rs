@@ -1,4 +1,4 @@
-//! Prints a table's rows, then what changes in them, until it is interrupted:
+//! Prints a table's rows, then streams changes until interrupted:
 //!
 //! ```text
 //! cargo run -p neighsteer-ovsdb --example watch_table -- \

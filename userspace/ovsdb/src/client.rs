@@ -1,4 +1,5 @@
-//! `Client` and `Monitor`: the handles through which callers use a database.
+//! The public handles to a database. `Client` sends requests and `Monitor` receives row changes,
+//! while the `Driver` does the I/O for both.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use super::{
     },
 };
 
-/// A handle to send OVSDB transactions, request locks and change monitor conditions. Cheap to clone. The `Driver` ends
-/// when every clone and the `Monitor` are dropped.
+/// A handle for sending OVSDB transactions, requesting locks and changing monitor conditions. Cheap
+/// to clone. The `Driver` exits once all clones and the `Monitor` have been dropped.
 #[derive(Clone, Debug)]
 pub struct Client {
     transactions: mpsc::Sender<Transaction>,
@@ -29,7 +30,7 @@ pub struct Client {
     options: Arc<Options>,
 }
 
-/// Receives the changes of the monitored rows.
+/// Receives changes to the monitored rows.
 #[derive(Debug)]
 pub struct Monitor {
     shared: Arc<Shared>,
@@ -68,7 +69,8 @@ impl Client {
     /// the [`Monitor`] before this returns.
     ///
     /// # Errors
-    /// If the transaction is not known to be committed; see [`TransactError::changed_nothing`].
+    /// Fails if the transaction was not committed or its outcome is unknown; see
+    /// [`TransactError::changed_nothing`].
     pub async fn transact(
         &self,
         operations: &[Operation],
@@ -95,24 +97,25 @@ impl Client {
             operations: operations().count(),
             reply,
         };
-        let executed = async {
+        let round_trip = async {
             let sent = self.transactions.send(transaction).await;
             sent.map_err(|_| TransactError::ShutDown)?;
             reply_receiver.await.map_err(|_| TransactError::ShutDown)?
         };
         let after = self.options.transact_timeout;
-        tokio::time::timeout(after, executed)
+        tokio::time::timeout(after, round_trip)
             .await
             .map_err(|_| TransactError::TimedOut { after })?
     }
 
     /// Like [`Client::transact`], but commits only if this client holds the lock named `lock` (see [`Lock::name`]).
     ///
-    /// The server checks this, so a client that has lost the lock without noticing changes nothing. The lock's
-    /// assertion is left out of the results. Empty `operations` succeed without any check.
+    /// The check happens on the server, so it is safe even if the client has lost the lock without
+    /// noticing. The lock assertion is omitted from the results. If `operations` is empty, this
+    /// succeeds without checking the lock.
     ///
     /// # Errors
-    /// As [`Client::transact`], and [`TransactError::NotLocked`].
+    /// Returns [`TransactError::NotLocked`] in addition to the errors from [`Client::transact`].
     pub async fn transact_locked(
         &self,
         lock: &str,
@@ -136,7 +139,7 @@ impl Client {
     /// dropped.
     ///
     /// # Errors
-    /// If `name` is not a valid lock name.
+    /// Fails if `name` is not a valid lock name.
     pub fn lock(&self, name: impl Into<Arc<str>>) -> Result<Lock, LockNameError> {
         Lock::new(Arc::clone(&self.shared), name.into())
     }
@@ -150,21 +153,22 @@ impl Client {
         self.shared.want_remotes(remotes);
     }
 
-    /// The server of the current or last connection; `None` before the first.
+    /// Returns the most recently connected server, or `None` if the client has never connected.
     #[doc(hidden)]
     #[must_use]
     pub fn last_remote(&self) -> Option<Remote> {
         self.shared.last_remote()
     }
 
-    /// Changes which rows of a table are monitored, on this connection and after every reconnect. Returns at once, with
-    /// a generation number.
+    /// Changes which rows of a table are monitored. The condition persists across reconnects.
+    /// Returns a generation number immediately, without waiting for the server.
     ///
-    /// The condition (or a later one) is in force from the first [`super::Batch`] whose `conditions` is at least that
-    /// number. A changed condition always causes such a batch, even an empty one; an unchanged condition causes none.
+    /// The condition (or a later one) has taken effect once a [`super::Batch`] arrives whose
+    /// `conditions` is at least that number. Changing the condition always produces such a batch,
+    /// even if it is empty. Setting the same condition again does not.
     ///
     /// # Errors
-    /// If the monitor does not cover the table.
+    /// Fails if the monitor does not cover the table.
     pub fn set_condition(
         &self,
         table: &str,
@@ -184,8 +188,8 @@ impl Client {
 }
 
 impl Monitor {
-    /// The next event; `None` once the driver has ended. Unread changes of one row are merged, so a
-    /// slow caller finds at most one change per row. Cancel-safe.
+    /// Waits for the next event, or returns `None` once the driver has exited. Unread changes are
+    /// coalesced, so a slow caller sees at most one change per row. Cancel-safe.
     pub async fn next(&mut self) -> Option<Event> {
         self.shared.next().await
     }
@@ -197,7 +201,8 @@ impl Drop for Monitor {
     }
 }
 
-/// A param of `transact`: the database, then the operations.
+/// An element of the `transact` params array, which holds the database name followed by the
+/// operations.
 #[derive(serde::Serialize)]
 #[serde(untagged)]
 enum Param<'a> {

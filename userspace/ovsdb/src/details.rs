@@ -1,12 +1,13 @@
-//! Finds the rows at fault in the `details` text of a server error.
+//! Identifies the offending rows by parsing the `details` string of a server error.
 //!
-//! OVSDB reports a broken index or reference for the transaction, not for an operation: the rows at
-//! fault are only in the text (ovsdb/transaction.c, "identical values", "references nonexistent row").
+//! OVSDB reports index and reference violations for the whole transaction rather than for an
+//! operation, so the error message is the only place that mentions the rows. See "identical values"
+//! and "references nonexistent row" in ovsdb/transaction.c.
 
 use std::collections::HashSet;
 
-/// The column values that two rows would share in a unique index; `None` if `details` does not
-/// report an index violation.
+/// Extracts the duplicate column values from a unique index violation. Returns `None` for other
+/// errors.
 #[must_use]
 pub fn identical_values(details: &str) -> Option<HashSet<&str>> {
     let (_, rest) = details.split_once("identical values (")?;
@@ -18,7 +19,7 @@ pub fn identical_values(details: &str) -> Option<HashSet<&str>> {
     Some(values.map(|value| value.trim_matches('"')).collect())
 }
 
-/// The UUID of the missing row, if `details` reports a reference to a nonexistent row.
+/// Returns the UUID of the missing row, if `details` reports a reference to a nonexistent row.
 #[must_use]
 pub fn nonexistent_row(details: &str) -> Option<&str> {
     let (_, rest) = details.split_once("references nonexistent row ")?;
@@ -29,9 +30,9 @@ pub fn nonexistent_row(details: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// The text is from ovsdb-server 3.1.
+    /// This message was taken from ovsdb-server 3.1.
     #[test]
-    fn the_values_of_an_index_are_read() {
+    fn extracts_duplicate_index_values() {
         let details = "Transaction causes multiple rows in \"Lease\" table to have identical \
             values (pool-a and \"fd00::1\") for index on columns \"pool\" and \
             \"ip\".  First row, with UUID f81af6d2-0e68-4ddd-b86d-81a971952877, existed in the \
@@ -44,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn the_row_that_is_not_there_is_read() {
+    fn extracts_missing_row_uuid() {
         let details = "Table Lease column owner row c5395cbf-dffd-489b-824d-4520cbb9fb9b \
             references nonexistent row 00000000-0000-0000-0000-00000000beef in table \
             Host.";
@@ -56,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_name_no_row() {
+    fn unrelated_or_truncated_messages_return_none() {
         for details in [
             "",
             "disk full",

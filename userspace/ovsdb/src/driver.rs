@@ -69,7 +69,8 @@ impl Driver {
                         connected.unwrap_or(Err(SessionError::NoSnapshot { after }))
                     }
                     () = shared.remotes_changed(&remotes) => {
-                        // The replica may have its snapshot already, and would not report these rows again.
+                        // Keep these changes. The replica may already have applied the snapshot, in
+                        // which case it won't report them again.
                         shared.changed_unsynced(changes);
                         break;
                     }
@@ -93,8 +94,8 @@ impl Driver {
                         let Some(error) = session.run(transactions).await else {
                             return;
                         };
-                        // Only a lasting session resets the backoff: a server may accept and drop
-                        // us in a loop.
+                        // Only reset the backoff after a long-lived session, in case the server
+                        // keeps accepting and then dropping the connection.
                         if connected_at.elapsed() >= options.backoff.longest {
                             failures = 0;
                         }
@@ -102,8 +103,8 @@ impl Driver {
                     }
                     Err(error) => {
                         shared.changed_unsynced(changes);
-                        // The list may have socket paths that never existed. Their errors must not hide
-                        // the error of the remote in use.
+                        // The list may include socket paths that have never existed. Don't let
+                        // their errors mask the error from the remote we were actually using.
                         let is_missing = matches!(
                             error,
                             SessionError::Connect(ConnectError::SocketMissing { .. })
@@ -120,7 +121,8 @@ impl Driver {
                     }
                 };
 
-                // Only `debug`: the consumer gets each failure as an event, and chooses its log level.
+                // Log at debug level only. The consumer receives each failure as an event and
+                // decides how to log it.
                 tracing::debug!(%remote, database = %options.database, error = %error, "database disconnected");
                 shared.disconnected(Arc::clone(&error));
                 cause = Some(error);

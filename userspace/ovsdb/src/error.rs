@@ -1,4 +1,4 @@
-//! Errors of connections and transactions.
+//! Error types for OVSDB connections and transactions.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -12,19 +12,20 @@ use super::{
     },
 };
 
-/// Why a connection could not be made, or ended.
+/// An error that prevented or terminated a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
     /// The connection could not be made.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The server responds, but is cut off from its cluster or relay source, is behind, or is not the required leader.
+    /// The server is reachable but unusable: it is disconnected from its cluster or relay source,
+    /// is lagging, or is not the leader when one is required.
     #[error(transparent)]
     Unfit(#[from] UnfitServer),
     /// The server closed the connection.
     #[error("the server closed the connection{}", if *.partial == 0 { String::new() } else { format!(" {partial} bytes into a message") })]
     Closed {
-        /// Bytes received of an incomplete message.
+        /// The length of the partially received message, in bytes.
         partial: usize,
     },
     /// A TLS connection ended before the server's first message.
@@ -36,10 +37,10 @@ pub enum SessionError {
     /// The inactivity probe expired: the server did not answer an echo request.
     #[error("the server was silent for {} s and did not answer an echo request", silence.as_secs_f32())]
     Silent {
-        /// How long nothing was received.
+        /// How long the connection was idle.
         silence: Duration,
     },
-    /// A transaction, a lock request or a change of conditions got no reply in time, so the client disconnected.
+    /// A transaction, lock request or condition change timed out, so the client disconnected.
     #[error("a request was not answered within {} s", after.as_secs_f32())]
     Unanswered {
         /// The timeout that expired.
@@ -60,7 +61,7 @@ pub enum SessionError {
     /// The server sends requests faster than it reads the replies.
     #[error("the server is not reading our replies ({bytes} bytes are queued)")]
     Unread {
-        /// Bytes of replies that wait to be sent.
+        /// The number of reply bytes waiting to be sent.
         bytes: usize,
     },
     /// The server refused a request that sets up the session or changes the monitor's conditions.
@@ -77,7 +78,7 @@ pub enum SessionError {
     /// The schema is malformed, or lacks a monitored table or column.
     #[error(transparent)]
     Schema(#[from] SchemaError),
-    /// A monitor update is malformed, or does not fit the cached rows.
+    /// A monitor update is malformed or inconsistent with the cache.
     #[error("an update of database {database} cannot be used")]
     Update {
         /// The database's name.
@@ -95,7 +96,7 @@ pub enum SessionError {
 }
 
 impl SessionError {
-    /// A short name for the kind of error, to label counters with.
+    /// Returns a short name for the error kind, for use as a metric label.
     #[must_use]
     pub const fn cause(&self) -> &'static str {
         match self {
@@ -117,11 +118,11 @@ impl SessionError {
     }
 }
 
-/// Why the client leaves a server that still responds.
+/// The reason for disconnecting from a server that is still responsive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnfitServer {
-    /// The server has lost contact with its cluster or, as a relay, with its source. Its rows are
-    /// stale and it can commit nothing.
+    /// The server has lost contact with its cluster or relay source. Its data is stale and it
+    /// cannot commit transactions.
     #[error("{remote} is disconnected from the {model} of database {database}")]
     Disconnected {
         /// The server.
@@ -166,7 +167,7 @@ pub(crate) fn unreadable(database: &str) -> impl Fn(serde_json::Error) -> Sessio
     }
 }
 
-/// Why a transaction is not known to be committed.
+/// An error indicating that a transaction failed or that its outcome is unknown.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TransactError {
     /// There is no connection; nothing was sent.
@@ -176,14 +177,14 @@ pub enum TransactError {
         #[source]
         cause: Option<Arc<SessionError>>,
     },
-    /// The connection ended before the answer; the transaction may have been committed.
+    /// The connection was lost before the reply arrived; the transaction may have been committed.
     #[error("connection lost before the answer; the transaction may have been committed")]
     ConnectionLost {
         /// Why the connection ended.
         #[source]
         cause: Arc<SessionError>,
     },
-    /// No answer in time; the transaction may yet be committed.
+    /// The request timed out; the transaction may still be committed.
     #[error("no answer within {} s; the transaction may yet be committed", after.as_secs_f32())]
     TimedOut {
         /// The timeout that expired.
@@ -201,7 +202,7 @@ pub enum TransactError {
     /// The server refused the request as a whole; nothing was changed.
     #[error("the server refused the transaction")]
     Refused(#[source] ServerError),
-    /// The answer cannot be read; the transaction may have been committed.
+    /// The reply could not be parsed; the transaction may have been committed.
     #[error(transparent)]
     Unreadable(Arc<OutcomeError>),
     /// The client has been shut down; nothing was sent.
@@ -210,7 +211,7 @@ pub enum TransactError {
 }
 
 impl TransactError {
-    /// Whether the transaction certainly changed nothing, so that it can be retried as it is.
+    /// Returns `true` if the transaction definitely had no effect and is therefore safe to retry.
     #[must_use]
     pub const fn changed_nothing(&self) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Locks that a server keeps for its clients (RFC 7047, 4.1.8 to 4.1.11).
+//! A handle to a named server-side lock (RFC 7047, 4.1.8 to 4.1.11).
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ pub struct LockNameError {
     pub name: String,
 }
 
-/// A request for a lock, which lasts until this handle is dropped. The lock belongs to the connection that
-/// sends transactions.
+/// A lock request that stays active until this handle is dropped. The lock is tied to the
+/// connection used for transactions.
 ///
-/// Each server keeps its own locks. In a cluster, a lock therefore excludes other clients only if
-/// all of them set `leader_only`, and not during a change of leader.
+/// Locks are local to each server. In a cluster, they only provide mutual exclusion if every client
+/// sets `leader_only`, and even then not during a leadership change.
 #[derive(Debug)]
 pub struct Lock {
     shared: Arc<Shared>,
@@ -41,23 +41,23 @@ impl Lock {
         })
     }
 
-    /// The lock's name.
+    /// Returns the lock's name.
     #[must_use]
     pub const fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    /// The last known state. `Held` may be out of date: only a transaction that asserts the lock is
-    /// safe.
+    /// Returns the last known state. `Held` may be stale, so transactions must assert the lock to
+    /// be safe.
     #[must_use]
     pub fn state(&self) -> LockState {
         *self.state.borrow()
     }
 
-    /// Waits for the next change of the lock's state, and returns the new state. Cancel-safe.
+    /// Waits for the lock's state to change and returns the new state. Cancel-safe.
     pub async fn changed(&mut self) -> LockState {
         if self.state.changed().await.is_err() {
-            // The driver has ended: the state will not change again.
+            // The driver has exited, so the state will never change again.
             std::future::pending::<()>().await;
         }
         *self.state.borrow_and_update()
@@ -70,10 +70,10 @@ impl Drop for Lock {
     }
 }
 
-/// Whether `name` is an `<id>` (RFC 7047, 3.1).
+/// Returns whether `name` is an `<id>` (RFC 7047, 3.1).
 fn is_id(name: &str) -> bool {
-    let word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    name.bytes().all(word)
+    let is_word_char = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    name.bytes().all(is_word_char)
         && !name.starts_with(|first: char| first.is_ascii_digit())
         && !name.is_empty()
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_ids() {
+    fn lock_names_must_be_valid_identifiers() {
         for name in ["a", "_", "leader_1", "A9"] {
             assert!(is_id(name), "{name}");
         }

@@ -1,4 +1,5 @@
-//! Which locks are wanted, and which a connection has requested.
+//! Bookkeeping for OVSDB locks. Tracks which locks the caller wants and which have been requested
+//! on the current connection, and reconciles the two.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +9,8 @@ use tokio::{sync::watch, time::Instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockState {
-    /// There is no connection, no reply yet, or an error reply. The lock is requested again on every connection.
+    /// The client is disconnected, or the request is pending or has failed. The lock is requested
+    /// again after every reconnect.
     #[default]
     Unknown,
     /// Another client holds the lock; we get it when that client unlocks or disconnects.
@@ -30,7 +32,7 @@ struct WantedLock {
 }
 
 impl WantedLocks {
-    /// Counts a new handle for the lock, and returns a receiver of the lock's state.
+    /// Registers a new handle for the lock and subscribes to its state.
     pub(crate) fn add(&mut self, name: &Arc<str>) -> watch::Receiver<LockState> {
         let wanted = self
             .0
@@ -43,7 +45,7 @@ impl WantedLocks {
         wanted.state.subscribe()
     }
 
-    /// Counts a dropped handle. The lock is no longer wanted after its last one.
+    /// Unregisters a handle, removing the lock if this was the last one.
     pub(crate) fn remove(&mut self, name: &str) {
         if let Some(wanted) = self.0.get_mut(name) {
             wanted.handles -= 1;
@@ -71,8 +73,8 @@ impl WantedLocks {
     }
 }
 
-/// The OVSDB locks requested on one connection, whether granted or not. Until the reply arrives, each has its request's
-/// ID and send time.
+/// The OVSDB locks requested on a connection, whether granted or not. The value holds the request
+/// ID and send time while the reply is pending.
 #[derive(Debug, Default)]
 pub(crate) struct RequestedLocks(BTreeMap<Arc<str>, Option<(u64, Instant)>>);
 
@@ -108,13 +110,13 @@ impl RequestedLocks {
         Some(Arc::clone(name))
     }
 
-    /// The send times of the lock requests that have no reply yet.
+    /// Returns the send time of each pending lock request.
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = Instant> {
         self.0.values().flatten().map(|(_, sent)| *sent)
     }
 
-    /// Whether the lock was requested and the reply has arrived. Otherwise, a `locked` or `stolen`
-    /// notification is about an earlier request.
+    /// Returns `true` if the server has replied to the current request for this lock. Until then,
+    /// any `locked` or `stolen` notification refers to an earlier request.
     pub(crate) fn is_answered(&self, name: &str) -> bool {
         self.0.get(name) == Some(&None)
     }
@@ -125,26 +127,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lock_that_is_wanted_again_ignores_the_reply_to_the_first_request() {
-        let mut held = RequestedLocks::default();
+    fn relocking_ignores_reply_to_earlier_request() {
+        let mut requested_locks = RequestedLocks::default();
         let mut sent = Vec::new();
-        let mut reconcile = |held: &mut RequestedLocks, wanted: &[&str]| {
+        let mut reconcile = |requested_locks: &mut RequestedLocks, wanted: &[&str]| {
             let wanted: Vec<Arc<str>> = wanted.iter().map(|name| Arc::from(*name)).collect();
-            held.reconcile(&wanted, |method, name| {
+            requested_locks.reconcile(&wanted, |method, name| {
                 sent.push(format!("{method} {name}"));
                 sent.len() as u64
             });
         };
-        reconcile(&mut held, &["a", "b"]);
-        reconcile(&mut held, &["a", "b"]);
-        reconcile(&mut held, &["b"]);
-        reconcile(&mut held, &["a", "b"]);
+        reconcile(&mut requested_locks, &["a", "b"]);
+        reconcile(&mut requested_locks, &["a", "b"]);
+        reconcile(&mut requested_locks, &["b"]);
+        reconcile(&mut requested_locks, &["a", "b"]);
         assert_eq!(sent, ["lock a", "lock b", "unlock a", "lock a"]);
-        assert_eq!(held.answered(1), None);
-        assert!(!held.is_answered("a"));
-        assert_eq!(held.answered(4).as_deref(), Some("a"));
-        assert!(held.is_answered("a"));
-        assert_eq!(held.answered(4), None);
+        assert_eq!(requested_locks.answered(1), None);
+        assert!(!requested_locks.is_answered("a"));
+        assert_eq!(requested_locks.answered(4).as_deref(), Some("a"));
+        assert!(requested_locks.is_answered("a"));
+        assert_eq!(requested_locks.answered(4), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The settings of a client.
+//! Client configuration: servers, TLS, timeouts and limits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,19 +6,19 @@ use neighsteer_common::backoff::Backoff;
 
 use super::{remote::Remote, tls::TlsFiles, wire::monitor::MonitorRequest};
 
-/// What to connect to, and how.
+/// Options for connecting to and monitoring a database.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Servers of the same database. A `Client` tries them in random order, a `Snapshot` in this order.
+    /// The servers hosting the database. `Client` tries them in random order, while `Snapshot`
+    /// tries them in the order given.
     pub remotes: Vec<Remote>,
     /// The database's name, such as `Open_vSwitch`.
     pub database: Arc<str>,
     /// Private key, certificate and CA certificates for `ssl:` remotes.
     pub tls: Option<TlsFiles>,
-    /// Whether to use only the leader of a cluster. Transactions then take one hop less, and locks,
-    /// which each server keeps for itself, exclude all other such clients. Otherwise, any member is
-    /// used that is connected to its cluster and not behind. Has no effect on a standalone
-    /// database.
+    /// Whether to connect only to the cluster leader. This saves a hop per transaction and, because
+    /// locks are local to each server, makes them exclusive among all leader-only clients. If
+    /// unset, any connected, up-to-date member may be used. Has no effect on a standalone database.
     pub leader_only: bool,
     /// The tables, columns and rows to monitor.
     pub monitor: MonitorRequest,
@@ -29,15 +29,15 @@ pub struct Options {
     /// The timeout for connecting to one server, including the TLS handshake. In `Snapshot::fetch_with`, it covers
     /// reading the rows too.
     pub connect_timeout: Duration,
-    /// The timeout for connecting and receiving the initial rows, even if the server keeps sending.
-    /// Also the timeout for the reply to a change of conditions or a lock request.
+    /// The timeout for connecting and receiving the initial rows, which applies even if data is
+    /// still arriving. Also used for condition changes and lock requests.
     pub snapshot_timeout: Duration,
-    /// The timeout for a transaction's reply, including the time that it waits to be sent. If a sent transaction has no
-    /// reply after twice this time, the client reconnects.
+    /// The transaction timeout, including time spent in the queue. The client reconnects if a sent
+    /// transaction is still unanswered after twice this long.
     pub transact_timeout: Duration,
-    /// The size limit of a received message. A longer one ends the connection.
+    /// The maximum size of an incoming message. Exceeding it closes the connection.
     pub max_message_bytes: usize,
-    /// How many transactions may await their reply at once. Further ones wait to be sent.
+    /// The maximum number of transactions in flight. Any others are queued.
     pub max_in_flight: usize,
     /// Whether to send transactions over a second connection. On a connection with a monitor, the
     /// server sends a transaction's changes before its reply, which doubles the latency with many
@@ -54,11 +54,11 @@ pub struct Options {
 impl Options {
     /// The default inactivity probe interval for TCP and TLS.
     pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-    /// The default inactivity probe interval for Unix sockets. It is longer because they are never
-    /// half-open: only a server that hangs is silent.
+    /// The default inactivity probe interval for Unix sockets. It can be longer because they are
+    /// never half-open, so the probe only needs to detect a hung server.
     pub const LOCAL_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
-    /// Options with default timeouts and limits, and without TLS files.
+    /// Creates options with the default timeouts and limits, and no TLS files.
     pub fn new(
         remotes: Vec<Remote>,
         database: impl Into<Arc<str>>,

@@ -1,4 +1,5 @@
-//! Where a database server listens (ovsdb(7), "Active Connections").
+//! Parses `unix:`, `tcp:` and `ssl:` server addresses and connects to them. See "Active
+//! Connections" in ovsdb(7).
 
 use std::{fmt, io, path::PathBuf, str::FromStr, time::Duration};
 
@@ -9,7 +10,7 @@ use tokio::{
 
 use super::tls::{self, TlsError, TlsFiles};
 
-/// The port for a remote that names none (RFC 7047, 8).
+/// The port used if a remote doesn't specify one (RFC 7047, 8).
 const DEFAULT_PORT: u16 = 6640;
 
 /// The address of one database server.
@@ -33,7 +34,7 @@ pub enum Remote {
     },
 }
 
-/// Why a remote cannot be parsed.
+/// An error parsing a remote.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
     /// The scheme is unknown, or the host or port is invalid.
@@ -41,7 +42,7 @@ pub enum RemoteError {
     Invalid {
         /// The rejected remote.
         text: String,
-        /// What is wrong, as the rest of a sentence that starts with the remote.
+        /// A description of the problem, printed after the remote.
         problem: &'static str,
     },
     /// The list of remotes is empty.
@@ -49,7 +50,7 @@ pub enum RemoteError {
     Empty,
 }
 
-/// Why a connection could not be made.
+/// An error connecting to a server.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The list of remotes is empty.
@@ -67,7 +68,7 @@ pub enum ConnectError {
         /// The socket's path.
         path: PathBuf,
     },
-    /// This process has no permission to connect to the Unix socket.
+    /// Permission to connect to the Unix socket was denied.
     #[error(
         "no permission to use socket {}: run as its owner, or as root with CAP_DAC_OVERRIDE",
         path.display()
@@ -96,7 +97,7 @@ pub enum ConnectError {
     Io {
         /// The server.
         remote: Remote,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -119,7 +120,7 @@ impl Remote {
     /// Parses a comma-separated list of remotes.
     ///
     /// # Errors
-    /// If a remote is invalid, or the list is empty.
+    /// Fails if a remote is invalid, or the list is empty.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, RemoteError> {
         let remotes: Vec<Self> = text
             .split(',')
@@ -133,7 +134,7 @@ impl Remote {
         Ok(remotes)
     }
 
-    /// Whether the connection is over TLS.
+    /// Returns whether the connection is over TLS.
     #[must_use]
     pub const fn is_tls(&self) -> bool {
         matches!(self, Self::Ssl { .. })
@@ -195,7 +196,8 @@ async fn connect_unix(path: &std::path::Path) -> io::Result<Box<dyn Transport>> 
     Ok(Box::new(tokio::net::UnixStream::connect(path).await?))
 }
 
-/// The kubectl plugin links this crate on Windows, where tokio has no Unix sockets.
+/// A stub for Windows, where the kubectl plugin links this crate but tokio doesn't support
+/// Unix sockets.
 #[cfg(not(unix))]
 async fn connect_unix(_: &std::path::Path) -> io::Result<Box<dyn Transport>> {
     Err(io::ErrorKind::Unsupported.into())
@@ -205,7 +207,7 @@ impl FromStr for Remote {
     type Err = RemoteError;
 
     fn from_str(text: &str) -> Result<Self, RemoteError> {
-        const NO_KIND: &str = "must be unix:<path>, tcp:<host>[:<port>] or ssl:<host>[:<port>]";
+        const BAD_SCHEME: &str = "must be unix:<path>, tcp:<host>[:<port>] or ssl:<host>[:<port>]";
         let error = |problem| RemoteError::Invalid {
             text: text.into(),
             problem,
@@ -213,7 +215,7 @@ impl FromStr for Remote {
         let (kind, rest) = match text.split_once(':') {
             Some(("unix", path)) if !path.is_empty() => return Ok(Self::Unix(path.into())),
             Some(parts @ ("tcp" | "ssl", _)) => parts,
-            _ => return Err(error(NO_KIND)),
+            _ => return Err(error(BAD_SCHEME)),
         };
         let invalid = || error("has no valid host and port");
         let (host, port) = if let Some(rest) = rest.strip_prefix('[') {
@@ -264,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remotes_read_as_they_print() {
+    fn remotes_round_trip_through_display() {
         for text in [
             "unix:/run/openvswitch/db.sock",
             "tcp:10.0.0.1:6642",
@@ -278,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_port_is_the_registered_one() {
+    fn missing_port_defaults_to_6640() {
         assert_eq!(
             Remote::parse_list("tcp:[::1], tcp:a,").unwrap(),
             ["tcp:[::1]:6640", "tcp:a:6640"].map(|text| text.parse().unwrap())
@@ -286,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_remotes_are_refused() {
+    fn invalid_remotes_are_rejected() {
         for text in [
             "",
             "unix:",

@@ -1,4 +1,5 @@
-//! The client's copy of a database, which outlasts connections and is resynchronised by each new one.
+//! The client's local copy of a database. It persists across connections and is resynchronised on
+//! every reconnect.
 
 use super::{
     cache::{Cache, Change},
@@ -11,18 +12,18 @@ use super::{
     wire::{message::write_params, monitor::MonitorCondition, schema},
 };
 
-/// The ID of the database's monitor in requests and updates.
+/// The monitor ID used in requests and updates.
 pub(crate) const MONITOR: &str = "monitor";
 
-/// The monitor's condition for each table, in the order of the request. `generation` counts their
-/// changes.
+/// The monitor condition for each table, in request order. `generation` is incremented on every
+/// change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) tables: Vec<MonitorCondition>,
     pub(crate) generation: u64,
 }
 
-/// The cached rows, and what a new connection needs to resume the monitor from them.
+/// The cached rows, plus the state needed to resume monitoring after a reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
     pub(crate) cache: Cache,
@@ -39,8 +40,8 @@ impl Replica {
     /// fails half-way.
     ///
     /// # Errors
-    /// If the connection cannot be made or fails, the server is unfit, or its schema or rows cannot
-    /// be used.
+    /// Fails if the connection cannot be made or fails, the server is unhealthy, or its schema or
+    /// rows cannot be used.
     pub(crate) async fn establish(
         &mut self,
         remote: &Remote,
@@ -65,7 +66,7 @@ impl Replica {
             .await?;
 
         self.conditions = wanted;
-        // If applying the reply fails, the cache matches no transaction.
+        // Clear the ID first, so that a partially applied reply forces a new snapshot.
         self.last_transaction = Uuid::NIL;
         let last_transaction = self.cache.monitor_reply(&result, changes);
         self.last_transaction = last_transaction.map_err(unreadable(database))?;
@@ -75,7 +76,8 @@ impl Replica {
     /// Applies an `update3`. Appends the changed rows to `changes`, even if it fails half-way.
     ///
     /// # Errors
-    /// If the update is malformed or does not fit the cached rows; the cache then needs a snapshot.
+    /// Fails if the update is malformed or inconsistent with the cache, which then needs a new
+    /// snapshot.
     pub(crate) fn update(
         &mut self,
         params: &[u8],

@@ -1,5 +1,5 @@
-//! Serves an established connection: applies updates, and sends transactions, conditions and lock
-//! requests.
+//! The event loop for an established connection. It applies monitor updates and sends transactions,
+//! condition changes and lock requests.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ use super::{
     },
 };
 
-/// A transaction that is queued or awaits its reply.
+/// A transaction that is queued or in flight.
 pub(crate) struct Transaction {
     /// The params of `transact`, as JSON; empty once it is sent.
     pub(crate) params: Vec<u8>,
@@ -34,17 +34,17 @@ pub(crate) struct Transaction {
     pub(crate) reply: oneshot::Sender<Result<Vec<OperationResult>, TransactError>>,
 }
 
-/// Runs one established OVSDB connection: applies row updates, and sends transactions, conditions and lock requests.
+/// The state of one established OVSDB connection, including its pending requests.
 pub(crate) struct Session<'a> {
     connection: Connection,
     /// The second connection, for transactions and locks, if `Options::dedicated_writer` is set.
     writer: Option<Connection>,
     replica: &'a mut Replica,
     options: &'a Options,
-    /// The wanted servers when the session began. The session ends if they change.
+    /// The server list when the session started. The session is closed if the list changes.
     remotes: &'a [Remote],
     shared: &'a Shared,
-    /// The transactions that await their reply, by request ID, with their send time.
+    /// In-flight transactions and their send times, keyed by request ID.
     in_flight: HashMap<u64, (Transaction, Instant)>,
     /// The pending `monitor_cond_change`: its request ID, the new conditions and its send time.
     pending_conditions: Option<(u64, Conditions, Instant)>,
@@ -74,15 +74,15 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Serves until the connection fails, then fails the transactions in flight with `ConnectionLost` and returns the
-    /// error. `None` if every handle was dropped.
+    /// Runs until the connection fails, then fails all in-flight transactions with `ConnectionLost`
+    /// and returns the error. Returns `None` if every handle was dropped.
     pub(crate) async fn run(
         mut self,
         transactions: &mut mpsc::Receiver<Transaction>,
     ) -> Option<Arc<SessionError>> {
-        let served = self.serve(transactions).await;
+        let serve_result = self.serve(transactions).await;
         self.replica.newest = self.connection.newest();
-        let error = Arc::new(served.err()?);
+        let error = Arc::new(serve_result.err()?);
         for (sent, _) in self.in_flight.into_values() {
             // The receiver is gone if the caller gave up waiting.
             let _gone = sent.reply.send(Err(TransactError::ConnectionLost {
@@ -90,7 +90,8 @@ impl<'a> Session<'a> {
             }));
         }
         if self.pending_conditions.is_some() {
-            // The cache may mix rows of the old and the new conditions, so it needs a snapshot.
+            // The cache may hold a mix of rows selected by the old and new conditions, so force a
+            // snapshot.
             self.replica.last_transaction = Uuid::NIL;
         }
         Some(error)
@@ -135,9 +136,10 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// The earliest deadline of any pending request, and the timeout that gives this deadline.
+    /// Returns the earliest deadline among the pending requests, along with that request's timeout.
     fn first_deadline(&self) -> Option<(Instant, Duration)> {
-        // Twice the caller's timeout: by then, the transaction only blocks a slot in `in_flight`.
+        // Allow twice the caller's timeout. By then the caller has stopped waiting and the
+        // transaction is just occupying a slot in `in_flight`.
         let timeout = self.options.transact_timeout.saturating_mul(2);
         let transactions = self.in_flight.values().map(|(_, sent)| (*sent, timeout));
         let pending_conditions = self.pending_conditions.as_ref().map(|(.., sent)| *sent);
@@ -177,7 +179,8 @@ impl<'a> Session<'a> {
                 {
                     return self.handle_conditions_reply(conditions, result);
                 }
-                // Each connection numbers its own requests, so this ID cannot be one of the writer's.
+                // Request IDs are per connection, so don't match this one against the writer's
+                // requests.
                 match self.writer {
                     None => self.handle_reply(id, result),
                     Some(_) => tracing::debug!(id, "ignoring a reply with an unknown id"),
@@ -244,8 +247,8 @@ impl<'a> Session<'a> {
         let _gone = sent.reply.send(outcome);
     }
 
-    /// Puts `conditions` in force after the reply to `monitor_cond_change`, and requests any that were set since. Fails
-    /// if the reply is an error.
+    /// Handles a `monitor_cond_change` reply by activating `conditions` and requesting any newer
+    /// ones. Fails if the reply is an error.
     fn handle_conditions_reply(
         &mut self,
         conditions: Conditions,
@@ -261,8 +264,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Requests the wanted conditions. If a change is pending, does nothing: its reply calls this
-    /// again.
+    /// Requests the wanted conditions. Does nothing while a change is pending, since the reply
+    /// handler calls this again.
     fn change_conditions(&mut self) {
         if self.pending_conditions.is_some()
             || self.shared.wanted_generation() == self.replica.conditions.generation
@@ -276,7 +279,7 @@ impl<'a> Session<'a> {
             .tables
             .iter()
             .zip(wanted.tables.iter().zip(&self.replica.conditions.tables))
-            .filter(|(_, (wanted, present))| wanted != present)
+            .filter(|(_, (wanted, current))| wanted != current)
             .map(|(request, (wanted, _))| (&*request.table, wanted));
         let changes = condition_changes(changes);
         if changes.is_empty() {
@@ -294,7 +297,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// The next message of `connection`; never completes if it is `None`.
+/// Waits for the next message on `connection`, or forever if it is `None`.
 async fn next(connection: Option<&mut Connection>) -> Result<Incoming, SessionError> {
     match connection {
         Some(connection) => connection.next().await,

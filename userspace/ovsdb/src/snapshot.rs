@@ -1,4 +1,4 @@
-//! Reads a database once, for commands that do not keep running.
+//! One-shot database reads for short-lived commands.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -11,14 +11,14 @@ use super::{
     wire::monitor::MonitorRequest,
 };
 
-/// The rows of some tables at one moment.
+/// A point-in-time copy of the requested tables.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     /// The rows by table name. Every requested table has an entry.
     pub tables: HashMap<Arc<str>, Vec<(Uuid, Row)>>,
 }
 
-/// Why no snapshot could be read.
+/// An error fetching a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The list of remotes is empty.
@@ -38,11 +38,11 @@ pub enum SnapshotError {
 }
 
 impl Snapshot {
-    /// Reads the tables of `request` from the first of `remotes` that succeeds. `timeout` is the
-    /// total time for each server.
+    /// Fetches the tables in `request`, trying each remote in turn. `timeout` limits the total time
+    /// spent on each server.
     ///
     /// # Errors
-    /// If every server fails, or `remotes` is empty.
+    /// Fails if every server fails, or `remotes` is empty.
     pub async fn fetch(
         remotes: &[Remote],
         database: &str,
@@ -60,13 +60,13 @@ impl Snapshot {
     /// for each server.
     ///
     /// # Errors
-    /// If every server fails, or there is none.
+    /// Fails if the server list is empty or every server fails.
     pub async fn fetch_with(options: Options) -> Result<Self, SnapshotError> {
         let timeout = options.connect_timeout;
         let mut last_error = SnapshotError::Remote(RemoteError::Empty);
         for remote in &options.remotes {
-            let fetched = tokio::time::timeout(timeout, Self::fetch_from(remote, &options));
-            let error = match fetched.await {
+            let attempt = tokio::time::timeout(timeout, Self::fetch_from(remote, &options));
+            let error = match attempt.await {
                 Ok(Ok(snapshot)) => return Ok(snapshot),
                 Ok(Err(error)) => error,
                 Err(_) => ConnectError::TimedOut {
@@ -100,7 +100,7 @@ impl Snapshot {
         })
     }
 
-    /// The rows of a table; none if it was not requested.
+    /// Iterates over a table's rows. Yields nothing if the table wasn't requested.
     pub fn rows(&self, table: &str) -> impl Iterator<Item = (Uuid, &Row)> {
         self.tables
             .get(table)

@@ -1,4 +1,4 @@
-//! Values as the database holds them (RFC 7047, 5.1).
+//! The OVSDB data model: UUIDs, atoms, column values and rows (RFC 7047, 5.1).
 
 use std::{cmp::Ordering, collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 
@@ -12,7 +12,7 @@ impl Uuid {
     /// All zeros. No row has this UUID; as a transaction ID, it means that a monitor cannot be resumed.
     pub const NIL: Self = Self(uuid::Uuid::nil());
 
-    /// A random UUID, for a row whose UUID the client chooses.
+    /// Generates a random UUID, for inserts where the client assigns it.
     #[must_use]
     pub fn random() -> Self {
         Self(uuid::Uuid::new_v4())
@@ -39,7 +39,8 @@ impl FromStr for Uuid {
     }
 }
 
-/// One scalar. The order is total (reals as in IEEE 754, 5.10), so that sets and maps can be sorted.
+/// A scalar value. Atoms are totally ordered so that sets and maps can be sorted; reals follow IEEE
+/// 754, 5.10.
 #[derive(Clone, Debug)]
 pub enum Atom {
     /// A signed 64-bit integer.
@@ -48,7 +49,7 @@ pub enum Atom {
     Real(f64),
     /// `true` or `false`.
     Boolean(bool),
-    /// Any text without NUL.
+    /// A string, which must not contain NUL.
     String(Arc<str>),
     /// A reference to a row.
     Uuid(Uuid),
@@ -86,7 +87,7 @@ impl PartialEq for Atom {
 impl Eq for Atom {}
 
 impl Atom {
-    /// The order between atoms of different types, which no column mixes.
+    /// Orders atoms of different types. A single column never mixes types.
     const fn rank(&self) -> u8 {
         match self {
             Self::Integer(_) => 0,
@@ -122,7 +123,7 @@ impl Atom {
 /// The value of one column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Datum {
-    /// A column of exactly one value.
+    /// Exactly one value.
     Scalar(Atom),
     /// A sorted set. An optional column is a set of at most one value.
     Set(Vec<Atom>),
@@ -131,7 +132,7 @@ pub enum Datum {
 }
 
 impl Datum {
-    /// A set of these values, sorted and without duplicates.
+    /// Creates a set, sorting and deduplicating the values.
     pub fn set<T: Into<Atom>>(atoms: impl IntoIterator<Item = T>) -> Self {
         let mut atoms: Vec<Atom> = atoms.into_iter().map(Into::into).collect();
         atoms.sort_unstable();
@@ -139,7 +140,7 @@ impl Datum {
         Self::Set(atoms)
     }
 
-    /// A map of these pairs, sorted by key; of two pairs with one key the last is kept.
+    /// Creates a map sorted by key. If a key is repeated, the last value wins.
     pub fn map<K: Into<Atom>, V: Into<Atom>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let mut pairs: Vec<(Atom, Atom)> = pairs
             .into_iter()
@@ -207,16 +208,16 @@ impl<T: Into<Atom>> From<T> for Datum {
     }
 }
 
-/// One row: the monitored columns of a table, without `_uuid`.
+/// A table row, containing the monitored columns but not `_uuid`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     /// The column names, in the order of `values`.
     columns: Arc<[Arc<str>]>,
-    /// The columns' values. They are shared, so that the cache and its readers hold one copy.
+    /// The column values, shared between the cache and its readers to avoid copies.
     values: Arc<[Datum]>,
 }
 
-/// A column is missing, or has another type or number of values than the caller expects.
+/// A column is missing or has an unexpected type or number of values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("column {column} is not {wanted}")]
 pub struct RowError {
@@ -244,7 +245,7 @@ impl Row {
     /// Builds a row from parallel lists of column names and values.
     ///
     /// # Errors
-    /// If the lists differ in length.
+    /// Fails if the lists differ in length.
     pub fn new(columns: Arc<[Arc<str>]>, values: Vec<Datum>) -> Result<Self, RowError> {
         if columns.len() != values.len() {
             return Err(RowError::new(
@@ -260,7 +261,7 @@ impl Row {
         Self { columns, values }
     }
 
-    /// Every column with its value.
+    /// Iterates over column names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Datum)> {
         self.columns
             .iter()
@@ -268,19 +269,19 @@ impl Row {
             .zip(self.values.iter())
     }
 
-    /// The values, in the order of the columns.
+    /// Returns the values, in the order of the columns.
     pub(super) fn values(&self) -> &[Datum] {
         &self.values
     }
 
-    /// The value of a column.
+    /// Returns the value of a column.
     #[must_use]
     pub fn get(&self, column: &str) -> Option<&Datum> {
         let index = self.columns.iter().position(|name| &**name == column)?;
         self.values.get(index)
     }
 
-    /// The values of a scalar or set column; `None` for a map or a missing column.
+    /// Returns the values of a scalar or set column, or `None` for a map or a missing column.
     fn atoms(&self, column: &str) -> Option<&[Atom]> {
         match self.get(column)? {
             Datum::Scalar(atom) => Some(std::slice::from_ref(atom)),
@@ -289,7 +290,7 @@ impl Row {
         }
     }
 
-    /// Reads a column of at most one value; `None` if it is empty.
+    /// Reads an optional column, returning `None` if it is empty.
     fn optional<T>(
         &self,
         column: &str,
@@ -318,7 +319,8 @@ impl Row {
     /// Reads a string column.
     ///
     /// # Errors
-    /// If the column is missing, an empty set or of another type. An empty string is no error.
+    /// Fails if the column is missing, is an empty set or has the wrong type. Empty strings are
+    /// allowed.
     pub fn string(&self, column: &str) -> Result<Arc<str>, RowError> {
         self.required(column, "a string", Atom::string)
     }
@@ -326,7 +328,7 @@ impl Row {
     /// Reads an optional string column.
     ///
     /// # Errors
-    /// If the column is missing or of another type.
+    /// Fails if the column is missing or has the wrong type.
     pub fn optional_string(&self, column: &str) -> Result<Option<Arc<str>>, RowError> {
         self.optional(column, "an optional string", Atom::string)
     }
@@ -334,7 +336,7 @@ impl Row {
     /// Reads an integer column.
     ///
     /// # Errors
-    /// If the column is missing, empty or of another type.
+    /// Fails if the column is missing, is empty or has the wrong type.
     pub fn integer(&self, column: &str) -> Result<i64, RowError> {
         self.required(column, "an integer", Atom::integer)
     }
@@ -342,7 +344,7 @@ impl Row {
     /// Reads an optional integer column.
     ///
     /// # Errors
-    /// If the column is missing or of another type.
+    /// Fails if the column is missing or has the wrong type.
     pub fn optional_integer(&self, column: &str) -> Result<Option<i64>, RowError> {
         self.optional(column, "an optional integer", Atom::integer)
     }
@@ -350,7 +352,7 @@ impl Row {
     /// Reads a boolean column.
     ///
     /// # Errors
-    /// If the column is missing, empty or of another type.
+    /// Fails if the column is missing, is empty or has the wrong type.
     pub fn boolean(&self, column: &str) -> Result<bool, RowError> {
         self.required(column, "a boolean", |atom| match atom {
             Atom::Boolean(value) => Some(*value),
@@ -361,23 +363,23 @@ impl Row {
     /// Reads a column that refers to one row.
     ///
     /// # Errors
-    /// If the column is missing, empty or of another type.
+    /// Fails if the column is missing, is empty or has the wrong type.
     pub fn uuid(&self, column: &str) -> Result<Uuid, RowError> {
         self.required(column, "a uuid", Atom::uuid)
     }
 
-    /// Reads a set of references to rows. A scalar counts as a set of one.
+    /// Reads a set of row references. A scalar is treated as a single-element set.
     ///
     /// # Errors
-    /// If the column is missing or of another type.
+    /// Fails if the column is missing or has the wrong type.
     pub fn uuids(&self, column: &str) -> Result<Vec<Uuid>, RowError> {
         self.set(column, "a set of uuids", Atom::uuid)
     }
 
-    /// Reads a set of strings. A scalar counts as a set of one.
+    /// Reads a set of strings. A scalar is treated as a single-element set.
     ///
     /// # Errors
-    /// If the column is missing or of another type.
+    /// Fails if the column is missing or has the wrong type.
     pub fn strings(&self, column: &str) -> Result<Vec<Arc<str>>, RowError> {
         self.set(column, "a set of strings", Atom::string)
     }
@@ -396,11 +398,11 @@ impl Row {
     /// Reads a map from strings to strings, such as `external_ids`.
     ///
     /// # Errors
-    /// If the column is missing or of another type.
+    /// Fails if the column is missing or has the wrong type.
     pub fn string_map(&self, column: &str) -> Result<BTreeMap<Arc<str>, Arc<str>>, RowError> {
-        let texts = |(key, value): &(Atom, Atom)| key.string().zip(value.string());
+        let string_pair = |(key, value): &(Atom, Atom)| key.string().zip(value.string());
         let map = match self.get(column) {
-            Some(Datum::Map(pairs)) => pairs.iter().map(texts).collect(),
+            Some(Datum::Map(pairs)) => pairs.iter().map(string_pair).collect(),
             _ => None,
         };
         map.ok_or_else(|| RowError::new(column, "a map of strings"))

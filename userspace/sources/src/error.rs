@@ -1,8 +1,9 @@
-//! The error for a source's configuration, and the text of an error with its causes.
+//! The configuration error type, and a helper for formatting error chains.
 
 use std::error::Error;
 
-/// The configuration for reading Node objects is unusable: the kubeconfig, the service account or the manifests' path.
+/// Node objects cannot be read because the kubeconfig, service account or manifest path is
+/// unusable.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct SourceError {
@@ -22,16 +23,17 @@ impl SourceError {
     }
 }
 
-/// Joins an error and its causes into one text. A cause that its parent already quotes is not repeated.
+/// Formats an error followed by its chain of causes, skipping any cause that its parent's message
+/// already ends with.
 pub(crate) fn with_causes(error: &dyn Error) -> String {
-    let mut text = error.to_string();
+    let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
         let next = error.to_string();
-        if !text.ends_with(&next) {
-            text = format!("{text}: {next}");
+        if !message.ends_with(&next) {
+            message = format!("{message}: {next}");
         }
         cause = error.source();
     }
-    text
+    message
 }

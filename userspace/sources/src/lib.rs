@@ -1,7 +1,8 @@
 //! Reads and watches Node and `UplinkState` objects, from the Kubernetes API or from files.
 //!
-//! [`start`] returns a [`NodeFeed`], which has the newest inventory of nodes and the status of the source. The feed has
-//! no inventory until the source has listed all nodes once. An empty list is rejected, and the previous inventory stays.
+//! [`start`] returns a [`NodeFeed`], which provides the latest node inventory and the sync status.
+//! The inventory becomes available once all nodes have been listed. An empty list is rejected in
+//! favour of the previous inventory.
 #![forbid(unsafe_code)]
 
 mod error;
@@ -34,26 +35,27 @@ pub enum SourceConfig {
         /// The kubeconfig's context; `None` uses its current context.
         context: Option<String>,
     },
-    /// A file of Node and `UplinkState` manifests, or a directory of such files (`*.yaml`, `*.yml` and
-    /// `*.json` in either case, without subdirectories). It may be created later, and is read again when it changes.
+    /// A manifest file containing Node and `UplinkState` objects, or a directory of them.
+    /// Directories are scanned non-recursively for `*.yaml`, `*.yml` and `*.json`, ignoring case.
+    /// The path doesn't need to exist yet, and is reloaded when it changes.
     Files(PathBuf),
 }
 
-/// Starts a task that watches Node and `UplinkState` objects on an API server or in files. An unreachable server is no
-/// error; the feed's status reports it.
+/// Spawns a task that watches Node and `UplinkState` objects on an API server or in files. An
+/// unreachable server is reported through the feed's status rather than as an error.
 ///
-/// Must be called on a tokio runtime; the work ends when the feed is dropped.
+/// Must be called within a tokio runtime. Dropping the feed stops the task.
 ///
 /// # Errors
-/// When the configuration cannot work. A missing file or directory of manifests is no error.
+/// Fails if the configuration is invalid. A missing manifest file or directory is not an error.
 pub fn start(config: SourceConfig) -> Result<NodeFeed, SourceError> {
     start_with(config, Timeouts::default())
 }
 
-/// [`start`], with other timeouts for Kubernetes API servers.
+/// Like [`start`], but with custom API server timeouts.
 ///
 /// # Errors
-/// As [`start`].
+/// See [`start`].
 pub fn start_with(config: SourceConfig, timeouts: Timeouts) -> Result<NodeFeed, SourceError> {
     match config {
         SourceConfig::Files(path) => Ok(Files::new(path)?.follow()),
@@ -70,12 +72,14 @@ pub fn start_with(config: SourceConfig, timeouts: Timeouts) -> Result<NodeFeed, 
     }
 }
 
-/// Starts a reporter of Kubernetes events about this node; `None` if the source is not an API server.
+/// Starts a reporter for Kubernetes events about this node. Returns `None` if the source is not an
+/// API server.
 ///
 /// Must be called on a tokio runtime.
 ///
 /// # Errors
-/// If a context is given without a kubeconfig. The kubeconfig is not read until the first event.
+/// Fails if a context is given without a kubeconfig. The kubeconfig is not read until the first
+/// event.
 pub fn reporter(config: &SourceConfig) -> Result<Option<Reporter>, SourceError> {
     let SourceConfig::Kubernetes {
         kubeconfig,

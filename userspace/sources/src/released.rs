@@ -1,3 +1,3 @@
-//! The names under which earlier releases exported items that were renamed since.
+//! Aliases for renamed items, kept for compatibility with earlier releases.
 
 pub use crate::Timeouts as Patience;

@@ -7,29 +7,29 @@ use std::collections::BTreeMap;
 
 use super::{Cookie, Flow, FlowKey};
 
-/// The flows to delete and add so that a bridge has the desired flows.
+/// The deletions and additions needed to bring a bridge to the desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct FlowChanges {
     /// Installed flows with our cookie that are no longer desired.
     pub delete: Vec<Flow>,
-    /// Desired flows that are missing, or installed under our cookie with other actions.
+    /// Desired flows that are missing, or installed under our cookie with different actions.
     pub add: Vec<Flow>,
-    /// Installed flows with another cookie but the table, priority and match of a desired flow.
-    /// That desired flow is left out of `add`, because adding it would overwrite the foreign one.
+    /// Installed flows that conflict with a desired flow: same table, priority and match, but a
+    /// different cookie. The desired flow is left out of `add` to avoid overwriting them.
     pub foreign: Vec<Flow>,
 }
 
 impl FlowChanges {
-    /// Whether there is nothing to add or delete. `foreign` does not count, so desired flows may still be missing.
+    /// Returns `true` if there is nothing to add or delete. This ignores `foreign`, so some desired
+    /// flows may still be missing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.delete.is_empty() && self.add.is_empty()
     }
 }
 
-/// Compares the `desired` flows of the cookie `ours` with the installed ones. Installed flows with
-/// other cookies are never deleted or overwritten. The result is sorted by table, priority and
-/// match.
+/// Diffs the desired flows against the installed ones. Only flows with the cookie `ours` are ever
+/// deleted or overwritten. The result is sorted by table, priority and match.
 #[must_use]
 pub fn diff<'a>(
     ours: Cookie,

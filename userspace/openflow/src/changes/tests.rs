@@ -1,3 +1,5 @@
+//! Tests for diffing desired flows against installed flows.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -35,7 +37,7 @@ fn missing_changed_and_surplus_flows_are_distinguished() {
 }
 
 #[test]
-fn a_flow_of_another_owner_is_neither_overwritten_nor_deleted() {
+fn foreign_flow_is_not_overwritten_or_deleted() {
     let desired = [flow("cookie=7,priority=52,arp actions=NORMAL")];
     let installed = [flow("cookie=8,priority=52,arp actions=NORMAL")];
     let changes = diff(OURS, &desired, &installed);
@@ -43,7 +45,8 @@ fn a_flow_of_another_owner_is_neither_overwritten_nor_deleted() {
     assert!(changes.is_empty());
 }
 
-/// Applies changes as a switch does: strict deletions, then additions that replace.
+/// Applies changes the way a switch would: strict deletions first, then additions, which overwrite
+/// any flow with the same key.
 fn apply(installed: &[Flow], changes: &FlowChanges) -> Vec<Flow> {
     let mut table: BTreeMap<FlowKey, Flow> = installed
         .iter()
@@ -63,7 +66,7 @@ fn apply(installed: &[Flow], changes: &FlowChanges) -> Vec<Flow> {
     table.into_values().collect()
 }
 
-/// Generates flows that often collide: few keys, two owners.
+/// Generates flows from a small set of keys and two cookies, so that collisions are common.
 fn colliding_flows() -> impl Strategy<Value = Vec<Flow>> {
     let colliding = any_flow().prop_map(|mut flow| {
         flow.cookie = Cookie(flow.cookie.0 % 2 + OURS.0);
@@ -77,16 +80,16 @@ fn colliding_flows() -> impl Strategy<Value = Vec<Flow>> {
 
 proptest! {
     #[test]
-    fn changes_that_are_carried_out_leave_nothing_to_change(
+    fn diff_is_empty_after_applying_changes(
         desired in colliding_flows(),
         installed in colliding_flows(),
     ) {
         let desired: Vec<Flow> = desired.into_iter().map(|flow| Flow { cookie: OURS, ..flow }).collect();
         let changes = diff(OURS, &desired, &installed);
         let after = apply(&installed, &changes);
-        let again = diff(OURS, &desired, &after);
-        prop_assert!(again.is_empty(), "{:?}", again);
-        prop_assert_eq!(&again.foreign, &changes.foreign);
+        let second_diff = diff(OURS, &desired, &after);
+        prop_assert!(second_diff.is_empty(), "{:?}", second_diff);
+        prop_assert_eq!(&second_diff.foreign, &changes.foreign);
 
         let mut foreign: BTreeMap<FlowKey, &Flow> = BTreeMap::new();
         for flow in &installed {

@@ -1,4 +1,4 @@
-//! Flows and their actions.
+//! The flow and action types, and their formatting in ovs-ofctl syntax.
 
 #[cfg(test)]
 mod tests;
@@ -23,9 +23,9 @@ pub enum Action {
     /// Sends a packet-in to the connections with this controller ID
     /// ([`Switch::watch_frames`](crate::Switch::watch_frames)).
     Controller {
-        /// The controller ID. Do not use 0, which is the ID of connections that set none.
+        /// The controller ID. Avoid 0, which is the default for every connection.
         id: u16,
-        /// How many bytes of the frame are wanted. Open vSwitch may copy more.
+        /// The number of frame bytes to include. Open vSwitch may send more.
         max_len: u16,
     },
     /// Like [`Action::Controller`], with a meter that drops packet-ins above
@@ -34,7 +34,7 @@ pub enum Action {
     MeteredController {
         /// The controller ID, as in [`Action::Controller`].
         id: u16,
-        /// How many bytes of the frame are wanted, as in [`Action::Controller`].
+        /// The number of frame bytes to include, as in [`Action::Controller`].
         max_len: u16,
         /// The meter's ID.
         meter: u32,
@@ -43,8 +43,9 @@ pub enum Action {
     Resubmit(u8),
     /// Learns a flow that forwards the reply to this ARP request or NS.
     Learn(LearnReply),
-    /// Any other action or instruction: as ovs-ofctl prints it, or as its type and bytes if an uncommon one was read
-    /// from a bridge. Of these, only the few that neighsteer's flows use can be sent to a bridge.
+    /// Any other action or instruction, in ovs-ofctl syntax. Uncommon actions read from a bridge
+    /// are shown as their type and raw bytes instead. Only the few that neighsteer itself uses can
+    /// be sent to a bridge.
     Other(Box<str>),
 }
 
@@ -55,7 +56,7 @@ impl fmt::Display for Action {
             Self::Output(Port::Local) => f.write_str("LOCAL"),
             Self::Normal => f.write_str("NORMAL"),
             Self::Flood => f.write_str("FLOOD"),
-            // ovs-ofctl takes this name in every OpenFlow version, and prints it in 1.0.
+            // ovs-ofctl accepts this name in every OpenFlow version, and prints it for 1.0.
             Self::PopVlan => f.write_str("strip_vlan"),
             Self::Controller { id, max_len } => write!(f, "controller(max_len={max_len},id={id})"),
             Self::MeteredController { id, max_len, meter } => {
@@ -75,7 +76,7 @@ pub struct Flow {
     pub cookie: Cookie,
     /// The flow's table.
     pub table: u8,
-    /// Of the flows that match a frame, the one with the highest priority applies.
+    /// The flow's priority. If several flows match a frame, the highest priority wins.
     pub priority: u16,
     /// The frames that the flow applies to.
     pub matches: Match,
@@ -83,11 +84,11 @@ pub struct Flow {
     pub actions: Vec<Action>,
 }
 
-/// What identifies a flow (ovs-ofctl(8): adding a flow with the same table, priority and
-/// match replaces the one that is there, whatever its cookie).
+/// Uniquely identifies a flow on a bridge. Adding a flow with the same table, priority and match
+/// replaces the existing one regardless of its cookie; see ovs-ofctl(8).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FlowKey {
-    /// The table, first so that keys sort as the pipeline runs.
+    /// The table. Declared first so that keys sort in pipeline order.
     pub table: u8,
     /// The priority.
     pub priority: u16,
@@ -96,7 +97,7 @@ pub struct FlowKey {
 }
 
 impl Flow {
-    /// The flow's table, priority and match, which identify it on a bridge.
+    /// Returns the flow's table, priority and match, which identify it on a bridge.
     #[must_use]
     pub fn key(&self) -> FlowKey {
         FlowKey {
@@ -106,7 +107,7 @@ impl Flow {
         }
     }
 
-    /// The actions as ovs-ofctl writes them.
+    /// Formats the actions in ovs-ofctl syntax.
     #[must_use]
     pub fn actions_text(&self) -> String {
         if self.actions.is_empty() {
@@ -118,7 +119,7 @@ impl Flow {
 }
 
 impl fmt::Display for Flow {
-    /// The flow in the syntax of ovs-ofctl(8), as `add-flow` takes it.
+    /// Formats the flow in the syntax accepted by `ovs-ofctl add-flow`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comma = if self.matches.is_empty() { "" } else { ", " };
         write!(
@@ -140,7 +141,8 @@ impl fmt::Debug for Flow {
 }
 
 impl serde::Serialize for Flow {
-    /// An object with `table` and `priority` as numbers, and `cookie` (hex), `match` and `actions` as text.
+    /// Serialises `table` and `priority` as numbers, and `cookie` (in hex), `match` and `actions`
+    /// as strings.
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_struct("Flow", 5)?;
         object.serialize_field("cookie", &self.cookie.to_string())?;

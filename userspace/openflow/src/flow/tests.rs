@@ -1,3 +1,5 @@
+//! Tests for formatting flows in ovs-ofctl syntax.
+
 use super::*;
 use crate::OfPort;
 use crate::Protocol;
@@ -7,7 +9,7 @@ fn ofport(number: i64) -> OfPort {
 }
 
 #[test]
-fn a_flow_reads_as_ovs_ofctl_writes_it() {
+fn flow_displays_in_ovs_ofctl_syntax() {
     let flow = Flow {
         cookie: Cookie(0xdef_f105),
         table: 0,
@@ -34,7 +36,7 @@ fn a_flow_reads_as_ovs_ofctl_writes_it() {
 }
 
 #[test]
-fn a_flow_for_every_frame_that_does_nothing_is_a_drop() {
+fn flow_without_match_or_actions_displays_as_drop() {
     let flow = Flow {
         cookie: Cookie(0),
         table: 1,

@@ -1,5 +1,6 @@
-//! Reads flows in the syntax of ovs-ofctl(8): what `add-flow` takes and what `dump-flows` prints.
-//! Different spellings of one match become one value, so that desired and installed flows can be compared.
+//! Parses flows in ovs-ofctl(8) syntax, as accepted by `add-flow` and printed by `dump-flows`.
+//! Equivalent spellings of a match are normalised so that desired and installed flows can be
+//! compared.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -9,23 +10,23 @@ use std::str::FromStr;
 use super::{Action, Cookie, Flow, InstalledFlow, LearnReply, Match, Port, Protocol};
 use crate::{OfPort, matching::set};
 
-/// The priority of a flow that names none (OpenFlow's default), which `dump-flows` leaves out.
+/// OpenFlow's default priority, which `dump-flows` omits from its output.
 const DEFAULT_PRIORITY: u16 = 32768;
 
-/// A flow's text cannot be parsed.
+/// An error returned when a flow cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read the flow {line:?}: {problem}")]
 pub struct ParseFlowError {
-    /// The rejected text.
+    /// The offending input.
     pub line: String,
-    /// What is wrong with the text.
+    /// A description of the problem.
     pub problem: String,
 }
 
-/// Reads the output of `ovs-ofctl dump-flows` (with `--no-names`, any OpenFlow version).
+/// Parses the output of `ovs-ofctl --no-names dump-flows` for any OpenFlow version.
 ///
 /// # Errors
-/// At the first line that is neither a heading nor a flow.
+/// Fails on the first line that is neither a heading nor a flow.
 pub fn parse_dump(text: &str) -> Result<Vec<InstalledFlow>, ParseFlowError> {
     text.lines()
         .filter(|line| !line.trim().is_empty() && !is_heading(line))
@@ -36,15 +37,15 @@ pub fn parse_dump(text: &str) -> Result<Vec<InstalledFlow>, ParseFlowError> {
 impl FromStr for Flow {
     type Err = ParseFlowError;
 
-    /// Parses one flow, as [`Flow`] displays it. Fails without `actions=`, or if the cookie, table
-    /// or priority is not a number in range.
+    /// Parses a single flow in the format that [`Flow`] displays. Fails if `actions=` is missing,
+    /// or if the cookie, table or priority is invalid or out of range.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         parse_line(text).map(|installed| installed.flow)
     }
 }
 
-/// Whether `line` is a heading of `dump-flows`: `OFPST_FLOW reply (OF1.3) (xid=0x2):` or `NXST_FLOW
-/// reply (xid=0x4):`. A multipart reply repeats it with `flags=[more]`.
+/// Returns whether `line` is a heading of `dump-flows`: `OFPST_FLOW reply (OF1.3) (xid=0x2):` or
+/// `NXST_FLOW reply (xid=0x4):`. A multipart reply repeats it with `flags=[more]`.
 fn is_heading(line: &str) -> bool {
     let line = line.trim_end();
     (line.starts_with("OFPST_") || line.starts_with("NXST_"))
@@ -119,7 +120,7 @@ fn split_outside_parentheses(
     .filter(|part| !part.is_empty())
 }
 
-/// Parses a decimal number, or a hexadecimal one with `0x`. The error names `field`.
+/// Parses a decimal or `0x`-prefixed hexadecimal number. `field` is used in the error message.
 fn number<N: TryFrom<u64>>(field: &str, value: &str) -> Result<N, String> {
     read_number(value).ok_or_else(|| format!("{field} has the value {value:?}"))
 }
@@ -139,8 +140,8 @@ fn parse_port(text: &str) -> Option<Port> {
     OfPort::from_column(text.parse().ok()).map(Port::Number)
 }
 
-/// Builds a match from `(name, value, whole token)` triples. A token that fits no typed field, such
-/// as a masked address, is kept as text.
+/// Builds a match from `(name, value, whole token)` triples. Tokens that don't map to a typed
+/// field, such as masked addresses, are kept verbatim.
 fn parse_match(fields: &[(&str, &str, &str)]) -> Match {
     let mut matches = Match::default();
     let is_type = |value, protocol: Protocol| read_number(value) == Some(protocol.ethertype());
@@ -190,7 +191,8 @@ fn parse_actions(text: &str) -> Vec<Action> {
         .collect()
 }
 
-/// Parses `controller(max_len=128,id=7)`, optionally with `,meter_id=3`; `None` for any other form.
+/// Parses `controller(max_len=128,id=7)`, optionally with `,meter_id=3`. Returns `None` for any
+/// other form.
 fn parse_controller(text: &str) -> Option<Action> {
     let arguments = text.strip_prefix("controller(")?.strip_suffix(')')?;
     let (max_len, rest) = arguments.split_once(',')?;
@@ -209,7 +211,7 @@ fn parse_controller(text: &str) -> Option<Action> {
     })
 }
 
-/// Parses `resubmit(,52)`; `None` for any other form.
+/// Parses `resubmit(,52)`. Returns `None` for any other form.
 fn parse_resubmit(text: &str) -> Option<Action> {
     let table = text.strip_prefix("resubmit(,")?.strip_suffix(')')?;
     table.parse().ok().map(Action::Resubmit)

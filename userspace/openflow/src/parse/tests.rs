@@ -1,3 +1,5 @@
+//! Tests for the ovs-ofctl flow parser, plus proptest strategies for generating flows.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -16,14 +18,14 @@ NXST_FLOW reply (xid=0x4):
 ";
 
 #[test]
-fn what_dump_flows_prints_reads_back_normalised() {
-    let shown: Vec<String> = parse_dump(DUMP)
+fn dump_flows_output_is_parsed_and_normalised() {
+    let lines: Vec<String> = parse_dump(DUMP)
         .unwrap()
         .iter()
         .map(|installed| installed.flow.to_string())
         .collect();
     assert_eq!(
-        shown,
+        lines,
         [
             "cookie=0x5, priority=32768, table=0, in_port=LOCAL, arp, arp_op=1, \
              arp_tpa=1.2.3.4, actions=drop",
@@ -40,7 +42,7 @@ fn what_dump_flows_prints_reads_back_normalised() {
 }
 
 #[test]
-fn different_spellings_of_one_flow_are_one_flow() {
+fn equivalent_spellings_parse_to_same_flow() {
     let spellings = [
         "cookie=7,priority=52,in_port=1,dl_dst=02:42:ac:12:00:03,icmp6,icmpv6_type=136 \
          actions=output:2,NORMAL",
@@ -56,19 +58,19 @@ fn different_spellings_of_one_flow_are_one_flow() {
     assert_eq!(flows[0], flows[1]);
     assert_eq!(flows[0], flows[2]);
 
-    let by_type = |text: &str| text.parse::<Flow>().unwrap().matches;
+    let parse_matches = |text: &str| text.parse::<Flow>().unwrap().matches;
     assert_eq!(
-        by_type("dl_type=0x0806 actions=drop"),
-        by_type("arp actions=drop")
+        parse_matches("dl_type=0x0806 actions=drop"),
+        parse_matches("arp actions=drop")
     );
     assert_eq!(
-        by_type("eth_type=0x86dd actions=drop"),
-        by_type("ipv6 actions=drop")
+        parse_matches("eth_type=0x86dd actions=drop"),
+        parse_matches("ipv6 actions=drop")
     );
 }
 
 #[test]
-fn fields_that_are_not_typed_are_kept_and_distinguish_flows() {
+fn untyped_fields_are_preserved_in_flow_key() {
     let plain: Flow = "dl_dst=01:00:00:00:00:00 actions=drop".parse().unwrap();
     let masked: Flow = "dl_dst=01:00:00:00:00:00/01:00:00:00:00:00 actions=drop"
         .parse()
@@ -84,7 +86,7 @@ fn fields_that_are_not_typed_are_kept_and_distinguish_flows() {
 }
 
 #[test]
-fn a_text_that_is_no_flow_is_refused_with_the_reason() {
+fn invalid_flow_is_rejected_with_reason() {
     let problem = |text: &str| text.parse::<Flow>().unwrap_err().to_string();
     assert_eq!(
         problem("priority=5,arp"),
@@ -96,13 +98,14 @@ fn a_text_that_is_no_flow_is_refused_with_the_reason() {
     );
     assert!(parse_dump("cookie=0xzz actions=drop").is_err());
     assert!(parse_dump("table=256 actions=drop").is_err());
-    // The word also occurs inside other fields.
+    // `actions=` must not match as the suffix of another field name.
     assert!("write_actions=1".parse::<Flow>().is_err());
 }
 
-/// Flows as OKEP-6691 and the design of the external bridge write them, names filled in.
+/// These flows are taken from OKEP-6691 and the external bridge design, with the placeholders
+/// filled in.
 #[test]
-fn every_flow_of_the_design_reads_into_typed_fields_and_writes_back_the_same() {
+fn design_flows_round_trip_through_typed_fields() {
     for text in [
         "priority=52, table=0, in_port=1, dl_dst=02:42:ac:12:00:03, arp, actions=output:2,NORMAL",
         "priority=12, table=0, arp, arp_op=1, arp_tpa=172.18.0.3, actions=output:2,NORMAL",
@@ -196,12 +199,12 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_flow_that_is_written_reads_back_as_itself(flow in any_flow()) {
+    fn flow_round_trips_through_display(flow in any_flow()) {
         prop_assert_eq!(flow.to_string().parse::<Flow>().unwrap(), flow);
     }
 
     #[test]
-    fn no_text_makes_the_parser_panic(text in "\\PC*", middle in ".{0,40}") {
+    fn parser_never_panics(text in "\\PC*", middle in ".{0,40}") {
         let _ = parse_dump(&text);
         let _ = parse_dump(&format!(" cookie=0x1, table=0, {middle} actions={text}"));
     }

@@ -1,5 +1,5 @@
-//! One OpenFlow connection to a bridge's management socket. It answers echo requests and sends its
-//! own; its owner decides what to do when it ends.
+//! A single OpenFlow connection to a bridge's management socket. Echo requests are handled in both
+//! directions, but reconnecting is left to the caller.
 
 #[cfg(test)]
 mod tests;
@@ -21,25 +21,26 @@ use crate::{
 /// Buffer space reserved for each read, in bytes: enough for the longest OpenFlow message.
 const READ_SIZE: usize = 64 << 10;
 
-/// The most entries accepted in one multipart reply. That is many times the flows of the largest
-/// node, and takes a few hundred MB.
+/// The maximum number of entries in a multipart reply. This is many times the flow count on the
+/// largest node, and amounts to a few hundred MB.
 const MAX_ENTRIES: usize = 500_000;
 
-/// Idle time before an echo request.
+/// How long the connection may be idle before we send an echo request.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An OpenFlow connection with a negotiated version.
 ///
-/// All async methods can be cancelled between two messages without losing one.
+/// Cancelling an async method between messages never loses a message.
 #[derive(Debug)]
 pub(crate) struct Session {
     bridge: String,
-    /// What the connection is for, such as `list the flows`. Errors quote it.
+    /// The operation to mention in error messages, such as `list the flows`.
     operation: &'static str,
     stream: crate::socket::Stream,
     version: Version,
     received: BytesMut,
-    /// If set, flow dumps and the updates of flow monitors are decoded only into this list.
+    /// If set, flow dumps and flow monitor updates are collected here instead of being returned as
+    /// messages.
     pub(crate) pipeline_events: Option<Vec<PipelineEvent>>,
     outgoing: BytesMut,
     next_xid: u32,
@@ -109,7 +110,7 @@ impl Session {
         }
     }
 
-    /// Gives the next operation on this connection the full timeout.
+    /// Resets the deadline for the next operation on this connection.
     pub(crate) fn restart_timeout(&mut self) {
         self.deadline = Instant::now() + self.timeout;
     }
@@ -123,7 +124,7 @@ impl Session {
         Ok(xid)
     }
 
-    /// How many bytes wait to be written.
+    /// Returns the number of bytes waiting to be written.
     pub(crate) fn backlog(&self) -> usize {
         self.outgoing.len()
     }
@@ -137,8 +138,8 @@ impl Session {
             })
     }
 
-    /// The next message, without a timeout. Queued requests are written meanwhile. Echo requests
-    /// are answered and not returned.
+    /// Waits indefinitely for the next message while flushing queued requests. Echo requests are
+    /// answered internally.
     pub(crate) async fn next(&mut self) -> Result<Received, SwitchError> {
         loop {
             let received = Received::take_with(&mut self.received, self.pipeline_events.as_mut());
@@ -162,7 +163,8 @@ impl Session {
 
     /// Like [`Session::next`], but fails after the operation's deadline.
     async fn next_before_deadline(&mut self) -> Result<Received, SwitchError> {
-        // `timeout_at` alone would never expire while the bridge sends without a pause.
+        // Check the deadline explicitly, since `timeout_at` never fires while messages keep
+        // arriving.
         let in_time = Instant::now() < self.deadline;
         match timeout_at(self.deadline, self.next()).await {
             Ok(next) if in_time => next,
@@ -189,7 +191,8 @@ impl Session {
                 if has_polled_again {
                     return Err(self.timed_out());
                 }
-                // The owner may not have polled for a long time: the reply may be in the socket already.
+                // If we haven't been polled for a while, the reply may already be waiting in the
+                // socket. Try once more.
                 has_polled_again = true;
                 tokio::task::yield_now().await;
             } else if self.last_received.elapsed() < PROBE_INTERVAL {
@@ -211,7 +214,7 @@ impl Session {
         loop {
             let next = self.next_before_deadline().await?;
             entries += match &next.message {
-                // Any error fails the list, because the connection serves only one operation.
+                // The connection serves a single operation, so any error is fatal to it.
                 Message::Error(error) => return Err(self.rejected("the request", error)),
                 // An empty part takes memory too, so it counts as one entry.
                 Message::Flows(flows) => flows.len().max(1),
@@ -232,14 +235,14 @@ impl Session {
                 return Ok(messages);
             }
             if next.more {
-                // A dump of many megabytes must not keep this thread from other connections.
+                // Yield so that a multi-megabyte dump doesn't starve other connections.
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    /// Sends a request and waits for its reply. Returns the first OpenFlow error that arrives until
-    /// then, with the xid of the request that caused it.
+    /// Sends a request and waits for its reply. Returns the first OpenFlow error received in the
+    /// meantime, along with the xid of the failed request.
     pub(crate) async fn send_and_wait(
         &mut self,
         request: Request<'_>,
@@ -257,8 +260,8 @@ impl Session {
         }
     }
 
-    /// Reads or writes some bytes, whichever is possible first. Writing alone could deadlock: a
-    /// switch with many errors to send stops reading until we read them.
+    /// Reads or writes, whichever is ready first. Writing without reading could deadlock, because a
+    /// switch with a backlog of errors stops reading until we drain them.
     async fn read_or_write(&mut self) -> Result<(), SwitchError> {
         self.received.reserve(READ_SIZE);
         let (mut reader, mut writer) = self.stream.split();
@@ -273,7 +276,8 @@ impl Session {
             },
             written = writer.write_buf(&mut self.outgoing), if !self.outgoing.is_empty() => {
                 match written {
-                    // The bridge may have sent an error before it hung up: read on to the end.
+                    // The bridge may have sent an error before hanging up, so keep reading until
+                    // EOF.
                     Err(error) if is_hang_up(&error) => {
                         self.outgoing.clear();
                         Ok(())

@@ -1,3 +1,5 @@
+//! Tests for OpenFlow connection handling, run against a mock bridge on a Unix socket.
+
 use tokio::net::{UnixListener, UnixStream};
 
 use super::*;
@@ -5,10 +7,18 @@ use crate::wire::Message::{Flows, Other};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const HELLO: [u8; 8] = [4, 0, 0, 8, 0, 0, 0, 1];
+
+// OpenFlow 1.3 message types. The type is byte 1 of the header.
+const ERROR: u8 = 1;
+const ECHO_REQUEST: u8 = 2;
+const ECHO_REPLY: u8 = 3;
+const PACKET_IN: u8 = 10;
+const MULTIPART_REPLY: u8 = 19;
+const BARRIER_REQUEST: u8 = 20;
 const BARRIER_REPLY: u8 = 21;
 
-/// Returns both ends of an OpenFlow 1.3 connection, after the exchange of HELLOs.
-async fn connected() -> (tempfile::TempDir, Session, UnixStream) {
+/// Returns both ends of an OpenFlow 1.3 connection that has completed the handshake.
+async fn connect_pair() -> (tempfile::TempDir, Session, UnixStream) {
     let directory = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(directory.path().join("br0.mgmt")).unwrap();
     let bridge = async {
@@ -36,10 +46,10 @@ async fn receive(stream: &mut UnixStream) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_echo_request_is_answered_with_its_bytes_and_not_returned() {
-    let (_directory, mut session, mut bridge) = connected().await;
+async fn echo_request_is_answered_internally() {
+    let (_directory, mut session, mut bridge) = connect_pair().await;
     let bridge_side = async {
-        let echo = message(2, 7, b"alive?");
+        let echo = message(ECHO_REQUEST, 7, b"alive?");
         bridge.write_all(&echo).await.unwrap();
         let reply = receive(&mut bridge).await;
         let barrier = message(BARRIER_REPLY, 8, &[]);
@@ -49,17 +59,19 @@ async fn an_echo_request_is_answered_with_its_bytes_and_not_returned() {
     let (next, reply) = tokio::join!(session.next(), bridge_side);
     let next = next.unwrap();
     assert_eq!((next.xid, next.message), (8, Other));
-    assert_eq!(reply, message(3, 7, b"alive?"));
+    assert_eq!(reply, message(ECHO_REPLY, 7, b"alive?"));
 }
 
 #[tokio::test]
-async fn a_wait_that_is_cancelled_in_the_middle_of_a_message_loses_nothing() {
-    let (_directory, mut session, mut bridge) = connected().await;
-    let bytes = [5, 6, 7].map(|xid| message(10, xid, &[xid; 20])).concat();
+async fn next_is_cancel_safe_mid_message() {
+    let (_directory, mut session, mut bridge) = connect_pair().await;
+    let bytes = [5, 6, 7]
+        .map(|xid| message(PACKET_IN, xid, &[xid; 20]))
+        .concat();
     let mut seen = Vec::new();
     for piece in bytes.chunks(5) {
         bridge.write_all(piece).await.unwrap();
-        // Polled once: a wait that does not end at once is dropped.
+        // Cancel `next()` whenever it isn't immediately ready.
         for _ in 0..3 {
             tokio::select! {
                 biased;
@@ -72,15 +84,15 @@ async fn a_wait_that_is_cancelled_in_the_middle_of_a_message_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_list_ends_with_the_last_part_of_its_own_answer() {
-    let (_directory, mut session, mut bridge) = connected().await;
+async fn list_waits_for_last_part_of_matching_reply() {
+    let (_directory, mut session, mut bridge) = connect_pair().await;
     let earlier = session.send(Request::Barrier).unwrap();
     let earlier = message(BARRIER_REPLY, earlier.try_into().unwrap(), &[]);
     let bridge_side = async {
-        assert_eq!(receive(&mut bridge).await[1], 20);
+        assert_eq!(receive(&mut bridge).await[1], BARRIER_REQUEST);
         let xid = receive(&mut bridge).await[7];
-        let first = message(19, xid, &[0, 1, 0, 1, 0, 0, 0, 0]);
-        let last = message(19, xid, &[0, 1, 0, 0, 0, 0, 0, 0]);
+        let first = message(MULTIPART_REPLY, xid, &[0, 1, 0, 1, 0, 0, 0, 0]);
+        let last = message(MULTIPART_REPLY, xid, &[0, 1, 0, 0, 0, 0, 0, 0]);
         let replies = [earlier, first, last].concat();
         bridge.write_all(&replies).await.unwrap();
     };
@@ -89,20 +101,20 @@ async fn a_list_ends_with_the_last_part_of_its_own_answer() {
 }
 
 #[tokio::test]
-async fn a_silent_bridge_gets_an_echo_request_and_then_times_out() {
-    let (_directory, mut session, mut bridge) = connected().await;
+async fn silent_bridge_is_probed_then_times_out() {
+    let (_directory, mut session, mut bridge) = connect_pair().await;
     tokio::time::pause();
     let start = Instant::now();
     let error = session.next_event().await.unwrap_err();
     assert!(matches!(error, SwitchError::Timeout { .. }), "{error:?}");
     assert!(start.elapsed() >= PROBE_INTERVAL + TIMEOUT);
-    assert_eq!(receive(&mut bridge).await[1], 2);
+    assert_eq!(receive(&mut bridge).await[1], ECHO_REQUEST);
 }
 
 #[tokio::test]
-async fn the_error_of_a_bridge_that_hangs_up_while_we_write_is_still_read() {
-    let (_directory, mut session, mut bridge) = connected().await;
-    let error = message(1, 0, &[0, 1, 0, 5]);
+async fn error_sent_before_hang_up_is_still_read() {
+    let (_directory, mut session, mut bridge) = connect_pair().await;
+    let error = message(ERROR, 0, &[0, 1, 0, 5]);
     bridge.write_all(&error).await.unwrap();
     drop(bridge);
     session.send(Request::Barrier).unwrap();

@@ -1,5 +1,5 @@
-//! A client of the control socket that `ovs-appctl` talks to: JSON-RPC 1.0, one object per request
-//! (ovs-appctl(8), unixctl in ovs-vswitchd(8)).
+//! A client for the control socket used by `ovs-appctl`. The protocol is JSON-RPC 1.0 with one
+//! object per request; see ovs-appctl(8) and unixctl in ovs-vswitchd(8).
 
 #[cfg(test)]
 mod proptests;
@@ -20,21 +20,21 @@ use tokio::{
 
 use crate::{Mac, OfPort, Port};
 
-/// The size limit of a reply, in bytes. The longest one measured, a trace of about 4,000 lookups,
-/// is below 1 MiB.
+/// The maximum reply size in bytes. The largest reply we measured, a trace of about 4,000 lookups,
+/// was under 1 MiB.
 const MAX_REPLY_BYTES: usize = 64 << 20;
-/// The size limit of a pid file, in bytes.
+/// The maximum pid file size in bytes.
 const MAX_PIDFILE_BYTES: u64 = 64;
 
-/// Why a command to a control socket failed.
+/// An error returned by a control socket command.
 #[derive(Debug, thiserror::Error)]
 pub enum UnixCtlError {
-    /// The pid file that names the socket cannot be read, or holds no number.
+    /// The pid file needed to locate the socket is unreadable or invalid.
     #[error("cannot read {path}: is ovs-vswitchd running, and is this its run directory?")]
     PidFile {
         /// The pid file's path.
         path: PathBuf,
-        /// Why the file cannot be used.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -44,12 +44,12 @@ pub enum UnixCtlError {
         /// The control socket's path.
         socket: PathBuf,
     },
-    /// The connection was refused, not permitted, or broke.
+    /// The connection was refused, denied or lost.
     #[error("cannot talk to the control socket {socket}")]
     Connection {
         /// The control socket's path.
         socket: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -94,7 +94,7 @@ pub enum UnixCtlError {
 /// One entry of a bridge's MAC learning table (FDB).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FdbEntry {
-    /// The port that frames to the MAC go to; `None` if that port no longer exists.
+    /// The port that frames for this MAC are forwarded to, or `None` if it no longer exists.
     pub port: Option<Port>,
     /// The VLAN, 0 for none.
     pub vlan: u16,
@@ -111,7 +111,7 @@ pub struct UnixCtl {
     timeout: Duration,
 }
 
-/// An open connection to a daemon's control socket, for many `ovs-appctl` commands in a row.
+/// An open connection to a daemon's control socket, reusable across commands.
 #[derive(Debug)]
 pub struct UnixCtlSession {
     control: UnixCtl,
@@ -134,7 +134,8 @@ struct Reply {
 }
 
 impl UnixCtl {
-    /// A client for the control socket at this path. Each command times out after ten seconds.
+    /// Creates a client for the given control socket. Commands time out after ten seconds by
+    /// default.
     #[must_use]
     pub fn new(socket: impl Into<PathBuf>) -> Self {
         Self {
@@ -143,19 +144,20 @@ impl UnixCtl {
         }
     }
 
-    /// A client for ovs-vswitchd's control socket in a run directory.
+    /// Creates a client for the ovs-vswitchd control socket in `rundir`.
     ///
     /// # Errors
-    /// As [`UnixCtl::of_daemon`].
+    /// See [`UnixCtl::of_daemon`].
     pub fn of_vswitchd(rundir: &Path) -> Result<Self, UnixCtlError> {
         Self::of_daemon(rundir, "ovs-vswitchd")
     }
 
-    /// A client for a daemon's control socket in a run directory: `<name>.<pid>.ctl`, or `<name>.ctl` if that is the
-    /// only socket. `<name>.pid` is needed in both cases. Does not connect.
+    /// Creates a client for a daemon's control socket in `rundir`, without connecting. Uses
+    /// `<name>.<pid>.ctl`, falling back to `<name>.ctl` if only that exists. `<name>.pid` is
+    /// required either way.
     ///
     /// # Errors
-    /// If the pid file cannot be read or holds no number.
+    /// Fails if the pid file is unreadable or doesn't contain a number.
     pub fn of_daemon(rundir: &Path, name: &str) -> Result<Self, UnixCtlError> {
         let path = rundir.join(format!("{name}.pid"));
         let pid = plain_file::read_text(&path, MAX_PIDFILE_BYTES).and_then(|content| {
@@ -181,7 +183,7 @@ impl UnixCtl {
     /// Opens a connection for several commands.
     ///
     /// # Errors
-    /// If the socket is missing, refuses, or takes too long.
+    /// Fails if the socket is missing, or if the connection is refused or times out.
     pub async fn connect(&self) -> Result<UnixCtlSession, UnixCtlError> {
         let connected = timeout(self.timeout, crate::socket::connect(&self.socket)).await;
         let stream = match connected.map_err(|_| self.timed_out("connect"))? {
@@ -198,10 +200,10 @@ impl UnixCtl {
         })
     }
 
-    /// Runs one command on a connection of its own and returns its output.
+    /// Runs a command on a new connection and returns its output.
     ///
     /// # Errors
-    /// As [`UnixCtl::connect`] and [`UnixCtlSession::call`].
+    /// See [`UnixCtl::connect`] and [`UnixCtlSession::call`].
     pub async fn call(&self, command: &str, arguments: &[&str]) -> Result<String, UnixCtlError> {
         self.connect().await?.call(command, arguments).await
     }
@@ -231,11 +233,11 @@ impl UnixCtl {
 }
 
 impl UnixCtlSession {
-    /// Runs one command and returns its output. After an error other than
-    /// [`UnixCtlError::Command`] the connection is of no further use.
+    /// Runs a command and returns its output. Any error other than [`UnixCtlError::Command`] leaves
+    /// the connection unusable.
     ///
     /// # Errors
-    /// If the daemon refuses the command, does not reply in time, or the connection breaks.
+    /// Fails if the daemon refuses the command, does not reply in time, or the connection breaks.
     pub async fn call(
         &mut self,
         command: &str,
@@ -292,7 +294,7 @@ impl UnixCtlSession {
                     command: command.to_owned(),
                 });
             }
-            // Parse only what ends in `}`: an incomplete reply rarely does.
+            // Incomplete replies rarely end in `}`, so this avoids most wasted parse attempts.
             if received.trim_ascii_end().ends_with(b"}") {
                 match serde_json::from_slice(&received) {
                     Err(error) if error.is_eof() => {}
@@ -305,11 +307,11 @@ impl UnixCtlSession {
         }
     }
 
-    /// `fdb/add`: a static entry, which survives `fdb/flush` but not a restart. `port` is the name
-    /// of a port; the bridge's own name stands for LOCAL (`LOCAL` itself fails on OVS 3.1).
+    /// Adds a static entry with `fdb/add`. The entry survives `fdb/flush` but not a restart. `port`
+    /// is a port name. For LOCAL, pass the bridge name, since OVS 3.1 rejects `LOCAL`.
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`].
+    /// See [`UnixCtlSession::call`].
     pub async fn fdb_add(
         &mut self,
         bridge: &str,
@@ -324,20 +326,20 @@ impl UnixCtlSession {
             .map(drop)
     }
 
-    /// `fdb/del`: removes a static entry (OVS ≥ 2.17).
+    /// Removes a static entry with `fdb/del` (OVS ≥ 2.17).
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`]; also if there is no such entry.
+    /// Fails if [`UnixCtlSession::call`] fails or the entry doesn't exist.
     pub async fn fdb_del(&mut self, bridge: &str, vlan: u16, mac: Mac) -> Result<(), UnixCtlError> {
         let vlan = vlan.to_string();
         let mac = mac.to_string();
         self.call("fdb/del", &[bridge, &vlan, &mac]).await.map(drop)
     }
 
-    /// `fdb/show`: the learned and static addresses of a bridge.
+    /// Lists a bridge's learnt and static addresses with `fdb/show`.
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`], and if a line has another shape than expected.
+    /// Fails if [`UnixCtlSession::call`] fails or the output cannot be parsed.
     pub async fn fdb_show(&mut self, bridge: &str) -> Result<Vec<FdbEntry>, UnixCtlError> {
         const COMMAND: &str = "fdb/show";
         let text = self.call(COMMAND, &[bridge]).await?;
@@ -349,7 +351,7 @@ impl UnixCtlSession {
     /// the sender and send packet-ins.
     ///
     /// # Errors
-    /// As [`UnixCtlSession::call`]; also if ovs-vswitchd does not know a field or its value.
+    /// Fails if [`UnixCtlSession::call`] fails or ovs-vswitchd doesn't recognise a field or value.
     pub async fn trace(&mut self, bridge: &str, fields: &str) -> Result<String, UnixCtlError> {
         self.call("ofproto/trace", &[bridge, fields]).await
     }
@@ -358,7 +360,7 @@ impl UnixCtlSession {
 /// Parses the output of `fdb/show`. The first line is skipped as the heading.
 ///
 /// # Errors
-/// The first line that cannot be parsed.
+/// Returns the first line that cannot be parsed.
 pub fn parse_fdb(text: &str) -> Result<Vec<FdbEntry>, String> {
     let lines = text.lines().skip(1).filter(|line| !line.trim().is_empty());
     lines

@@ -1,4 +1,4 @@
-//! Properties of the output of `fdb/show`.
+//! Property tests for the `fdb/show` output parser.
 
 use proptest::{collection::vec, option, prelude::*};
 
@@ -8,15 +8,15 @@ const HEADING: &str = " port  VLAN  MAC                Age\n";
 
 proptest! {
     #[test]
-    fn a_table_as_ovs_prints_it_gives_each_entry(
+    fn parses_every_entry_in_ovs_output(
         rows in vec((option::of(1..=OfPort::MAX), 0..4096_u16, any::<[u8; 6]>(), option::of(0..100_000_u32)), 0..8),
     ) {
         let mut text = HEADING.to_owned();
         let mut entries = Vec::new();
         for (port, vlan, mac, age) in rows {
             let name = port.map_or("LOCAL".to_owned(), |port| port.to_string());
-            let shown = age.map_or("static".to_owned(), |age| age.to_string());
-            text += &format!("{name:>5}  {vlan:>4}  {}  {shown:>3}\n", Mac(mac));
+            let age_column = age.map_or("static".to_owned(), |age| age.to_string());
+            text += &format!("{name:>5}  {vlan:>4}  {}  {age_column:>3}\n", Mac(mac));
             let port = OfPort::from_column(port.map(i64::from)).map_or(Port::Local, Port::Number);
             entries.push(FdbEntry { port: Some(port), vlan, mac: Mac(mac), is_static: age.is_none() });
         }
@@ -24,7 +24,7 @@ proptest! {
     }
 
     #[test]
-    fn each_line_is_an_entry_or_the_error(
+    fn every_line_is_parsed_or_reported_as_error(
         lines in vec("(LOCAL|-?[0-9]{1,6}|é) +[0-9]{1,6} +([0-9a-f]{2}:){5}[0-9a-g]{2}( static| [0-9])?|x\\PC{0,12}", 0..4),
     ) {
         match parse_fdb(&format!("{HEADING}{}", lines.join("\n"))) {

@@ -1,10 +1,13 @@
+//! Tests for the control socket client, run against a mock daemon.
+
 use tokio::net::UnixListener;
 
 use super::*;
 
-/// A control socket that sends the given pieces once a request has arrived, then closes.
-async fn socket_that_sends(
-    pieces: &'static [&'static str],
+/// Spawns a mock control socket that waits for a request, replies with `chunks` and closes. The
+/// task returns the request it received.
+async fn mock_daemon(
+    chunks: &'static [&'static str],
 ) -> (tempfile::TempDir, UnixCtl, tokio::task::JoinHandle<String>) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("x.ctl");
@@ -13,8 +16,8 @@ async fn socket_that_sends(
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut request = vec![0; 4096];
         let length = stream.read(&mut request).await.unwrap();
-        for piece in pieces {
-            stream.write_all(piece.as_bytes()).await.unwrap();
+        for chunk in chunks {
+            stream.write_all(chunk.as_bytes()).await.unwrap();
             stream.flush().await.unwrap();
             tokio::task::yield_now().await;
         }
@@ -24,8 +27,8 @@ async fn socket_that_sends(
 }
 
 #[tokio::test]
-async fn a_reply_in_several_pieces_is_put_together() {
-    let (_directory, ctl, server) = socket_that_sends(&[
+async fn fragmented_reply_is_reassembled() {
+    let (_directory, ctl, server) = mock_daemon(&[
         r#"{"id":0,"res"#,
         r#"ult":"a }\" b\n","err"#,
         r#"or":null}"#,
@@ -40,29 +43,28 @@ async fn a_reply_in_several_pieces_is_put_together() {
 }
 
 #[tokio::test]
-async fn a_refused_command_names_the_command_and_the_daemons_error() {
-    let (_directory, ctl, _server) =
-        socket_that_sends(&[r#"{"id":0,"error":"no such bridge\n"}"#]).await;
+async fn error_includes_command_and_daemon_message() {
+    let (_directory, ctl, _server) = mock_daemon(&[r#"{"id":0,"error":"no such bridge\n"}"#]).await;
     let error = ctl.call("fdb/show", &["br-no"]).await.unwrap_err();
     assert_eq!(error.to_string(), "fdb/show br-no failed: no such bridge");
 }
 
 #[tokio::test]
-async fn a_reply_to_another_request_is_refused() {
-    let (_directory, ctl, _server) = socket_that_sends(&[r#"{"id":7,"result":"x"}"#]).await;
+async fn reply_with_wrong_id_is_rejected() {
+    let (_directory, ctl, _server) = mock_daemon(&[r#"{"id":7,"result":"x"}"#]).await;
     let error = ctl.call("version", &[]).await.unwrap_err();
     assert!(matches!(error, UnixCtlError::Malformed { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_connection_closed_in_the_middle_is_an_error() {
-    let (_directory, ctl, _server) = socket_that_sends(&[r#"{"id":0,"resu"#]).await;
+async fn connection_closed_mid_reply_is_an_error() {
+    let (_directory, ctl, _server) = mock_daemon(&[r#"{"id":0,"resu"#]).await;
     let error = ctl.call("version", &[]).await.unwrap_err();
     assert!(matches!(error, UnixCtlError::Closed { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_silent_daemon_is_given_up_after_the_time_limit() {
+async fn unresponsive_daemon_times_out() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("x.ctl");
     let _listener = UnixListener::bind(&path).unwrap();
@@ -72,7 +74,7 @@ async fn a_silent_daemon_is_given_up_after_the_time_limit() {
 }
 
 #[tokio::test]
-async fn a_missing_and_a_dead_socket_are_distinguished() {
+async fn missing_and_stale_sockets_return_different_errors() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("x.ctl");
     let error = UnixCtl::new(&path).connect().await.unwrap_err();
@@ -89,7 +91,7 @@ async fn a_missing_and_a_dead_socket_are_distinguished() {
 }
 
 #[test]
-fn the_socket_of_vswitchd_is_found_by_its_pid_file() {
+fn vswitchd_socket_is_located_via_pid_file() {
     let directory = tempfile::tempdir().unwrap();
     let error = UnixCtl::of_vswitchd(directory.path()).unwrap_err();
     assert!(matches!(error, UnixCtlError::PidFile { .. }), "{error:?}");
@@ -109,7 +111,7 @@ fn the_socket_of_vswitchd_is_found_by_its_pid_file() {
 }
 
 #[test]
-fn a_forwarding_table_reads_as_ports_vlans_and_addresses() {
+fn parses_fdb_show_output() {
     let text = " port  VLAN  MAC                Age\n\
                 LOCAL     0  02:42:ac:12:00:03  static\n    1     5  02:42:ac:12:00:04    7\n\
                 ?     0  02:42:ac:12:00:05    9\n";

@@ -27,21 +27,21 @@ pub(super) const EXPERIMENTER: u16 = 0xffff;
 const CONTROLLER: u16 = 20;
 /// `NXAST_RESUBMIT_TABLE`: a lookup in another table.
 const RESUBMIT: u16 = 14;
-/// `NXAST_EXIT`: the end of all actions.
+/// `NXAST_EXIT`: stops executing actions.
 const EXIT: u16 = 17;
-/// `NXAST_CLONE`: actions on a copy of the frame.
+/// `NXAST_CLONE`: runs actions on a copy of the frame.
 const CLONE: u16 = 42;
 /// `OFPP_IN_PORT`: a resubmit keeps the frame's ingress port.
 const IN_PORT: u16 = 0xfff8;
-/// `OFPR_ACTION`: the reason of a packet-in that a flow's action sends.
+/// `OFPR_ACTION`: the reason code for packet-ins sent by a flow action.
 const BY_ACTION: u8 = 1;
 
 const NORMAL: u32 = 0xffff_fffa;
 const FLOOD: u32 = 0xffff_fffb;
 const ALL: u32 = 0xffff_fffc;
 
-/// Appends the actions as one apply-actions instruction. An empty list appends nothing, which drops
-/// the frame. With `is_lasting`, a lease is learnt as a lasting flow.
+/// Appends the actions as a single apply-actions instruction. Nothing is written for an empty list,
+/// which means drop. If `is_lasting` is set, leases are learnt as lasting flows.
 pub(super) fn put_actions(
     actions: &[Action],
     is_lasting: bool,
@@ -202,8 +202,9 @@ pub(super) fn put_resubmit(table: u8, to: &mut BytesMut) {
     to.put_bytes(0, 3);
 }
 
-/// Decodes all remaining instructions into one list of actions. An action without an [`Action`] variant
-/// becomes [`Action::Other`]: in ovs-ofctl(8) syntax if it is common, else as its type and bytes.
+/// Decodes all remaining instructions into a flat list of actions. Actions without an [`Action`]
+/// variant become [`Action::Other`], using ovs-ofctl(8) syntax for common ones and the type and raw
+/// bytes otherwise.
 pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireError> {
     let mut actions = Vec::new();
     while !reader.rest().is_empty() {
@@ -226,7 +227,8 @@ pub(super) fn read_actions(mut reader: Reader<'_>) -> Result<Vec<Action>, WireEr
     Ok(actions)
 }
 
-/// Decodes the next action; `None` for the second `learn` of a lasting lease, because the first stands for both.
+/// Decodes the next action. A lasting lease is encoded as two `learn` actions but decoded as one,
+/// so this returns `None` for the second.
 fn read_next_action(reader: &mut Reader<'_>) -> Result<Option<Action>, WireError> {
     let (kind, body) = read_tlv("an action", reader)?;
     if kind == EXPERIMENTER && is_second_half(&body) {
@@ -270,7 +272,7 @@ pub(super) fn read_action(kind: u16, mut body: Reader<'_>) -> Result<Action, Wir
     Ok(Action::Other(text.into()))
 }
 
-/// Decodes a Nicira action; `None` unless an [`Action`] represents it exactly.
+/// Decodes a Nicira action. Returns `None` unless an [`Action`] represents it exactly.
 fn read_nicira_action(kind: u16, body: &Reader<'_>) -> Option<Action> {
     if kind != EXPERIMENTER {
         return None;

@@ -1,15 +1,15 @@
-//! Errors by the names that Open vSwitch's documentation and ovs-ofctl give them.
+//! Maps OpenFlow error codes to the names used by ovs-ofctl and the Open vSwitch documentation.
 
 use super::{
     NICIRA, ONF, Version,
     reader::{Reader, WireError},
 };
 
-/// The error type whose codes an experimenter defines.
+/// The error type for experimenter-defined codes.
 const EXPERIMENTER: u16 = 0xffff;
 
-/// The name of the error in the body of an ERROR message, such as `OFPBAC_BAD_OUT_PORT`, or its
-/// numbers if the name is unknown.
+/// Decodes an ERROR message body into a name such as `OFPBAC_BAD_OUT_PORT`. Falls back to the
+/// numeric codes for unknown errors.
 pub(super) fn name(version: Version, mut body: Reader<'_>) -> Result<String, WireError> {
     let kind = body.u16()?;
     let code = body.u16()?;

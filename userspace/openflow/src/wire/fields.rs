@@ -1,4 +1,4 @@
-//! Matches (OpenFlow 1.3 section 7.2.3).
+//! Encodes and decodes flow matches as lists of OXM fields (OpenFlow 1.3 section 7.2.3).
 
 use std::{
     fmt::Write as _,
@@ -18,13 +18,13 @@ use crate::{
     matching::{MULTICAST, set},
 };
 
-/// `OFPMT_OXM`: the match type that is a list of fields.
+/// `OFPMT_OXM`: the match is a list of OXM fields.
 const MATCH_OXM: u16 = 1;
 /// `OFPVID_PRESENT`: set in the VLAN ID if the frame has a tag.
 const VLAN_PRESENT: u16 = 0x1000;
 
 const LOCAL: u32 = 0xffff_fffe;
-/// The names of the reserved port numbers, the last of which is `u32::MAX`.
+/// Reserved port names in numerical order, ending at `u32::MAX`.
 const RESERVED_PORTS: [&str; 8] = [
     "IN_PORT",
     "TABLE",
@@ -36,7 +36,7 @@ const RESERVED_PORTS: [&str; 8] = [
     "ANY",
 ];
 
-/// The bit of a field's header that says that a mask follows the value.
+/// Set in a field header if the value is followed by a mask.
 pub(super) const HAS_MASK: u32 = 1 << 8;
 /// `NXM_OF_VLAN_TCI_W`, a Nicira extension.
 const VLAN_TCI_MASKED: u32 = 4 << 9 | HAS_MASK | 4;
@@ -59,12 +59,12 @@ const ARP: u64 = 0x0806;
 const IPV4: u64 = 0x0800;
 const IPV6: u64 = 0x86dd;
 
-/// The header of a field of the basic class with `length` bytes and no mask.
+/// Builds the header for an unmasked basic-class field that is `length` bytes long.
 pub(super) const fn basic(field: u32, length: u32) -> u32 {
     0x8000 << 16 | field << 9 | length
 }
 
-/// The number of a port in OpenFlow 1.3.
+/// Converts a port to its OpenFlow 1.3 port number.
 pub(super) fn number(port: Port) -> u32 {
     match port {
         Port::Number(number) => number.get().into(),
@@ -72,7 +72,8 @@ pub(super) fn number(port: Port) -> u32 {
     }
 }
 
-/// The port with this OpenFlow 1.3 number; `None` for a reserved port other than LOCAL.
+/// Converts an OpenFlow 1.3 port number to a port. Returns `None` for reserved ports other than
+/// LOCAL.
 pub(super) fn port(number: u32) -> Option<Port> {
     match number {
         LOCAL => Some(Port::Local),
@@ -80,7 +81,7 @@ pub(super) fn port(number: u32) -> Option<Port> {
     }
 }
 
-/// The name of a reserved port number.
+/// Returns the name of a reserved port number.
 pub(super) fn reserved(number: u32) -> Option<&'static str> {
     let from_last = usize::try_from(u32::MAX - number).ok()?;
     RESERVED_PORTS.iter().rev().nth(from_last).copied()
@@ -92,11 +93,12 @@ pub(super) fn put_match(matches: &Match, to: &mut BytesMut) -> Result<u16, Unwri
     put_match_with(matches, None, &[], to)
 }
 
-/// Like [`put_match`], with `tci` in the place of `dl_vlan`, and the already encoded fields `more` at the end.
+/// Like [`put_match`], but uses `tci` instead of `dl_vlan` and appends the pre-encoded
+/// `extra_fields`.
 pub(super) fn put_match_with(
     matches: &Match,
     tci: Option<Tci>,
-    more: &[u8],
+    extra_fields: &[u8],
     to: &mut BytesMut,
 ) -> Result<u16, Unwritable> {
     fn put<const N: usize>(to: &mut BytesMut, header: u32, value: Option<[u8; N]>) {
@@ -148,7 +150,7 @@ pub(super) fn put_match_with(
             ND_TARGET,
             matches.nd_target.map(|address| address.octets()),
         );
-        to.put_slice(more);
+        to.put_slice(extra_fields);
         Ok(())
     })?;
     to.put_bytes(0, padding(length.into()));
@@ -258,7 +260,7 @@ impl<'a> Field<'a> {
         set(part, self.payload.try_into().ok().and_then(read))
     }
 
-    /// The field's value if it is an unmasked `vlan_vid`.
+    /// Returns the field's value if it is an unmasked `vlan_vid`.
     pub(super) fn vlan_vid(&self) -> Option<u64> {
         if self.header != VLAN_VID {
             return None;
@@ -266,8 +268,8 @@ impl<'a> Field<'a> {
         unsigned(self.payload)
     }
 
-    /// The field's name and value (`value/mask` if masked) in the syntax of ovs-fields(7). An
-    /// unknown field gets its class and number as a name, and a hexadecimal value.
+    /// Formats the field's name and value (`value/mask` if masked) in ovs-fields(7) syntax. Unknown
+    /// fields are shown as their class and number with a hexadecimal value.
     pub(super) fn text(&self) -> (String, String) {
         if self.vlan_vid() == Some(0) {
             return ("vlan_tci".to_owned(), "0x0000/0x1fff".to_owned());
@@ -337,7 +339,7 @@ enum Format {
     Hex,
     Ethertype,
     Port,
-    /// A MAC, IPv4 or IPv6 address, by its length.
+    /// A MAC, IPv4 or IPv6 address, depending on the length.
     Address,
 }
 

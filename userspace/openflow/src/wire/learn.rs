@@ -9,11 +9,11 @@ use crate::{Action, Cookie, ExtraAction, LearnReply, Lease, Request};
 const LEARN: u16 = 16;
 /// The learnt flow's priority: ovs-ofctl's default.
 const PRIORITY: u16 = 0x8000;
-/// The flag that deletes learnt flows together with the last flow that learns them.
+/// Deletes the learnt flows once the last flow with this action is removed.
 const DELETE_LEARNED: u16 = 2;
 
-/// Learn specs: match an ARP reply whose sender IP has the low ten bits of the request's target, and output to the
-/// request's ingress port.
+/// Learn specs for ARP: match replies whose sender IP equals the request's target in the low ten
+/// bits, and output them to the request's ingress port.
 const ARP: [u8; 48] = [
     0x20, 0x10, 0x08, 0x06, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x10, 0, 2, 0, 0, 0x1e, 0x02, 0, 0, // ARP operation
@@ -21,7 +21,8 @@ const ARP: [u8; 48] = [
     0x10, 0x10, 0, 0, 0, 0x02, 0, 0, // output
     0, 0, 0, 0, 0, 0,
 ];
-/// Learn specs: match an NA whose target has the low ten bits of the NS target, and output to the NS ingress port.
+/// Learn specs for NDP: match NAs whose target equals the NS target in the low ten bits, and output
+/// them to the NS ingress port.
 const NDP: [u8; 56] = [
     0x20, 0x10, 0x86, 0xdd, 0, 0, 0x06, 0x02, 0, 0, // Ethernet type
     0x20, 0x08, 0, 58, 0, 0, 0x0c, 0x01, 0, 0, // protocol
@@ -33,7 +34,8 @@ const NDP: [u8; 56] = [
 /// Learn spec: load `neig` into the packet mark.
 const LOAD_MARK: [u8; 12] = *b"\x28\x20neig\0\x01\x42\x04\0\0";
 
-/// The learn specs of a lease. With `half`, the learnt flow matches this value in bit 13 of `vlan_tci`, which makes it a lasting flow.
+/// Builds the learn specs for a lease. If `half` is set, the learnt flow also matches bit 13 of
+/// `vlan_tci` against it, which makes it a lasting flow.
 fn lease_specs(half: Option<u8>) -> Vec<u8> {
     let matches = half.map(|bit| [0x20, 0x01, 0, bit, 0, 0, 0x08, 0x02, 0, 13]);
     let mut specs: Vec<u8> = matches.into_iter().flatten().chain(LOAD_MARK).collect();
@@ -41,7 +43,7 @@ fn lease_specs(half: Option<u8>) -> Vec<u8> {
     specs
 }
 
-/// Whether an action learns the second half of a lasting lease.
+/// Returns whether an action learns the second half of a lasting lease.
 pub(super) fn is_second_half(body: &Reader<'_>) -> bool {
     read_learn(body).is_some() && body.rest().ends_with(&lease_specs(Some(1)))
 }
@@ -64,7 +66,7 @@ pub(super) fn put_lease(lease: &Lease, half: Option<u8>, to: &mut impl BufMut) {
 pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &mut impl BufMut) {
     to.put_u32(NICIRA);
     to.put_u16(LEARN);
-    to.put_u16(0);
+    to.put_u16(0); // idle_timeout
     to.put_u16(hard_timeout);
     to.put_u16(PRIORITY);
     to.put_u64(cookie.0);
@@ -73,7 +75,8 @@ pub(super) fn put_arguments(table: u8, cookie: Cookie, hard_timeout: u16, to: &m
     to.put_bytes(0, 5);
 }
 
-/// Decodes exactly what [`put_learn`] and [`put_lease`] write, and [`ExtraAction::Owns`]; `None` for any other action.
+/// Decodes an action written by [`put_learn`] or [`put_lease`], or an [`ExtraAction::Owns`].
+/// Returns `None` for anything else.
 pub(super) fn read_learn(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
     fields.skip(8).ok()?;

@@ -17,7 +17,7 @@ use crate::{
     PortEvent, lasting::strip_pcp_match, pipeline_flow::PipelineEvent,
 };
 
-/// The length of the header in front of every message.
+/// The message header length in bytes.
 const HEADER: u16 = 8;
 
 const HELLO: u8 = 0;
@@ -29,7 +29,7 @@ const PORT_STATUS: u8 = 12;
 const MULTIPART_REPLY_1_0: u8 = 17;
 const MULTIPART_REPLY_1_3: u8 = 19;
 
-/// The events of a flow monitor.
+/// Flow monitor event types.
 const ADDED: u16 = 0;
 const DELETED: u16 = 1;
 const MODIFIED: u16 = 2;
@@ -52,7 +52,7 @@ pub struct Received {
 /// The content of a message from a bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// The OpenFlow versions that the bridge supports: bit n stands for wire version n.
+    /// A bitmap of the OpenFlow versions that the bridge supports, indexed by wire version.
     Hello(u32),
     /// A request failed. Holds the OpenFlow error's name.
     Error(String),
@@ -62,7 +62,8 @@ pub enum Message {
     EchoReply,
     /// One part of a flow dump.
     Flows(Vec<InstalledFlow>),
-    /// One part of a port list, with the ports' MACs and without LOCAL.
+    /// One part of a port list, excluding LOCAL. Each entry holds the description, MAC and
+    /// `OFPPC_*` flags.
     Ports(Vec<(PortDescription, Mac, u32)>),
     /// One part of a reply with meter statistics.
     Meters(Vec<Meter>),
@@ -70,7 +71,7 @@ pub enum Message {
     MeterConfigs(Vec<MeterConfig>),
     /// Updates from a flow monitor.
     FlowEvents(Vec<FlowEvent>),
-    /// A port status message; empty if it is about LOCAL.
+    /// A port status message. Empty for the LOCAL port.
     PortEvents(Vec<PortEvent>),
     /// A packet-in.
     Frame(FrameCopy),
@@ -79,16 +80,16 @@ pub enum Message {
 }
 
 impl Received {
-    /// Takes the next whole message off the front of a stream; `None` until it is complete.
+    /// Removes and decodes the next message from `stream`. Returns `None` if more data is needed.
     ///
     /// # Errors
-    /// If the message is malformed. The stream cannot be read any further.
+    /// Fails if the message is malformed. The stream cannot be read any further.
     pub fn take(stream: &mut BytesMut) -> Result<Option<Self>, WireError> {
         Self::take_with(stream, None)
     }
 
-    /// Like [`take`](Self::take). With `pipeline`, flows and packet-ins are decoded into that list, and their message is
-    /// `Other`.
+    /// Like [`take`](Self::take), but if `pipeline` is set, flows and packet-ins are appended to it
+    /// and the returned message is `Other`.
     pub(crate) fn take_with(
         stream: &mut BytesMut,
         pipeline: Option<&mut Vec<PipelineEvent>>,
@@ -157,11 +158,12 @@ impl Received {
     }
 }
 
-/// The versions that a HELLO offers, with bit n for wire version n: its bitmap, or else all up to `highest`.
+/// Returns the versions offered by a HELLO as a bitmap indexed by wire version. A HELLO without a
+/// bitmap offers every version up to `highest`.
 fn read_versions(highest: u8, mut body: Reader<'_>) -> u32 {
     const BITMAP: u16 = 1;
     while let (Ok(kind), Ok(length)) = (body.u16(), body.u16()) {
-        // OpenFlow 1.0 allows any bytes here, so a malformed element is no error.
+        // OpenFlow 1.0 allows arbitrary bytes here, so tolerate malformed elements.
         let Ok(mut element) = body.inner("an element of a HELLO", length, 4) else {
             break;
         };
@@ -209,7 +211,7 @@ fn read_meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
     let number = reader.u32()?;
     let length = reader.u16()?;
     let mut reader = reader.inner("a meter entry", length, 6)?;
-    // Padding, the number of flows, packets, bytes and age.
+    // Skip the padding, the flow, packet and byte counts, and the age.
     reader.skip(6 + 4 + 8 + 8 + 8)?;
     // Each band has a packet count and a byte count.
     let bands = reader.all(|band| Ok((band.u64()?, band.u64()?)))?;
@@ -219,7 +221,7 @@ fn read_meter(reader: &mut Reader<'_>) -> Result<Meter, WireError> {
     })
 }
 
-/// Decodes one part of a flow dump or of a flow monitor's updates as pipeline flows.
+/// Decodes one part of a flow dump or flow monitor reply into pipeline events.
 fn read_pipeline_part(
     multipart_type: u16,
     mut body: Reader<'_>,
@@ -228,12 +230,12 @@ fn read_pipeline_part(
     if multipart_type == FLOWS {
         return body.all(|reader| {
             let (head, mut rest) = read_stats_head(reader)?;
-            // Packets and bytes.
+            // Skip the packet and byte counts.
             rest.skip(8 + 8)?;
             read_pipeline_flow(head, rest).map(PipelineEvent::Present)
         });
     }
-    // The experimenter and its type.
+    // Skip the experimenter ID and type.
     body.skip(4 + 4)?;
     let updates = body.all(read_update_head)?.into_iter().flatten();
     let events = updates.map(|(event, head, rest)| match event {
@@ -246,7 +248,7 @@ fn read_pipeline_part(
 /// A flow's table, priority and cookie.
 type Head = (u8, u16, Cookie);
 
-/// Decodes a flow from its match on.
+/// Decodes the rest of a flow, starting at its match.
 fn read_flow((table, priority, cookie): Head, mut reader: Reader<'_>) -> Result<Flow, WireError> {
     Ok(strip_pcp_match(Flow {
         cookie,
@@ -266,15 +268,15 @@ fn read_flow_stats(reader: &mut Reader<'_>) -> Result<InstalledFlow, WireError> 
     })
 }
 
-/// Decodes one flow's statistics up to its counters.
+/// Decodes a flow stats entry, stopping before the counters.
 fn read_stats_head<'a>(reader: &mut Reader<'a>) -> Result<(Head, Reader<'a>), WireError> {
     let length = reader.u16()?;
     let mut reader = reader.inner("a flow stats entry", length, 2)?;
     let table = reader.u8()?;
-    // Padding and age.
+    // Skip the padding and age.
     reader.skip(1 + 8)?;
     let priority = reader.u16()?;
-    // Timeouts, flags and padding.
+    // Skip the timeouts, flags and padding.
     reader.skip(6 + 4)?;
     Ok(((table, priority, Cookie(reader.u64()?)), reader))
 }
@@ -288,8 +290,8 @@ fn read_flow_event(reader: &mut Reader<'_>) -> Result<Option<FlowEvent>, WireErr
     event.transpose()
 }
 
-/// Decodes one flow monitor update (ONF extension 187) up to its match; `None` for an abbreviated
-/// one, which has no flow.
+/// Decodes a flow monitor update (ONF extension 187), stopping before the match. Returns `None` for
+/// abbreviated updates, which don't include a flow.
 fn read_update_head<'a>(
     reader: &mut Reader<'a>,
 ) -> Result<Option<(u16, Head, Reader<'a>)>, WireError> {
@@ -301,10 +303,10 @@ fn read_update_head<'a>(
         3 => return Ok(None),
         _ => return Err(reader.error()),
     };
-    // The reason of a deletion.
+    // Skip the deletion reason.
     reader.skip(2)?;
     let priority = reader.u16()?;
-    // Timeouts, and the match's length, which the match itself repeats.
+    // Skip the timeouts and the match length, which is repeated in the match itself.
     reader.skip(4 + 2)?;
     let table = reader.u8()?;
     reader.skip(1)?;
@@ -315,14 +317,15 @@ fn read_update_head<'a>(
     )))
 }
 
-/// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags; `None` for LOCAL.
+/// Decodes an OpenFlow 1.0 port description (section 5.2.1), with its MAC and its `OFPPC_*` flags.
+/// Returns `None` for LOCAL.
 fn read_port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u32)>, WireError> {
     let number = reader.u16()?;
     let mac = Mac(reader.array()?);
     let name: [u8; 16] = reader.array()?;
     let name = name.split(|&byte| byte == 0).next().unwrap_or_default();
     let config = reader.u32()?;
-    // State and link modes.
+    // Skip the state and link modes.
     reader.skip(4 + 16)?;
     Ok(OfPort::from_column(Some(number.into())).map(|ofport| {
         let port = PortDescription {
@@ -337,13 +340,13 @@ fn read_port(reader: &mut Reader<'_>) -> Result<Option<(PortDescription, Mac, u3
 /// Decodes a packet-in (OpenFlow 1.0 section 5.4.1); `Message::Other` if it is from a reserved port other than LOCAL.
 fn read_frame(mut body: Reader<'_>) -> Result<Message, WireError> {
     const LOCAL: u16 = 0xfffe;
-    // The buffer's number and the frame's length.
+    // Skip the buffer ID and frame length.
     body.skip(4 + 2)?;
     let in_port = match body.u16()? {
         LOCAL => Some(Port::Local),
         number => OfPort::from_column(Some(number.into())).map(Port::Number),
     };
-    // The reason and padding.
+    // Skip the reason and padding.
     body.skip(2)?;
     Ok(in_port.map_or(Message::Other, |in_port| {
         let bytes = body.rest().to_vec();

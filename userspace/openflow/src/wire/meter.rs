@@ -1,5 +1,5 @@
-//! Packet-ins behind a meter (`NXAST_CONTROLLER2` in Open vSwitch's ofp-actions.c), and that meter (OpenFlow 1.3
-//! section 7.3.4.4).
+//! Encodes and decodes the metered controller action (`NXAST_CONTROLLER2` in Open vSwitch's
+//! ofp-actions.c) and the meter that rate-limits its packet-ins (OpenFlow 1.3 section 7.3.4.4).
 
 use bytes::BufMut;
 
@@ -27,7 +27,7 @@ pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl Bu
     to.put_bytes(0, 6);
     for (property, value) in [(MAX_LEN, max_len), (CONTROLLER_ID, id)] {
         to.put_u16(property);
-        // The property's length includes its padding, as Open vSwitch writes it.
+        // Include the padding in the property length, as Open vSwitch does.
         to.put_u16(8);
         to.put_u16(value);
         to.put_u16(0);
@@ -37,7 +37,7 @@ pub(super) fn put_controller(id: u16, max_len: u16, meter: u32, to: &mut impl Bu
     to.put_u32(meter);
 }
 
-/// Decodes exactly what [`put_controller`] writes; `None` for any other action.
+/// The inverse of [`put_controller`]. Returns `None` for any other action.
 pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
     let mut fields = body.clone();
     fields.skip(12 + 4).ok()?;
@@ -46,9 +46,9 @@ pub(super) fn read_controller(body: &Reader<'_>) -> Option<Action> {
     let id = fields.u16().ok()?;
     fields.skip(2 + 4).ok()?;
     let meter = fields.u32().ok()?;
-    let mut written = Vec::new();
-    put_controller(id, max_len, meter, &mut written);
-    if written == body.rest() {
+    let mut expected = Vec::new();
+    put_controller(id, max_len, meter, &mut expected);
+    if expected == body.rest() {
         Some(Action::MeteredController { id, max_len, meter })
     } else {
         None
@@ -62,7 +62,7 @@ pub(super) fn put_config(meter: u32, rate: u32, to: &mut impl BufMut) {
     to.put_u32(meter);
     to.put_u16(DROP);
     to.put_u16(16);
-    // The burst is the packets of one second.
+    // Rate, then burst size. Allow a burst of one second's worth of packets.
     to.put_u32(rate);
     to.put_u32(rate);
     to.put_u32(0);
@@ -73,7 +73,8 @@ pub(super) fn put_config(meter: u32, rate: u32, to: &mut impl BufMut) {
 pub struct MeterConfig {
     /// The meter's ID.
     pub number: u32,
-    /// The rate of the meter's first band, in packets a second; `None` if the rate is in kbit/s, or there is no band.
+    /// The first band's rate in packets per second, or `None` if the meter uses kbit/s or doesn't
+    /// have any bands.
     pub packet_rate: Option<u32>,
     /// Whether the meter has exactly the settings that this crate uses for
     /// [`Action::MeteredController`].
@@ -88,11 +89,11 @@ pub(super) fn read_config(reader: &mut Reader<'_>) -> Result<MeterConfig, WireEr
     let flags = fields.u16()?;
     let number = fields.u32()?;
     let rate = fields.skip(4).and_then(|()| fields.u32()).ok();
-    let mut written = Vec::new();
-    put_config(number, PACKET_IN_RATE, &mut written);
+    let mut expected = Vec::new();
+    put_config(number, PACKET_IN_RATE, &mut expected);
     Ok(MeterConfig {
         number,
         packet_rate: if flags & IN_PACKETS != 0 { rate } else { None },
-        is_for_packet_ins: written == config.rest(),
+        is_for_packet_ins: expected == config.rest(),
     })
 }

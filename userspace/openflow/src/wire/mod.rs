@@ -1,4 +1,5 @@
-//! Decodes a bridge's messages, and encodes requests to it. No I/O.
+//! The OpenFlow wire format. This module encodes requests and decodes messages from a bridge
+//! without performing any I/O.
 //!
 //! Ports and packets use OpenFlow 1.0, the only version with no-flood; flows and meters use 1.3.
 //! Only the messages and Open vSwitch extensions that [`Switch`](crate::Switch) needs are
@@ -40,7 +41,7 @@ const PORTS: u16 = 13;
 /// `OFPPC_NO_FLOOD`.
 const NO_FLOOD: u32 = 1 << 4;
 
-/// A version of OpenFlow, with its number on the wire.
+/// An OpenFlow version. The discriminant is the wire version number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     /// OpenFlow 1.0.
@@ -49,7 +50,7 @@ pub enum Version {
     V1_3 = 4,
 }
 
-/// Bytes that round `length` up to a multiple of eight.
+/// Returns the number of bytes needed to pad `length` to a multiple of eight.
 const fn padding(length: usize) -> usize {
     length.wrapping_neg() & 7
 }

@@ -17,14 +17,14 @@ use crate::{
 };
 
 const METADATA: u32 = basic(2, 8);
-/// The NXM header of `reg0`. The other registers have their number in `REG_NUMBER`.
+/// The NXM header for `reg0`. For other registers, the index is stored in the `REG_NUMBER` bits.
 const REG0: u32 = 1 << 16 | 4;
 const REG_NUMBER: u32 = 0xf << 9;
 
 /// The `max_len` of a packet-in. Open vSwitch sends the whole packet anyway.
 const ETHERNET_HEADER: u16 = 14;
 
-/// A field's OXM header, and its length in bytes.
+/// Returns a field's OXM header, and its length in bytes.
 fn header(field: Field) -> Result<(u32, u8), Unwritable> {
     let header = match field {
         Field::Metadata => METADATA,
@@ -89,7 +89,7 @@ fn put_action(action: &PipelineAction, to: &mut BytesMut) -> Result<(), Unwritab
 }
 
 impl PipelineFlow {
-    /// This flow as a dump of the bridge has it; `None` if it cannot be written.
+    /// Converts this to the flow that a dump would return. Returns `None` if it cannot be encoded.
     #[must_use]
     pub fn to_flow(&self) -> Option<Flow> {
         let mut bytes = BytesMut::new();
@@ -109,16 +109,16 @@ impl PipelineFlow {
 /// Decodes the registers and the Ethernet type of a packet-in (OpenFlow 1.3 section 7.4.1). The rest of the packet
 /// belongs to a tenant, and is not read.
 pub(super) fn read_packet_in(mut body: Reader<'_>) -> Result<Fields, WireError> {
-    // The buffer's number, the packet's length, the reason, the table and the cookie.
+    // Skip the buffer ID, packet length, reason, table and cookie.
     body.skip(4 + 2 + 1 + 1 + 8)?;
     let mut fields: Fields = read_fields(&mut body)?.iter().map(decode).collect();
-    // Padding and both MACs.
+    // Skip the padding and both MACs.
     body.skip(2 + 12)?;
     fields.insert(Field::EthType, body.u16()?.into());
     Ok(fields)
 }
 
-/// Decodes a flow from its match on.
+/// Decodes the rest of a flow, starting at its match.
 pub(super) fn read_pipeline_flow(
     (table, priority, cookie): (u8, u16, Cookie),
     mut reader: Reader<'_>,

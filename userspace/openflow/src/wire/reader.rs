@@ -16,7 +16,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of `bytes`. `what` names the structure in errors.
+    /// Creates a reader over `bytes`. `what` describes the structure in error messages.
     pub(super) const fn new(what: &'static str, bytes: &'a [u8]) -> Self {
         Self { bytes, what }
     }
@@ -38,16 +38,16 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// Splits off a reader for the rest of a nested structure, which has `length` bytes, of which
-    /// `read` are already consumed.
+    /// Splits off a reader for the rest of a nested structure. `length` is the structure's total
+    /// size, including the `consumed` bytes that have already been read.
     pub(super) fn inner(
         &mut self,
         what: &'static str,
         length: u16,
-        read: u16,
+        consumed: u16,
     ) -> Result<Self, WireError> {
-        let left = length.checked_sub(read).ok_or(WireError { what })?;
-        Ok(Reader::new(what, self.take(left.into())?))
+        let remaining = length.checked_sub(consumed).ok_or(WireError { what })?;
+        Ok(Reader::new(what, self.take(remaining.into())?))
     }
 
     pub(super) fn skip(&mut self, length: usize) -> Result<(), WireError> {

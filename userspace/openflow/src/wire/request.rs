@@ -26,7 +26,7 @@ const BUNDLE_CONTROL: u32 = 2300;
 const BUNDLE_ADD: u32 = 2301;
 const BUNDLE_OPEN: u16 = 0;
 const BUNDLE_COMMIT: u16 = 4;
-/// Bundle flags: all messages apply or none, and in order.
+/// Bundle flags: apply the messages atomically and in order.
 const ATOMIC_AND_ORDERED: u16 = 0b11;
 
 /// The flow-mod command `OFPFC_ADD`.
@@ -36,7 +36,7 @@ const DELETE_STRICT: u8 = 4;
 
 /// Flow monitor flags: list the flows, then report additions, deletions and modifications, with actions.
 const OTHERS_CHANGES: u16 = 0b1_1111;
-/// Like `OTHERS_CHANGES`, and report the connection's own changes in full too.
+/// Like `OTHERS_CHANGES`, but also reports this connection's own changes in full.
 const ALL_CHANGES: u16 = 0b11_1111;
 /// Like `OTHERS_CHANGES`, without actions.
 const OTHERS_MATCHES: u16 = 0b1111;
@@ -51,7 +51,7 @@ const CONTROLLER: u16 = 0xfffd;
 const LOCAL: u16 = 0xfffe;
 const CONTROLLER_1_3: u32 = 0xffff_fffd;
 
-/// A message to a bridge. Each variant names the OpenFlow version that it needs.
+/// A message sent to a bridge. The supported OpenFlow versions are listed in parentheses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request<'a> {
     /// Offer only the connection's version (1.0 and 1.3).
@@ -66,7 +66,7 @@ pub(crate) enum Request<'a> {
     Ports,
     /// Set or clear no-flood on a port; `mac` must be the port's own (1.0).
     NoFlood { ofport: OfPort, mac: Mac, on: bool },
-    /// Select which asynchronous messages this connection gets (1.0 and 1.3).
+    /// Select which asynchronous messages this connection receives (1.0 and 1.3).
     ChooseEvents(Events),
     /// Set this connection's controller ID, which selects its packet-ins (1.0 and 1.3).
     ControllerId(u16),
@@ -76,7 +76,7 @@ pub(crate) enum Request<'a> {
     Switch { from: OfPort, frame: &'a [u8] },
     /// A packet-out to this port (1.0).
     Output { to: OfPort, frame: &'a [u8] },
-    /// A packet-out to the bridge's own port (1.0).
+    /// A packet-out to the LOCAL port (1.0).
     OutputLocal(&'a [u8]),
     /// A packet-out that resubmits the frame to this table (1.0 and 1.3).
     Resubmit { table: u8, frame: &'a [u8] },
@@ -84,7 +84,7 @@ pub(crate) enum Request<'a> {
     Meters,
     /// List the meters' settings (1.3).
     MeterConfigs,
-    /// Add a meter with this ID, which passes so many packets a second (1.3).
+    /// Add a meter with the given ID and rate in packets per second (1.3).
     AddMeter(u32, u32),
     /// Delete the meter with this ID (1.3).
     DeleteMeter(u32),
@@ -92,9 +92,9 @@ pub(crate) enum Request<'a> {
     Flows(Option<Cookie>),
     /// List the flows with this match or a narrower one (1.3).
     FlowsMatching(&'a Match),
-    /// List the flows with at least these fields, and with this cookie if one is given (1.3).
+    /// List the flows whose match includes these fields, optionally filtered by cookie (1.3).
     PipelineFlows(Option<Cookie>, &'a Fields),
-    /// Like [`Request::FlowEvents`], for a table's flows with at least these fields.
+    /// Like [`Request::FlowEvents`], for flows in one table whose match includes these fields.
     PipelineEvents(u8, &'a Fields),
     /// List the flows with one of these matches or a narrower one, then report other connections' updates (1.3).
     FlowEvents(&'a [Match]),
@@ -102,9 +102,9 @@ pub(crate) enum Request<'a> {
     TableEvents(u8),
     /// Delete the flows with this cookie from all tables (1.3).
     DeleteByCookie(Cookie),
-    /// Begin a bundle; a connection has one at a time (1.3).
+    /// Open a bundle. Only one can be open per connection (1.3).
     OpenBundle,
-    /// Add a flow, or replace the one with its table, priority and match: part of the bundle (1.3).
+    /// In the bundle, add a flow, replacing any with the same table, priority and match (1.3).
     Add(&'a Flow),
     /// In the bundle, delete the flow with exactly this cookie, table, priority and match (1.3).
     Delete(&'a Flow),
@@ -129,7 +129,7 @@ pub(crate) enum Request<'a> {
 pub(crate) enum Events {
     /// Ports that are added, deleted or modified.
     Ports,
-    /// Packet-ins that a flow's action sends.
+    /// Packet-ins sent by flow actions.
     Frames,
 }
 
@@ -163,7 +163,7 @@ fn put_experimenter(to: &mut BytesMut, experimenter: u32, kind: u32) {
 }
 
 impl Request<'_> {
-    /// Appends the message to `to`, which is unchanged after an error.
+    /// Appends the message to `to`. On error, `to` is left unchanged.
     pub(crate) fn encode(
         self,
         version: Version,
@@ -233,7 +233,7 @@ impl Request<'_> {
     fn put_body(self, version: Version, xid: u32, to: &mut BytesMut) -> Result<(), Unwritable> {
         match self {
             Self::Hello => {
-                // An element with a bitmap of versions.
+                // The version bitmap element.
                 to.put_u16(1);
                 to.put_u16(8);
                 to.put_u32(1 << version as u32);
@@ -271,8 +271,8 @@ impl Request<'_> {
             }
             Self::SendEvents => {
                 to.put_u16(0);
-                // `miss_send_len`. On a management connection, Open vSwitch takes any value but 0
-                // as a subscription to asynchronous messages.
+                // `miss_send_len`. On a management connection, Open vSwitch treats any non-zero
+                // value as a subscription to asynchronous messages.
                 to.put_u16(1);
             }
             Self::Switch { from, frame } => put_frame(from.get(), NORMAL, frame, to),
@@ -284,7 +284,7 @@ impl Request<'_> {
                     Version::V1_0 => to.put_u16(CONTROLLER),
                     Version::V1_3 => to.put_u32(CONTROLLER_1_3),
                 }
-                // The length of the one action.
+                // The length of the action list, which is a single resubmit.
                 to.put_u16(16);
                 if version == Version::V1_3 {
                     to.put_bytes(0, 6);
@@ -457,7 +457,7 @@ fn put_flow_monitor(
     Ok(())
 }
 
-/// Appends a bundle-add that wraps the flow-mod which `body` writes.
+/// Appends a bundle-add message wrapping the flow-mod written by `body`.
 fn put_bundled(
     xid: u32,
     to: &mut BytesMut,
@@ -468,7 +468,7 @@ fn put_bundled(
     to.put_u16(0);
     to.put_u16(ATOMIC_AND_ORDERED);
     with_length(to, 2, |to| {
-        // An error about this flow-mod carries this xid.
+        // The bridge uses this xid when reporting errors for the flow-mod.
         put_header(to, Version::V1_3, FLOW_MOD, xid);
         body(to)
     })
@@ -497,11 +497,11 @@ fn put_flow_mod(
     to.put_u32(0);
 }
 
-/// Appends the body of a packet-out with the ingress port `from` and the output port `out_port`.
+/// Appends a packet-out body that outputs `frame` to `out_port` as if it had arrived on `from`.
 fn put_frame(from: u16, out_port: u16, frame: &[u8], to: &mut BytesMut) {
     to.put_u32(ANY);
     to.put_u16(from);
-    // One action: output.
+    // The action list length, followed by a single output action.
     to.put_u16(8);
     to.put_u16(0);
     to.put_u16(8);

@@ -11,8 +11,9 @@ use super::{
 };
 use crate::{Rewrite, RewriteFlow, lasting::Tci};
 
-/// The NXM header of `reg15`, which marks a packet that has passed a `Rewrite::Once` flow. OVN-Kubernetes uses only
-/// `reg0`, and a patch port clears all registers.
+/// The NXM header for `reg15`, which marks packets that have already hit a `Rewrite::Once` flow.
+/// The register is free to use: OVN-Kubernetes only uses `reg0`, and patch ports clear all
+/// registers.
 const REG15: u32 = 0x0001 << 16 | 15 << 9 | 4;
 const IPV4_DST_MASKED: u32 = basic(12, 8) | HAS_MASK;
 const IPV6_DST_MASKED: u32 = basic(27, 32) | HAS_MASK;

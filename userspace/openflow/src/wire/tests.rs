@@ -1,3 +1,5 @@
+//! Tests for OpenFlow encoding and decoding, using known byte sequences and randomised input.
+
 use bytes::{BufMut, BytesMut};
 use proptest::{collection::vec, option, prelude::*};
 
@@ -13,7 +15,7 @@ fn hex(text: &str) -> BytesMut {
     digits.chunks(2).map(byte).collect()
 }
 
-/// Asserts that a request is encoded as the bytes that ovs-ofctl 3.1 really sends.
+/// Asserts that `request` encodes to `bytes`, which is what ovs-ofctl 3.1 sends.
 #[track_caller]
 fn assert_encodes_to(request: Request<'_>, version: Version, bytes: &str) {
     let bytes = hex(bytes);
@@ -25,7 +27,7 @@ fn assert_encodes_to(request: Request<'_>, version: Version, bytes: &str) {
 
 /// Decodes exactly one message from hex digits.
 #[track_caller]
-fn read(bytes: &str) -> Received {
+fn decode(bytes: &str) -> Received {
     let mut bytes = hex(bytes);
     let received = Received::take(&mut bytes).unwrap().unwrap();
     assert!(bytes.is_empty());
@@ -37,7 +39,7 @@ fn flow(text: &str) -> Flow {
 }
 
 #[test]
-fn a_flow_in_a_bundle_is_written_as_ovs_ofctl_writes_it() {
+fn bundled_flow_add_matches_ovs_ofctl() {
     assert_encodes_to(
         Request::Add(&flow("priority=3, arp, dl_vlan=5, actions=output:2")),
         Version::V1_3,
@@ -50,7 +52,7 @@ fn a_flow_in_a_bundle_is_written_as_ovs_ofctl_writes_it() {
 }
 
 #[test]
-fn a_deletion_names_the_cookie_in_full_and_no_actions() {
+fn flow_delete_has_exact_cookie_and_no_actions() {
     assert_encodes_to(
         Request::Delete(&flow("cookie=7, priority=3, actions=output:2")),
         Version::V1_3,
@@ -61,13 +63,13 @@ fn a_deletion_names_the_cookie_in_full_and_no_actions() {
 }
 
 #[test]
-fn a_bundle_is_committed_as_ovs_ofctl_commits_it() {
+fn bundle_commit_matches_ovs_ofctl() {
     let bytes = "04040018 0000000a 4f4e4600 000008fc 00000000 0004 0003";
     assert_encodes_to(Request::CommitBundle, Version::V1_3, bytes);
 }
 
 #[test]
-fn a_flow_monitor_request_is_that_of_ovs_ofctl_without_own_changes() {
+fn monitor_request_matches_ovs_ofctl_except_own_changes() {
     assert_encodes_to(
         Request::FlowEvents(&[Match::default()]),
         Version::V1_3,
@@ -77,7 +79,7 @@ fn a_flow_monitor_request_is_that_of_ovs_ofctl_without_own_changes() {
 }
 
 #[test]
-fn a_flow_dump_request_is_that_of_ovs_ofctl() {
+fn flow_dump_request_matches_ovs_ofctl() {
     assert_encodes_to(
         Request::Flows(None),
         Version::V1_3,
@@ -87,7 +89,7 @@ fn a_flow_dump_request_is_that_of_ovs_ofctl() {
 }
 
 #[test]
-fn no_flood_is_set_as_ovs_ofctl_sets_it() {
+fn no_flood_request_matches_ovs_ofctl() {
     let request = Request::NoFlood {
         ofport: OfPort::from_column(Some(1)).unwrap(),
         mac: Mac([0xaa, 0x55, 0xaa, 0x55, 0, 0x0f]),
@@ -98,14 +100,14 @@ fn no_flood_is_set_as_ovs_ofctl_sets_it() {
 }
 
 #[test]
-fn a_hello_with_a_bitmap_is_written_as_ovs_ofctl_writes_it() {
+fn hello_with_bitmap_matches_ovs_ofctl() {
     let bytes = "04000010 00000001 0001 0008 00000010";
     assert_encodes_to(Request::Hello, Version::V1_3, bytes);
 }
 
 #[test]
-fn a_deletion_reads_from_a_flow_monitor() {
-    let received = read(
+fn decodes_flow_monitor_deletion() {
+    let received = decode(
         "04130070 00000000 ffff 0000 00000000 4f4e4600 0000074e
          0058 0001 0002 0007 0000 0000 0012 00 00 0000000000000005
          0001 0012 80000004 00000001 80000a02 0806 000000000000
@@ -117,7 +119,7 @@ fn a_deletion_reads_from_a_flow_monitor() {
     assert_eq!(received.message, Message::FlowEvents(events));
 }
 
-fn p1() -> PortDescription {
+fn sample_port() -> PortDescription {
     PortDescription {
         ofport: OfPort::from_column(Some(1)).unwrap(),
         name: "p1".to_owned(),
@@ -126,8 +128,8 @@ fn p1() -> PortDescription {
 }
 
 #[test]
-fn ports_of_open_vswitch_read_with_their_flags_and_without_the_local_one() {
-    let received = read(
+fn port_list_includes_flags_and_skips_local_port() {
+    let received = decode(
         "0111006c 00000002 000d 0000
          fffe ee1bd8509f40 62723000000000000000000000000000 00000000 00000000
          00000000 00000000 00000000 00000000
@@ -135,43 +137,55 @@ fn ports_of_open_vswitch_read_with_their_flags_and_without_the_local_one() {
          00000000 00000000 00000000 00000000",
     );
     let mac = Mac([0xaa, 0x55, 0xaa, 0x55, 0, 0x0f]);
-    assert_eq!(received.message, Message::Ports(vec![(p1(), mac, 0x10)]));
+    assert_eq!(
+        received.message,
+        Message::Ports(vec![(sample_port(), mac, 0x10)])
+    );
     assert!(!received.more);
 }
 
 #[test]
-fn a_port_status_is_read_with_its_reason() {
+fn decodes_port_status_reason() {
     let port = "aa55aa55000f 70310000000000000000000000000000 00000010 00000000
                 00000000 00000000 00000000 00000000";
     for (head, expected) in [
-        ("00 00000000000000 0001", vec![PortEvent::Added(p1())]),
-        ("01 00000000000000 0001", vec![PortEvent::Deleted(p1())]),
-        ("02 00000000000000 0001", vec![PortEvent::Modified(p1())]),
+        (
+            "00 00000000000000 0001",
+            vec![PortEvent::Added(sample_port())],
+        ),
+        (
+            "01 00000000000000 0001",
+            vec![PortEvent::Deleted(sample_port())],
+        ),
+        (
+            "02 00000000000000 0001",
+            vec![PortEvent::Modified(sample_port())],
+        ),
         ("02 00000000000000 fffe", vec![]),
     ] {
-        let received = read(&format!("010c0040 00000000 {head} {port}"));
+        let received = decode(&format!("010c0040 00000000 {head} {port}"));
         assert_eq!(received.message, Message::PortEvents(expected));
     }
 }
 
 #[test]
-fn a_hello_offers_what_its_bitmap_says_or_every_version_up_to_its_own() {
+fn hello_versions_are_read_from_bitmap_or_header() {
     for (bytes, speaks_1_0, speaks_1_3) in [
         ("06000008 00000003", true, true),
         ("01000008 00000003", true, false),
         ("06000010 00000003 0001 0008 00000050", false, true),
     ] {
-        let Message::Hello(versions) = read(bytes).message else {
+        let Message::Hello(versions) = decode(bytes).message else {
             panic!("{bytes}")
         };
         let speaks = |version: Version| versions & 1 << version as u32 != 0;
-        let spoken = (speaks(Version::V1_0), speaks(Version::V1_3));
-        assert_eq!(spoken, (speaks_1_0, speaks_1_3), "{bytes}");
+        let supported = (speaks(Version::V1_0), speaks(Version::V1_3));
+        assert_eq!(supported, (speaks_1_0, speaks_1_3), "{bytes}");
     }
 }
 
 #[test]
-fn errors_have_the_names_that_ovs_ofctl_prints() {
+fn error_names_match_ovs_ofctl() {
     for (bytes, name) in [
         (
             "04010010 00000001 0002 0004 00000000",
@@ -199,35 +213,36 @@ fn errors_have_the_names_that_ovs_ofctl_prints() {
             "error 7 of experimenter 0x1",
         ),
     ] {
-        assert_eq!(read(bytes).message, Message::Error(name.to_owned()));
+        assert_eq!(decode(bytes).message, Message::Error(name.to_owned()));
     }
 }
 
 #[test]
-fn an_oversized_message_is_refused_and_leaves_the_buffer_unchanged() {
+fn oversized_message_fails_without_modifying_buffer() {
     let mut bytes = BytesMut::from(&b"before"[..]);
     let mut flow = flow("actions=NORMAL");
     flow.actions = vec![Action::Normal; 5_000];
-    let refused = Request::Add(&flow).encode(Version::V1_3, 1, &mut bytes);
-    assert!(refused.is_err());
+    let result = Request::Add(&flow).encode(Version::V1_3, 1, &mut bytes);
+    assert!(result.is_err());
     assert_eq!(&bytes[..], b"before");
 }
 
 #[test]
-fn a_field_that_is_kept_as_text_is_refused_by_name() {
+fn untyped_field_is_reported_as_unwritable() {
     let flow = flow("priority=1, arp, arp_spa=10.0.0.0/8, actions=NORMAL");
-    let refused = Request::Add(&flow).encode(Version::V1_3, 1, &mut BytesMut::new());
-    assert_eq!(refused, Err(Unwritable("arp_spa=10.0.0.0/8".to_owned())));
+    let result = Request::Add(&flow).encode(Version::V1_3, 1, &mut BytesMut::new());
+    assert_eq!(result, Err(Unwritable("arp_spa=10.0.0.0/8".to_owned())));
 }
 
 #[test]
-fn a_message_length_below_eight_is_an_error() {
+fn length_shorter_than_header_is_rejected() {
     assert_eq!(Received::take(&mut hex("0400")), Ok(None));
     assert_eq!(Received::take(&mut hex("0400001000000001")), Ok(None));
     assert!(Received::take(&mut hex("0400000700000001")).is_err());
 }
 
-/// Decodes a dump of one flow with this match and these instructions, without padding between them.
+/// Builds a dump reply containing one flow with the given match and instructions, and decodes it.
+/// No padding is added between the two.
 fn decode_dumped_flow(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
     let mut bytes = hex("04130000 00000001 0001 0000 00000000
          0000 01 00 00000000 00000000 0034 0000 0000 0000 00000000
@@ -246,7 +261,7 @@ fn decode_dumped_flow(matches: &[u8], instructions: &[u8]) -> InstalledFlow {
 }
 
 #[test]
-fn an_unknown_field_and_action_show_their_bytes() {
+fn unknown_fields_and_actions_are_shown_as_hex() {
     let matches = hex("0001 000c 0001c904 000affff 00000000");
     let instructions = hex("0004 0018 00000000 ffff 0010 00002320 00010002 00000000");
     let flow = decode_dumped_flow(&matches, &instructions).flow;
@@ -326,7 +341,7 @@ fn any_actions() -> impl Strategy<Value = Vec<Action>> {
 }
 
 /// Generates a message with a plausible header and a random body.
-fn nearly_a_message() -> impl Strategy<Value = Vec<u8>> {
+fn message_with_random_body() -> impl Strategy<Value = Vec<u8>> {
     let head = prop_oneof![
         Just("04130000 00000001 0001 0000 00000000"),
         Just("04130000 00000001 ffff 0000 00000000 4f4e4600 0000074e 0058 0001"),
@@ -345,7 +360,7 @@ fn nearly_a_message() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn a_flow_that_is_installed_is_listed_as_it_was(matches in any_match(), actions in any_actions()) {
+    fn flow_round_trips_through_add_and_dump(matches in any_match(), actions in any_actions()) {
         let flow = Flow { cookie: Cookie(7), table: 1, priority: 0x34, matches, actions };
         let mut request = BytesMut::new();
         Request::Add(&flow).encode(Version::V1_3, 1, &mut request).unwrap();
@@ -356,7 +371,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_read_or_refused(
+    fn arbitrary_bytes_never_panic(
         version in prop_oneof![Just(1u8), Just(4u8), any::<u8>()],
         kind in 0u8..30,
         body in vec(any::<u8>(), 0..200),
@@ -369,17 +384,17 @@ proptest! {
     }
 
     #[test]
-    fn a_message_with_any_end_is_read_or_refused(mut bytes in nearly_a_message()) {
+    fn random_message_body_never_panics(mut bytes in message_with_random_body()) {
         let length = u16::try_from(bytes.len()).unwrap();
         bytes[2..4].copy_from_slice(&length.to_be_bytes());
-        // A truncated message is not decoded yet.
-        let mut cut = BytesMut::from(&bytes[..bytes.len() - 1]);
-        prop_assert_eq!(Received::take(&mut cut), Ok(None));
+        // With one byte missing, the decoder must wait for more data.
+        let mut truncated = BytesMut::from(&bytes[..bytes.len() - 1]);
+        prop_assert_eq!(Received::take(&mut truncated), Ok(None));
         let _ = Received::take(&mut BytesMut::from(&bytes[..]));
     }
 
     #[test]
-    fn a_flow_with_bytes_changed_is_read_or_refused(
+    fn corrupted_flow_never_panics(
         matches in any_match(),
         actions in any_actions(),
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),

@@ -1,8 +1,8 @@
-//! What all encoders share.
+//! Helpers shared by the encoders: an error type, and a way to write length-prefixed structures.
 
 use bytes::BytesMut;
 
-/// Names what cannot be encoded: an unsupported field or action, or a message that would be too long.
+/// An encoding error. Describes the unsupported field or action, or the oversized message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unwritable(pub(crate) String);
 

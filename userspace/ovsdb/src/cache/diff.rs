@@ -1,10 +1,11 @@
-//! Applies the difference of a column's value (`modify` of `<table-updates2>`).
+//! Applies the column diffs that the server sends in the `modify` entries of `<table-updates2>`.
 
 use crate::value::{Atom, Datum};
 
-/// Applies a `modify` difference to a column's value. Sets: the symmetric difference. Maps: a pair
-/// in `difference` removes an equal pair, and otherwise sets its key. A scalar is replaced. Both
-/// arguments must be sorted.
+/// Applies a `modify` diff to a column value. Both arguments must be sorted.
+///
+/// For sets, the result is the symmetric difference. For maps, each pair in the diff is removed if
+/// it is already present, and inserted or updated otherwise. Scalars are simply replaced.
 pub(super) fn apply(old: &Datum, difference: Datum) -> Datum {
     match (old, difference) {
         (Datum::Set(old), Datum::Set(difference)) => {
@@ -42,7 +43,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn set_difference_applied_to_the_old_set_gives_the_new_one(
+        fn applying_set_diff_yields_new_set(
             old in proptest::collection::btree_set(0i64..40, 0..20),
             new in proptest::collection::btree_set(0i64..40, 0..20),
         ) {
@@ -51,7 +52,7 @@ mod tests {
         }
 
         #[test]
-        fn map_difference_applied_to_the_old_map_gives_the_new_one(
+        fn applying_map_diff_yields_new_map(
             old in proptest::collection::btree_map(0i64..20, 0i64..3, 0..15),
             new in proptest::collection::btree_map(0i64..20, 0i64..3, 0..15),
         ) {
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scalar_is_replaced() {
+    fn scalar_is_replaced() {
         assert_eq!(apply(&Datum::from(1), Datum::from(2)), Datum::from(2));
     }
 }

@@ -1,19 +1,19 @@
-//! Deduplicates the strings of cached rows.
+//! A string interner that saves memory by deduplicating strings across cached rows.
 
 use std::{collections::HashSet, sync::Arc};
 
 use crate::value::{Atom, Datum};
 
-/// Longer strings are not interned: they are rarely equal.
+/// Strings longer than this are rarely repeated, so they aren't interned.
 const MAX_INTERNED_BYTES: usize = 128;
-/// With fewer interned strings than this, unused ones are not swept out.
-const MIN_TEXTS_TO_SWEEP: usize = 1024;
+/// Unused strings are only swept once the interner holds at least this many.
+const MIN_STRINGS_TO_SWEEP: usize = 1024;
 
-/// Keeps one shared copy of equal strings: rows repeat names, addresses and keys.
+/// Stores a single shared copy of each string, since rows often repeat names, addresses and keys.
 #[derive(Debug, Default)]
 pub(crate) struct Interner {
-    texts: HashSet<Arc<str>>,
-    /// When `texts` reaches this size, the strings that no row uses any more are dropped.
+    strings: HashSet<Arc<str>>,
+    /// The size of `strings` that triggers the next sweep for unused entries.
     sweep_at: usize,
 }
 
@@ -43,15 +43,15 @@ impl Interner {
         if text.len() > MAX_INTERNED_BYTES {
             return;
         }
-        if let Some(shared) = self.texts.get(text) {
-            *text = Arc::clone(shared);
+        if let Some(interned) = self.strings.get(text) {
+            *text = Arc::clone(interned);
             return;
         }
-        if self.texts.len() >= self.sweep_at.max(MIN_TEXTS_TO_SWEEP) {
-            self.texts.retain(|text| Arc::strong_count(text) > 1);
-            self.sweep_at = 2 * self.texts.len();
+        if self.strings.len() >= self.sweep_at.max(MIN_STRINGS_TO_SWEEP) {
+            self.strings.retain(|text| Arc::strong_count(text) > 1);
+            self.sweep_at = 2 * self.strings.len();
         }
-        self.texts.insert(Arc::clone(text));
+        self.strings.insert(Arc::clone(text));
     }
 }
 
@@ -59,7 +59,7 @@ impl Interner {
 mod tests {
     use super::*;
 
-    fn shared(interner: &mut Interner, text: &str) -> Arc<str> {
+    fn interned(interner: &mut Interner, text: &str) -> Arc<str> {
         let mut value = Datum::from(text);
         interner.share(&mut value);
         match value {
@@ -69,10 +69,10 @@ mod tests {
     }
 
     #[test]
-    fn equal_texts_share_one_copy() {
+    fn equal_strings_share_one_allocation() {
         let mut interner = Interner::default();
-        let first = shared(&mut interner, "a");
-        assert!(Arc::ptr_eq(&first, &shared(&mut interner, "a")));
+        let first = interned(&mut interner, "a");
+        assert!(Arc::ptr_eq(&first, &interned(&mut interner, "a")));
         let mut map = Datum::map([("a", "b")]);
         interner.share(&mut map);
         assert!(matches!(map, Datum::Map(pairs)
@@ -82,12 +82,12 @@ mod tests {
     #[test]
     fn unused_strings_are_dropped() {
         let mut interner = Interner::default();
-        let kept = shared(&mut interner, "kept");
+        let in_use = interned(&mut interner, "kept");
         for number in 0..100_000 {
-            shared(&mut interner, &number.to_string());
+            interned(&mut interner, &number.to_string());
         }
-        let held = interner.texts.len();
-        assert!(held <= MIN_TEXTS_TO_SWEEP + 1, "{held}");
-        assert!(Arc::ptr_eq(&kept, &shared(&mut interner, "kept")));
+        let count = interner.strings.len();
+        assert!(count <= MIN_STRINGS_TO_SWEEP + 1, "{count}");
+        assert!(Arc::ptr_eq(&in_use, &interned(&mut interner, "kept")));
     }
 }

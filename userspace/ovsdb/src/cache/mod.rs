@@ -1,4 +1,5 @@
-//! The monitored rows, kept up to date by snapshots and differences.
+//! An in-memory copy of the monitored rows. Applies snapshots and incremental updates from the
+//! server, and reports which rows changed.
 
 mod diff;
 mod interner;
@@ -17,8 +18,8 @@ use super::{
     wire::schema::Layout,
 };
 
-/// An inserted, modified or deleted row. A row also counts as inserted or deleted when the
-/// monitor's condition starts or stops matching it.
+/// An inserted, modified or deleted row. Rows that start or stop matching the monitor condition are
+/// also reported as inserted or deleted.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
     /// The row's table.
@@ -42,20 +43,20 @@ pub struct Cache {
 #[derive(Debug)]
 struct Table {
     layout: Layout,
-    /// The table's rows. Not a hash table: under inserts and deletes, its tombstones make it double its capacity
-    /// although it holds no more rows.
+    /// This is deliberately not a `HashMap`. Under churn, tombstones would make it double its
+    /// capacity even though the row count stays the same.
     rows: BTreeMap<Uuid, Row>,
 }
 
-/// Row updates by table (`<table-updates2>` in ovsdb-server(7)). Rows stay raw JSON and are parsed
-/// one at a time: parsing all at once would double the memory that the message takes.
+/// Row updates keyed by table (`<table-updates2>` in ovsdb-server(7)). Rows are kept as raw JSON
+/// and parsed one at a time, since parsing them all up front would double the message's memory use.
 type Updates<'a> = BTreeMap<String, &'a RawValue>;
 
-/// The update of one row (`<row-update2>`).
+/// An update to a single row (`<row-update2>`).
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum RowUpdate<'a> {
-    /// A new row. Columns that are not listed have their default.
+    /// A new row. Omitted columns take their default values.
     #[serde(alias = "initial", borrow)]
     Insert(BTreeMap<String, &'a RawValue>),
     /// The changed columns of a known row.
@@ -84,30 +85,30 @@ impl Cache {
         true
     }
 
-    /// The tables' layouts, in the order of the monitor request.
+    /// Returns the tables' layouts, in the order of the monitor request.
     pub fn layouts(&self) -> impl Iterator<Item = &Layout> {
         self.tables.iter().map(|table| &table.layout)
     }
 
-    /// The rows of the table with this index in the monitor request.
+    /// Iterates over a table's rows. `table` is its index in the monitor request.
     pub fn rows(&self, table: usize) -> impl Iterator<Item = (Uuid, &Row)> {
         let rows = self.tables.get(table).into_iter();
         rows.flat_map(|table| table.rows.iter().map(|(uuid, row)| (*uuid, row)))
     }
 
-    /// All rows, grouped by table name.
+    /// Returns all rows, grouped by table name.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (Arc<str>, Vec<(Uuid, Row)>)> {
         let tables = self.tables.into_iter();
         tables.map(|table| (table.layout.table, table.rows.into_iter().collect()))
     }
 
-    /// Applies the result of `monitor_cond_since`: a snapshot, or the differences since the
-    /// requested transaction. Appends to `changes` only the rows that differ from the cache.
-    /// Returns the ID of the newest transaction, which is nil if the server keeps no history.
+    /// Applies a `monitor_cond_since` result, which is either a snapshot or the changes since the
+    /// requested transaction. Rows that differ from the cache are appended to `changes`. Returns
+    /// the latest transaction ID, which is nil if the server doesn't keep a history.
     ///
     /// # Errors
-    /// If the result is malformed or does not fit the cached rows; the cache then needs a snapshot.
-    /// `changes` holds what was applied before the error.
+    /// Fails if the result is malformed or inconsistent with the cache, which then needs a new
+    /// snapshot. Anything applied before the error is still appended to `changes`.
     pub fn monitor_reply(
         &mut self,
         result: &[u8],
@@ -123,7 +124,7 @@ impl Cache {
     /// applies nothing, if the update is for a monitor other than `monitor`.
     ///
     /// # Errors
-    /// As [`Cache::monitor_reply`].
+    /// See [`Cache::monitor_reply`].
     pub fn update3(
         &mut self,
         params: &[u8],
@@ -166,11 +167,11 @@ impl Cache {
             };
             if is_snapshot {
                 rows.retain(|uuid, row| {
-                    let stays = updates.contains_key(uuid);
-                    if !stays {
+                    let still_exists = updates.contains_key(uuid);
+                    if !still_exists {
                         record_change(*uuid, Some(row.clone()), None);
                     }
-                    stays
+                    still_exists
                 });
             }
 
@@ -191,7 +192,7 @@ impl Cache {
                         )));
                     }
                 };
-                // A row that was inserted and deleted between two messages is no change.
+                // Skip no-ops, such as a row that was inserted and deleted between two messages.
                 if cached != new.as_ref() {
                     let old = match &new {
                         Some(row) => rows.insert(uuid, row.clone()),
@@ -219,8 +220,8 @@ fn read_row(
     build_row(layout, old, sent, true, interner)
 }
 
-/// Builds a row from `old` and the `sent` values, one for each column of `layout`. With `is_difference`, a set or map
-/// is the difference to that of `old`.
+/// Builds a row from `old` and `sent`, which yields one item per column in `layout`. If
+/// `is_difference` is set, sets and maps are applied as diffs against `old`.
 pub(crate) fn build_row(
     layout: &Layout,
     old: Option<&Row>,

@@ -1,3 +1,5 @@
+//! Tests for applying snapshots and monitor updates to the row cache.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -48,7 +50,7 @@ impl Model {
         ]
     }
 
-    /// The row as a server sends it in a snapshot.
+    /// Serialises the row as it would appear in a snapshot.
     fn initial(&self) -> serde_json::Value {
         let [name, peer, tags, ids] = &self.values()[..] else {
             unreachable!()
@@ -56,7 +58,7 @@ impl Model {
         json!({"initial": {"name": name, "peer": peer, "tags": tags, "ids": ids}})
     }
 
-    /// The `modify` that a server sends from `self` to `new`.
+    /// Builds the `modify` update that a server would send to turn `self` into `new`.
     fn modify(&self, new: &Self) -> serde_json::Value {
         let mut columns = serde_json::Map::new();
         if self.name != new.name {
@@ -124,7 +126,7 @@ fn apply_snapshot(
     cache.monitor_reply(reply.as_bytes(), changes)
 }
 
-/// Applies an update of the row with this number. Returns whether the update was for our monitor.
+/// Applies an update to row `number`. Returns whether it was accepted as an update for our monitor.
 fn update(
     cache: &mut Cache,
     number: u128,
@@ -152,7 +154,7 @@ fn apply_changes(known: &mut BTreeMap<Uuid, Row>, changes: Vec<Change>) {
 proptest! {
     /// The cache equals the server's rows after each update, and after a snapshot that follows missed updates.
     #[test]
-    fn differences_and_snapshots_give_what_the_server_has(
+    fn cache_matches_server_after_updates_and_snapshots(
         steps in proptest::collection::vec(
             (0u128..6, proptest::option::of(model()), proptest::bool::weighted(0.2)),
             0..40,
@@ -215,7 +217,7 @@ fn sample() -> BTreeMap<u128, Model> {
 }
 
 #[test]
-fn snapshot_of_what_is_known_changes_nothing_and_keeps_the_rows() {
+fn identical_snapshot_produces_no_changes() {
     let mut cache = cache();
     apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
     let before = contents(&cache);
@@ -227,7 +229,7 @@ fn snapshot_of_what_is_known_changes_nothing_and_keeps_the_rows() {
 }
 
 #[test]
-fn reply_with_differences_leaves_the_other_rows() {
+fn incremental_reply_preserves_other_rows() {
     let mut cache = cache();
     apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
     let reply = format!(
@@ -241,7 +243,7 @@ fn reply_with_differences_leaves_the_other_rows() {
 }
 
 #[test]
-fn change_of_a_row_that_is_not_cached_is_an_error() {
+fn change_to_unknown_row_is_an_error() {
     let mut changes = Vec::new();
     let error = update(&mut cache(), 1, r#"{"modify":{"name":"x"}}"#, &mut changes).unwrap_err();
     assert!(error.to_string().contains("not known"), "{error}");
@@ -255,7 +257,7 @@ fn change_of_a_row_that_is_not_cached_is_an_error() {
 }
 
 #[test]
-fn rows_of_another_layout_count_as_changed() {
+fn new_layout_reports_rows_as_changed() {
     let mut cache = cache();
     apply_snapshot(&mut cache, &sample(), &mut Vec::new()).unwrap();
     let mut layouts: Vec<_> = cache.layouts().cloned().collect();
@@ -271,7 +273,7 @@ fn rows_of_another_layout_count_as_changed() {
 }
 
 #[test]
-fn columns_that_an_insert_omits_have_their_default() {
+fn insert_fills_omitted_columns_with_defaults() {
     for kind in ["insert", "initial"] {
         let mut cache = cache();
         let row = format!(r#"{{"{kind}":{{"tags":5}}}}"#);
@@ -287,7 +289,7 @@ fn columns_that_an_insert_omits_have_their_default() {
 }
 
 #[test]
-fn tables_and_columns_that_were_not_requested_are_skipped() {
+fn unrequested_tables_and_columns_are_skipped() {
     let mut cache = cache();
     let params = format!(r#"["m","{NIL}",{{"U":{{"x":[1]}}}}]"#);
     let mut changes = Vec::new();
@@ -299,7 +301,7 @@ fn tables_and_columns_that_were_not_requested_are_skipped() {
 }
 
 #[test]
-fn updates_of_another_monitor_are_left_alone() {
+fn updates_for_other_monitors_are_ignored() {
     for owner in ["\"other\"", "null", "[\"m\"]"] {
         let params = format!(r#"[{owner},"{NIL}",{{}}]"#);
         let transaction = cache().update3(params.as_bytes(), "m", &mut Vec::new());
@@ -308,7 +310,7 @@ fn updates_of_another_monitor_are_left_alone() {
 }
 
 #[test]
-fn value_of_the_wrong_type_is_named() {
+fn type_error_reports_table_and_column() {
     let row = r#"{"insert":{"name":["set",["a","b"]]}}"#;
     let error = update(&mut cache(), 1, row, &mut Vec::new()).unwrap_err();
     let message = error.to_string();
@@ -319,7 +321,7 @@ fn value_of_the_wrong_type_is_named() {
 }
 
 #[test]
-fn updates_of_the_wrong_shape_are_refused() {
+fn malformed_updates_are_rejected() {
     for row in [
         "null",
         "{}",
@@ -328,12 +330,12 @@ fn updates_of_the_wrong_shape_are_refused() {
         r#"{"insert":[]}"#,
         r#"{"insert":{},"delete":null}"#,
     ] {
-        let updated = update(&mut cache(), 1, row, &mut Vec::new());
-        assert!(updated.is_err(), "{row}");
+        let result = update(&mut cache(), 1, row, &mut Vec::new());
+        assert!(result.is_err(), "{row}");
     }
     for params in ["", "[]", "[\"m\"]", "{}", r#"["m","x",{}]"#] {
-        let updated = cache().update3(params.as_bytes(), "m", &mut Vec::new());
-        assert!(updated.is_err(), "{params}");
+        let result = cache().update3(params.as_bytes(), "m", &mut Vec::new());
+        assert!(result.is_err(), "{params}");
     }
 }
 

@@ -1,5 +1,5 @@
-//! One connection to a server: frames messages, answers echo requests, probes for inactivity, and
-//! fails when `_Server` shows that the server is unfit.
+//! A single JSON-RPC connection to a server. Handles framing, echo requests and inactivity probes,
+//! and fails if the `_Server` database shows that the server is unhealthy.
 
 use std::{io, time::Duration};
 
@@ -23,7 +23,8 @@ use super::{
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
-/// The connection fails if more bytes than this of our replies wait for the server to read them.
+/// The maximum number of reply bytes to queue for a server that isn't reading them. Exceeding it
+/// fails the connection.
 const MAX_UNREAD_BYTES: usize = 1024 * 1024;
 
 /// A JSON-RPC connection. It holds all buffers itself, which makes [`Connection::next`] cancel-safe.
@@ -31,8 +32,8 @@ pub(crate) struct Connection {
     reader: ReadHalf<Box<dyn Transport>>,
     writer: WriteHalf<Box<dyn Transport>>,
     framer: Framer,
-    /// Checks by `_Server` that the server stays usable. `None` until that database is monitored, or if the server
-    /// refuses or lacks it (before OVS 2.9).
+    /// Tracks the server's health through its `_Server` database. `None` until monitoring starts,
+    /// or if that database is inaccessible or missing (before OVS 2.9).
     health: Option<ServerHealth>,
     input: BytesMut,
     output: BytesMut,
@@ -40,10 +41,10 @@ pub(crate) struct Connection {
     queued_reply_bytes: usize,
     next_id: u64,
     probe: Option<Probe>,
-    /// `writer` may still buffer bytes, as TLS does.
+    /// Whether `writer` may still hold buffered data, as it can with TLS.
     unflushed: bool,
-    /// The connection uses TLS and has received nothing yet, so an error may mean that the server
-    /// refuses our certificate.
+    /// Set on a TLS connection until the first byte arrives. An error during that time may mean
+    /// that the server rejected our certificate.
     tls_unconfirmed: bool,
 }
 
@@ -61,7 +62,7 @@ impl Connection {
     /// cluster member whose log index is behind it is rejected.
     ///
     /// # Errors
-    /// If the connection cannot be made or fails, or the server is unfit.
+    /// Fails if the connection cannot be made or fails, or the server is unhealthy.
     pub(crate) async fn open(
         remote: &Remote,
         options: &Options,
@@ -92,7 +93,7 @@ impl Connection {
             schema => schema?,
         };
         let mut health = ServerHealth::new(&schema, remote, options, newest)?;
-        // On a schema change, the server then cancels monitors instead of closing the connection.
+        // Make the server cancel monitors on a schema change instead of closing the connection.
         connection.request("set_db_change_aware", b"[true]");
         let params = health.monitor_params();
         let reply = connection
@@ -141,7 +142,7 @@ impl Connection {
     /// meanwhile, so nothing else may be in flight.
     ///
     /// # Errors
-    /// If the server refuses the request, or the connection fails.
+    /// Fails if the server refuses the request, or the connection fails.
     pub(crate) async fn call(
         &mut self,
         method: &'static str,
@@ -169,7 +170,7 @@ impl Connection {
         self.call("get_schema", database, &params).await
     }
 
-    /// The highest index of the cluster's log seen so far.
+    /// Returns the highest cluster log index seen so far.
     pub(crate) fn newest(&self) -> LogPosition {
         self.health
             .as_ref()
@@ -177,11 +178,11 @@ impl Connection {
             .unwrap_or_default()
     }
 
-    /// The next reply or notification. Echoes and updates of `_Server` are handled here and not
-    /// returned. Cancel-safe.
+    /// Waits for the next reply or notification. Echoes and `_Server` updates are handled
+    /// internally. Cancel-safe.
     ///
     /// # Errors
-    /// If the connection fails, or the server becomes unfit.
+    /// Fails if the connection fails, or the server becomes unhealthy.
     pub(crate) async fn next(&mut self) -> Result<Incoming, SessionError> {
         loop {
             while let Some(frame) = self.framer.take(&mut self.input)? {
@@ -194,7 +195,8 @@ impl Connection {
         }
     }
 
-    /// Answers the server's requests, applies updates of `_Server` and drops echo replies. Returns any other message.
+    /// Answers server requests, applies `_Server` updates and drops echo replies. Any other message
+    /// is returned to the caller.
     fn handle_internal(&mut self, message: Incoming) -> Result<Option<Incoming>, SessionError> {
         if let Incoming::Notification { method, params } = &message
             && method == "update3"
@@ -225,16 +227,17 @@ impl Connection {
         }
     }
 
-    /// Does one write or read on the socket or, at the inactivity deadline, queues an echo request. Fails if the
-    /// connection has ended, or the previous echo request got no response.
+    /// Performs a single read or write, or queues an echo request if the inactivity deadline passes
+    /// first. Fails if the connection is closed or the previous echo request was never answered.
     async fn exchange(&mut self) -> Result<(), SessionError> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);
         }
         let deadline = self.probe.as_ref().map(|probe| probe.deadline);
         tokio::select! {
-            // Write first: our output is finite, while a busy server always has more for us to
-            // read. Probe last: bytes that have arrived count, however late we read them.
+            // Prefer writing, since our output is finite whereas a busy server could keep us
+            // reading forever. Check the probe last, so that data waiting in the socket resets it
+            // no matter how late we are polled.
             biased;
             written = write(&mut self.writer, &mut self.output),
                 if self.unflushed || !self.output.is_empty() =>
@@ -316,7 +319,7 @@ async fn write(
     Ok(false)
 }
 
-/// Sleeps until `deadline`, or for ever if it is `None`.
+/// Sleeps until `deadline`, or forever if it is `None`.
 pub(super) async fn sleep_until_deadline(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,

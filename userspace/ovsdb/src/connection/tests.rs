@@ -1,3 +1,5 @@
+//! Tests for echo handling, inactivity probes and connection errors, run over an in-memory stream.
+
 use tokio::io::DuplexStream;
 
 use super::*;
@@ -14,7 +16,7 @@ fn pair(limit: usize) -> (Connection, DuplexStream) {
 }
 
 /// Reads the next `bytes` bytes that the client has sent.
-async fn sent(server: &mut DuplexStream, bytes: usize) -> String {
+async fn read_from_client(server: &mut DuplexStream, bytes: usize) -> String {
     let mut buffer = vec![0; bytes];
     server.read_exact(&mut buffer).await.unwrap();
     String::from_utf8(buffer).unwrap()
@@ -24,29 +26,35 @@ async fn sent(server: &mut DuplexStream, bytes: usize) -> String {
 async fn echo_is_answered_with_its_id_and_params() {
     let (mut connection, mut server) = pair(1000);
     let echo = br#"{"id":"echo","method":"echo","params":[1,"a"]}"#;
-    // One byte at a time.
+    // Deliver the request one byte at a time.
     for byte in echo {
         server.write_all(&[*byte]).await.unwrap();
-        let _quiet = tokio::time::timeout(Duration::from_millis(1), connection.next()).await;
+        let _timed_out = tokio::time::timeout(Duration::from_millis(1), connection.next()).await;
     }
     let expected = r#"{"error":null,"id":"echo","result":[1,"a"]}"#;
-    assert_eq!(sent(&mut server, expected.len()).await, expected);
+    assert_eq!(
+        read_from_client(&mut server, expected.len()).await,
+        expected
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_requests_of_the_server_are_refused() {
+async fn unknown_server_requests_are_rejected() {
     let (mut connection, mut server) = pair(1000);
     server
         .write_all(br#"{"id":5,"method":"steal","params":[]}"#)
         .await
         .unwrap();
-    let _quiet = tokio::time::timeout(Duration::from_millis(1), connection.next()).await;
+    let _timed_out = tokio::time::timeout(Duration::from_millis(1), connection.next()).await;
     let expected = r#"{"error":"unknown method","id":5,"result":null}"#;
-    assert_eq!(sent(&mut server, expected.len()).await, expected);
+    assert_eq!(
+        read_from_client(&mut server, expected.len()).await,
+        expected
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_is_probed_once_and_then_ends_the_connection() {
+async fn silent_server_is_probed_once_then_disconnected() {
     let (mut connection, mut server) = pair(1000);
     let start = Instant::now();
     let error = connection.next().await.unwrap_err();
@@ -63,18 +71,18 @@ async fn any_received_byte_resets_the_probe() {
     let (mut connection, mut server) = pair(1000);
     for byte in br#"{"method":"update3"#.iter() {
         server.write_all(&[*byte]).await.unwrap();
-        let quiet = tokio::time::timeout(PROBE * 3 / 2, connection.next()).await;
-        assert!(quiet.is_err(), "{quiet:?}");
+        let outcome = tokio::time::timeout(PROBE * 3 / 2, connection.next()).await;
+        assert!(outcome.is_err(), "{outcome:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn answered_probes_go_on_for_ever() {
+async fn answered_probes_keep_connection_alive() {
     let (mut connection, mut server) = pair(1000);
     let serve = async {
         let probe = r#"{"id":0,"method":"echo","params":[]}"#;
         for _ in 0..100 {
-            assert_eq!(sent(&mut server, probe.len()).await, probe);
+            assert_eq!(read_from_client(&mut server, probe.len()).await, probe);
             server
                 .write_all(br#"{"id":0,"result":[],"error":null}"#)
                 .await
@@ -82,13 +90,13 @@ async fn answered_probes_go_on_for_ever() {
         }
     };
     tokio::select! {
-        ended = connection.next() => panic!("{ended:?}"),
+        result = connection.next() => panic!("{result:?}"),
         () = serve => {}
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn end_within_a_message_says_so() {
+async fn eof_mid_message_reports_partial_length() {
     let (mut connection, mut server) = pair(1000);
     server.write_all(b"{\"id\":1,").await.unwrap();
     drop(server);
@@ -104,7 +112,7 @@ async fn end_within_a_message_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_message_is_cut_off_before_it_is_complete() {
+async fn oversized_message_is_rejected_early() {
     let (mut connection, mut server) = pair(1000);
     server.write_all(b"{\"params\":\"").await.unwrap();
     server.write_all(&[b'x'; 2000]).await.unwrap();
@@ -119,7 +127,7 @@ async fn oversized_message_is_cut_off_before_it_is_complete() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn malformed_message_ends_the_connection() {
+async fn malformed_message_fails_connection() {
     for message in [
         "{]",
         "{\"id\":1,\"result\":tru}",
@@ -134,14 +142,14 @@ async fn malformed_message_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn flood_of_echoes_whose_answers_nobody_reads_is_cut_off() {
+async fn too_many_unread_echo_replies_fail_connection() {
     let (ours, mut server) = tokio::io::duplex(1024);
     let mut connection = Connection::new(Box::new(ours), 1 << 20, None, false);
     let params = "x".repeat(1000);
     let echo = format!(r#"{{"id":1,"method":"echo","params":["{params}"]}}"#);
     let flood = async { while server.write_all(echo.as_bytes()).await.is_ok() {} };
     let error = tokio::select! {
-        ended = connection.next() => ended.unwrap_err(),
+        result = connection.next() => result.unwrap_err(),
         () = flood => panic!("the client stopped reading"),
     };
     assert!(matches!(error, SessionError::Unread { .. }), "{error:?}");

@@ -1,4 +1,5 @@
-//! Reads the file of a standalone database (ovsdb(5)): a schema, and then one record for each transaction.
+//! Reads standalone database files (ovsdb(5)), which consist of a schema followed by one record per
+//! transaction.
 //!
 //! The file is read as a stream, and only the requested columns are kept. Not a stable interface.
 
@@ -23,14 +24,17 @@ use crate::{
     wire::schema::{Layout, SchemaError, layouts},
 };
 
-/// The maximum number of bytes of a schema. OVN's have 20 kB.
+/// The maximum schema size in bytes. OVN's schemas are about 20 kB.
 const MAX_SCHEMA_BYTES: u64 = 4 << 20;
-/// The maximum number of bytes of a transaction. After a compaction, one transaction has the whole database.
+/// The maximum transaction size in bytes. After compaction, a single transaction holds the entire
+/// database.
 const MAX_RECORD_BYTES: u64 = 8 << 30;
-/// The maximum number of rows of the requested tables together. 500 dual-stack networks on 500 nodes have about a million.
+/// The maximum number of rows across all requested tables. For scale, 500 dual-stack networks on
+/// 500 nodes produce about a million.
 const MAX_ROWS: usize = 4_000_000;
 
-/// Why a database file cannot be read. Each message is worded to follow the file's name, and quotes no row.
+/// An error reading a database file. Messages are meant to be printed after the file name, and
+/// never include row data.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant has its message")]
 pub enum FileError {
@@ -48,7 +52,8 @@ pub enum FileError {
     NoSchema,
     #[error("it is cut off before its first rows; copy it again")]
     CutOff,
-    /// The record with this number, from 1, has a wrong header or checksum, or does not fit the records before it.
+    /// The given record (1-based) has a bad header or checksum, or is inconsistent with earlier
+    /// records.
     #[error("its record {0} is damaged; copy it again")]
     Damaged(u64),
     #[error("its record {0} has more than {1} MiB")]
@@ -74,25 +79,27 @@ pub struct DatabaseFile<R> {
     name: String,
 }
 
-/// The state of a database after the last whole record of its file.
+/// The database contents as of the last complete record in the file.
 #[derive(Debug, Default)]
 pub struct Contents {
     /// The rows of the requested tables.
     pub snapshot: Snapshot,
-    /// The time of the last transaction that has one, ms since the epoch.
+    /// The timestamp of the last dated transaction, in milliseconds since the epoch.
     pub at_ms: Option<i64>,
-    /// Whether the file ends inside a record, as a copy of a file in use may. That record is dropped.
+    /// Whether the last record was truncated and therefore dropped. This can happen if the file was
+    /// copied while in use.
     pub is_cut_off: bool,
 }
 
-/// A row while the file is read. Text takes half the memory of values, so `MAX_ROWS` is reached within 1 GiB.
-enum Stored {
-    /// The values as JSON, and the number of the record that has inserted them.
+/// A row's representation during replay. Raw JSON takes half the memory of parsed values, which
+/// lets `MAX_ROWS` rows fit in 1 GiB.
+enum StoredRow {
+    /// The values as JSON, and the number of the record that inserted them.
     Inserted(Box<str>, u64),
     Modified(Box<Row>),
 }
 
-impl Stored {
+impl StoredRow {
     fn into_row(self, layout: &Layout, interner: &mut Interner) -> Result<Row, FileError> {
         match self {
             Self::Inserted(values, record) => {
@@ -118,16 +125,17 @@ impl<R: Read> DatabaseFile<R> {
     /// Reads the schema.
     ///
     /// # Errors
-    /// If the file does not begin with the schema of a standalone database.
+    /// Fails if the file does not begin with the schema of a standalone database.
     pub fn open(file: R) -> Result<Self, FileError> {
         #[derive(Deserialize)]
-        struct Named {
+        struct SchemaName {
             name: String,
         }
         let mut records = Records::new(file)?;
         let schema = records.next(MAX_SCHEMA_BYTES, |json| Box::<RawValue>::deserialize(json))?;
         let schema = schema.ok_or(FileError::Empty)?;
-        let Named { name } = serde_json::from_str(schema.get()).map_err(|_| FileError::NoSchema)?;
+        let SchemaName { name } =
+            serde_json::from_str(schema.get()).map_err(|_| FileError::NoSchema)?;
         Ok(Self {
             records,
             schema,
@@ -135,18 +143,19 @@ impl<R: Read> DatabaseFile<R> {
         })
     }
 
-    /// The name of the database, such as `OVN_Southbound`.
+    /// Returns the name of the database, such as `OVN_Southbound`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Replays the transactions on the tables and columns of `request`, whose conditions are ignored.
+    /// Replays the transactions, keeping only the tables and columns in `request`. Its conditions
+    /// are ignored.
     ///
     /// # Errors
-    /// If a record is damaged, a limit is exceeded, or the schema lacks what `request` needs.
+    /// Fails if a record is damaged, a limit is exceeded, or the schema lacks what `request` needs.
     pub fn read(mut self, request: &MonitorRequest) -> Result<Contents, FileError> {
         let layouts = layouts(self.schema.get().as_bytes(), &self.name, request)?;
-        let mut tables: Vec<BTreeMap<_, Stored>> =
+        let mut tables: Vec<BTreeMap<_, StoredRow>> =
             layouts.iter().map(|_| BTreeMap::new()).collect();
         let mut contents = Contents::default();
         let mut interner = Interner::default();
@@ -158,7 +167,8 @@ impl<R: Read> DatabaseFile<R> {
             let transaction = match record {
                 Ok(Some(transaction)) => transaction,
                 Ok(None) => break,
-                // The first transaction of a compacted file has all rows.
+                // Tolerate truncation only after the first transaction (record 2), because in a
+                // compacted file that one holds all the rows.
                 Err(FileError::CutOff) if self.records.number > 2 => {
                     contents.is_cut_off = true;
                     break;
@@ -178,7 +188,7 @@ impl<R: Read> DatabaseFile<R> {
                     continue;
                 };
                 let stored = match rows.remove(&uuid) {
-                    None => Stored::Inserted(values, self.records.number),
+                    None => StoredRow::Inserted(values, self.records.number),
                     Some(old) => {
                         let old = old.into_row(layout, &mut interner)?;
                         let row = parse_row(
@@ -188,7 +198,7 @@ impl<R: Read> DatabaseFile<R> {
                             transaction.is_diff,
                             &mut interner,
                         );
-                        Stored::Modified(row.ok_or_else(|| self.records.damaged())?.into())
+                        StoredRow::Modified(row.ok_or_else(|| self.records.damaged())?.into())
                     }
                 };
                 rows.insert(uuid, stored);

@@ -1,4 +1,5 @@
-//! The records of a database file: a line `OVSDB JSON LENGTH SHA-1`, and then that many bytes of JSON.
+//! Splits a database file into records and verifies their checksums. Each record is an
+//! `OVSDB JSON LENGTH SHA-1` header line followed by `LENGTH` bytes of JSON.
 
 use std::io::{self, BufRead as _, BufReader, Read, Take};
 
@@ -9,48 +10,57 @@ use super::FileError;
 
 const STANDALONE: &str = "OVSDB JSON ";
 const CLUSTERED: &str = "OVSDB CLUSTER ";
-/// The maximum number of bytes of messages that a copying tool may have put before or after the records.
+/// How many bytes of stray output from the tool that copied the file are tolerated before or after
+/// the records.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
-/// The byte order marks of UTF-8 and UTF-16.
-const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+/// UTF-8 and UTF-16 byte order marks.
+const BYTE_ORDER_MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
-/// Whether a file that begins with `head` is a standalone or clustered database, maybe after some lines of messages.
+/// Returns `true` if `head` looks like the start of a standalone or clustered database, ignoring
+/// any leading lines of stray output.
 #[must_use]
 pub fn is_database(head: &[u8]) -> bool {
-    let mut text = Vec::new();
-    let read = Records::new(head).and_then(|mut records| records.text.read_to_end(&mut text));
+    let mut bytes = Vec::new();
+    let read = Records::new(head).and_then(|mut records| records.reader.read_to_end(&mut bytes));
     let is_header = |line: &str| line.starts_with(STANDALONE) || line.starts_with(CLUSTERED);
-    read.is_ok() && String::from_utf8_lossy(&text).lines().any(is_header)
+    read.is_ok() && String::from_utf8_lossy(&bytes).lines().any(is_header)
 }
 
-/// The JSON of one record.
+/// A JSON deserialiser over one record's body.
 type Json<'a, 'b, R> = Deserializer<IoRead<BufReader<&'a mut Body<'b, R>>>>;
 
 pub(super) struct Records<R> {
-    text: BufReader<StripCrAndNul<R>>,
-    /// The number of the record that was begun last, from 1.
+    reader: BufReader<StripCrAndNul<R>>,
+    /// The 1-based number of the current record.
     pub(super) number: u64,
 }
 
 impl<R: Read> Records<R> {
     pub(super) fn new(file: R) -> io::Result<Self> {
-        let mut text = BufReader::with_capacity(64 << 10, StripCrAndNul { file, zeros: 0 });
-        let head = text.fill_buf()?;
-        let mark = MARKS.iter().find(|mark| head.starts_with(mark));
-        text.consume(mark.map_or(0, |mark| mark.len()));
-        Ok(Self { text, number: 0 })
+        let mut reader = BufReader::with_capacity(
+            64 << 10,
+            StripCrAndNul {
+                file,
+                trailing_nuls: 0,
+            },
+        );
+        let head = reader.fill_buf()?;
+        let mark = BYTE_ORDER_MARKS.iter().find(|mark| head.starts_with(mark));
+        reader.consume(mark.map_or(0, |mark| mark.len()));
+        Ok(Self { reader, number: 0 })
     }
 
-    /// The error for the record that was begun last.
+    /// Returns an error reporting the current record as damaged.
     pub(super) const fn damaged(&self) -> FileError {
         FileError::Damaged(self.number)
     }
 
-    /// The error for a record that is not whole. It is cut off if at most a short message follows.
+    /// Classifies an incomplete record. If it is followed by nothing but a short message, the file
+    /// was truncated; otherwise it is damaged.
     fn cut_off_or_damaged(&mut self) -> FileError {
         let mut rest = Vec::new();
-        let mut text = self.text.by_ref().take(MAX_MESSAGE_BYTES as u64);
-        let is_short = text.read_to_end(&mut rest).is_ok() && text.limit() > 0;
+        let mut reader = self.reader.by_ref().take(MAX_MESSAGE_BYTES as u64);
+        let is_short = reader.read_to_end(&mut rest).is_ok() && reader.limit() > 0;
         let is_record = |line: &str| line.starts_with('{') || line.contains(STANDALONE);
         if is_short && !String::from_utf8_lossy(&rest).lines().any(is_record) {
             FileError::CutOff
@@ -59,7 +69,7 @@ impl<R: Read> Records<R> {
         }
     }
 
-    /// Parses the next record, and returns the result if the record is whole. `None` at the end of the file.
+    /// Parses and verifies the next record. Returns `None` at the end of the file.
     pub(super) fn next<T>(
         &mut self,
         max_bytes: u64,
@@ -74,7 +84,7 @@ impl<R: Read> Records<R> {
         }
 
         let mut body = Body {
-            bytes: self.text.by_ref().take(length),
+            bytes: self.reader.by_ref().take(length),
             hash: Sha1::new(),
             has_line_break: false,
         };
@@ -91,18 +101,19 @@ impl<R: Read> Records<R> {
         io::copy(&mut body, &mut io::sink())?;
         match body.bytes.limit() {
             0 => {}
-            // A shell drops the last line break of a command's output.
+            // Shells strip the trailing newline from command output.
             1 if has_value => body.hash.update(b"\n"),
             _ if has_value => return Err(self.damaged()),
-            // The tool's error message may follow the cut.
+            // The record is truncated, possibly with the copying tool's error message appended.
             _ => return Err(FileError::CutOff),
         }
 
-        // A message after a cut may be longer than the bytes that are lost.
-        let may_be_cut = !has_value || parsed.is_err() && !body.has_line_break;
+        // A truncated record can still reach its full length if an appended message makes up for
+        // the missing bytes.
+        let may_be_truncated = !has_value || parsed.is_err() && !body.has_line_break;
         let hash = body.hash.finalize();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        if may_be_cut && hash != checksum {
+        if may_be_truncated && hash != checksum {
             return Err(self.cut_off_or_damaged());
         }
         match parsed {
@@ -111,20 +122,21 @@ impl<R: Read> Records<R> {
         }
     }
 
-    /// The length and the checksum of the next record. Skips empty lines, and messages before the first record or after
-    /// the last, such as those of `kubectl exec` and `oc debug`.
+    /// Reads the next record's length and checksum. Skips blank lines, as well as any output that
+    /// tools like `kubectl exec` and `oc debug` print before the first record or after the last.
     fn header(&mut self) -> Result<Option<(u64, String)>, FileError> {
         let is_first = self.number == 1;
         let mut skipped = 0;
         loop {
             let mut line = Vec::new();
-            let mut text = self.text.by_ref().take(MAX_MESSAGE_BYTES as u64);
-            if text.read_until(b'\n', &mut line)? == 0 {
+            let mut reader = self.reader.by_ref().take(MAX_MESSAGE_BYTES as u64);
+            if reader.read_until(b'\n', &mut line)? == 0 {
                 if is_first && skipped > 0 {
                     return Err(FileError::NoSchema);
                 }
-                // An interrupted copy may leave the rest of a preallocated file zero. UTF-16 ends with one NUL.
-                if self.text.get_ref().zeros > 1 {
+                // An interrupted copy can leave a preallocated file padded with zeros. A single
+                // trailing NUL is normal for UTF-16.
+                if self.reader.get_ref().trailing_nuls > 1 {
                     return Err(FileError::CutOff);
                 }
                 return Ok(None);
@@ -135,7 +147,7 @@ impl<R: Read> Records<R> {
                 return Err(FileError::Clustered);
             }
             let is_header = line.starts_with(STANDALONE) || STANDALONE.starts_with(&*line);
-            if is_header && self.text.fill_buf()?.is_empty() && !line.ends_with('\n') {
+            if is_header && self.reader.fill_buf()?.is_empty() && !line.ends_with('\n') {
                 return Err(FileError::CutOff);
             }
             if let Some(fields) = line.strip_prefix(STANDALONE) {
@@ -162,7 +174,7 @@ impl<R: Read> Records<R> {
     }
 }
 
-/// The bytes of one record, which are hashed as they are read.
+/// A reader that hashes a record's body as it is consumed.
 pub(super) struct Body<'a, R> {
     bytes: Take<&'a mut BufReader<StripCrAndNul<R>>>,
     hash: Sha1,
@@ -179,12 +191,13 @@ impl<R: Read> Read for Body<'_, R> {
     }
 }
 
-/// Drops CR and NUL, which ovsdb-server never writes. `kubectl exec -t` adds the first, and PowerShell's `>` both, as
-/// it converts ASCII to UTF-16. The checksums show whether that restores the file.
+/// A reader that strips CR and NUL bytes, neither of which ovsdb-server ever writes.
+/// `kubectl exec -t` inserts CRs, and PowerShell's `>` inserts both when it converts ASCII to
+/// UTF-16. The checksums verify that stripping them restored the original file.
 struct StripCrAndNul<R> {
     file: R,
-    /// How many NUL bytes the file has had since its last other byte.
-    zeros: usize,
+    /// The number of consecutive NUL bytes at the end of the data read so far.
+    trailing_nuls: usize,
 }
 
 impl<R: Read> Read for StripCrAndNul<R> {
@@ -192,11 +205,11 @@ impl<R: Read> Read for StripCrAndNul<R> {
         loop {
             let length = self.file.read(buffer)?;
             let read = buffer.get_mut(..length).unwrap_or_default();
-            let zeros = read.iter().rev().take_while(|byte| **byte == 0).count();
-            self.zeros = if zeros == length {
-                self.zeros.saturating_add(zeros)
+            let trailing_nuls = read.iter().rev().take_while(|byte| **byte == 0).count();
+            self.trailing_nuls = if trailing_nuls == length {
+                self.trailing_nuls.saturating_add(trailing_nuls)
             } else {
-                zeros
+                trailing_nuls
             };
             if !read.contains(&b'\r') && !read.contains(&0) {
                 return Ok(length);

@@ -1,3 +1,5 @@
+//! Tests for reading database files, including truncated, corrupted and re-encoded copies.
+
 use std::collections::BTreeSet;
 
 use proptest::{collection, option, prelude::*};
@@ -35,7 +37,7 @@ fn datums((one, set, map): Values) -> [Datum; 3] {
     [Datum::set(one), Datum::set(set), Datum::map(map)]
 }
 
-/// The record that ovsdb-server writes for the step from `old` to `new`.
+/// Builds the record that ovsdb-server would write to turn `old` into `new`.
 fn transaction(old: &State, new: &State, is_diff: bool) -> String {
     let deleted = old.keys().filter(|key| !new.contains_key(key));
     let mut rows: BTreeMap<_, _> = deleted
@@ -45,6 +47,7 @@ fn transaction(old: &State, new: &State, is_diff: bool) -> String {
         let before = old.get(key).cloned().unwrap_or_default();
         let mut written = values.clone();
         if is_diff {
+            // Replace the set (`.1`) and the map (`.2`) with their diffs.
             written.1 = &before.1 ^ &values.1;
             written.2 = before.2.clone();
             written.2.extend(&values.2);
@@ -76,7 +79,7 @@ fn has_rows(contents: &Contents, state: &State) -> bool {
         .map(|(key, values)| (uuid(*key), datums(values.clone()).to_vec())))
 }
 
-/// A file with a transaction for each state, and the position at which each transaction ends.
+/// Generates a database file, along with the end offset and resulting state of each transaction.
 fn history() -> impl Strategy<Value = (String, Vec<(usize, State)>)> {
     let set = collection::btree_set(0..5_i64, 0..4);
     let values = (
@@ -100,13 +103,13 @@ fn history() -> impl Strategy<Value = (String, Vec<(usize, State)>)> {
 
 proptest! {
     #[test]
-    fn a_file_that_is_cut_anywhere_has_the_rows_of_its_last_whole_record(
+    fn truncated_file_is_read_up_to_last_complete_record(
         (file, ends) in history(),
         cut in any::<prop::sample::Index>(),
     ) {
         for length in [file.len(), cut.index(file.len())] {
             let result = read(&file.as_bytes()[..length]);
-            // A record is whole without its line break.
+            // A record that is only missing its trailing newline is still complete.
             match (ends.iter().rfind(|(end, _)| *end <= length + 1), result) {
                 (Some((end, state)), Ok(contents)) => {
                     prop_assert!(has_rows(&contents, state), "{contents:?}");
@@ -120,24 +123,24 @@ proptest! {
     }
 
     #[test]
-    fn a_wrong_byte_before_the_last_record_is_an_error(
+    fn corruption_before_last_record_is_an_error(
         (file, _) in history(),
-        place in any::<prop::sample::Index>(),
+        position in any::<prop::sample::Index>(),
         bit in 0..5_u8,
     ) {
         let mut bytes = file.clone().into_bytes();
-        bytes[place.index(file.len())] ^= 1 << bit;
+        bytes[position.index(file.len())] ^= 1 << bit;
         bytes.extend(record(&json!({})).bytes());
         prop_assert!(read(&bytes).is_err());
     }
 
     #[test]
-    fn a_terminal_or_powershell_changes_no_row((file, ends) in history()) {
+    fn terminal_and_powershell_mangling_is_tolerated((file, ends) in history()) {
         let crlf = file.replace('\n', "\r\n");
-        let marked = format!("\u{feff}{crlf}\r\n");
-        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+        let with_bom = format!("\u{feff}{crlf}\r\n");
+        let utf16 = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
         let messages = format!("Starting pod ...\n{file}\nRemoving debug pod ...\n\x1a");
-        for bytes in [crlf.as_bytes(), marked.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
+        for bytes in [crlf.as_bytes(), with_bom.as_bytes(), &utf16, messages.as_bytes(), file.trim_end().as_bytes()] {
             prop_assert!(is_database(&bytes[..32]));
             let contents = read(bytes).unwrap();
             prop_assert!(has_rows(&contents, &ends.last().unwrap().1) && !contents.is_cut_off);
@@ -146,7 +149,7 @@ proptest! {
 }
 
 #[test]
-fn each_kind_of_unreadable_file_has_its_message() {
+fn unreadable_files_report_specific_errors() {
     let row = |row: Value| schema() + &record(&json!({"T": {uuid(1).to_string(): row}}));
     for (file, message) in [
         (String::new(), "it is empty"),
@@ -172,8 +175,8 @@ fn each_kind_of_unreadable_file_has_its_message() {
 }
 
 #[test]
-fn a_message_after_any_cut_of_the_last_record_loses_only_that_record() {
-    let whole = schema() + &record(&json!({"_date": 7}));
+fn truncation_with_trailing_message_drops_only_last_record() {
+    let intact_records = schema() + &record(&json!({"_date": 7}));
     let last = record(&json!({"_date": 8, "_comment": "text"}));
     for message in [
         "\r\n",
@@ -181,7 +184,7 @@ fn a_message_after_any_cut_of_the_last_record_loses_only_that_record() {
         "error: EOF\nexit code 137\n",
     ] {
         for length in 0..last.len() - usize::from(!message.starts_with("error")) {
-            let file = format!("{whole}{}{message}", &last[..length]);
+            let file = format!("{intact_records}{}{message}", &last[..length]);
             assert_eq!(read(file.as_bytes()).expect(&file).at_ms, Some(7), "{file}");
         }
     }

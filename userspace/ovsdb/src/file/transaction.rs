@@ -1,4 +1,5 @@
-//! The JSON of one transaction in a database file.
+//! Deserialises one transaction record from a database file, keeping only the requested tables and
+//! columns.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -11,22 +12,23 @@ use serde_json::value::RawValue;
 use super::MAX_ROWS;
 use crate::{Uuid, wire::schema::Layout};
 
-/// The index of a row's table, its UUID, and a JSON array with the written value or `null` for each column. A deleted row
-/// has no array.
+/// A row as `(table index, UUID, values)`. The values are a JSON array with one element per column,
+/// using `null` for columns that weren't written. They are `None` for a deleted row.
 type WrittenRow = (usize, Uuid, Option<Box<str>>);
 
-/// What a transaction changes in the requested tables. It can be applied only once all of it is read: `_is_diff` may
-/// come last, and the record may be cut off.
+/// A transaction's changes to the requested tables. It must be read in full before being applied,
+/// because `_is_diff` may appear last and the record may be truncated.
 #[derive(Default)]
 pub(super) struct Transaction {
-    /// The rows, truncated to [`MAX_ROWS`] + 1 so that the caller can detect the excess.
+    /// The changed rows, capped at [`MAX_ROWS`] + 1 so that the caller can detect when the limit is
+    /// exceeded.
     pub(super) rows: Vec<WrittenRow>,
-    /// Whether the sets and maps of a modified row are differences.
+    /// Whether sets and maps in modified rows are diffs rather than full values.
     pub(super) is_diff: bool,
     pub(super) at_ms: Option<i64>,
 }
 
-/// Parses a transaction, and skips the tables that have none of these layouts.
+/// Parses a transaction, skipping any table that isn't in the given layouts.
 pub(super) struct TransactionSeed<'a>(pub(super) &'a [Layout]);
 
 impl<'de> DeserializeSeed<'de> for TransactionSeed<'_> {

@@ -1,5 +1,5 @@
-//! The state that the driver shares with the handles: unread events, merged to one change per row,
-//! and the wanted conditions, locks and servers.
+//! State shared between the driver and its handles. The driver queues events here, coalesced to one
+//! change per row, and the handles record which conditions, locks and servers they want.
 
 use std::{
     collections::HashMap,
@@ -18,17 +18,17 @@ use super::{
     wire::monitor::MonitorCondition,
 };
 
-/// What `Monitor::next` returns: the rows are in sync after connecting, rows have changed, or the connection failed.
+/// An event returned by `Monitor::next`.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A connection is up and all monitored rows have arrived. Before the first such event, a
-    /// missing row means nothing. The batch, which may be empty, leads from the rows that the
-    /// consumer knew to the current ones.
+    /// The client has connected and received all monitored rows. Until the first such event, a
+    /// row's absence doesn't imply that it doesn't exist. The batch, which may be empty, brings the
+    /// consumer's previous view up to date.
     Synced(Batch),
-    /// Rows changed. Never comes before the first [`Event::Synced`].
+    /// Rows have changed. Never emitted before the first [`Event::Synced`].
     Changes(Batch),
-    /// The connection was lost, or none could be made. The rows stay as they were, and the client
-    /// keeps reconnecting. Each failed attempt gives this event, but only the latest unread one is
+    /// The connection was lost or could not be established. The client keeps its cached rows and
+    /// continues to retry. Every failed attempt emits this event, but only the latest unread one is
     /// kept.
     Disconnected {
         /// Why the connection failed.
@@ -36,7 +36,7 @@ pub enum Event {
     },
 }
 
-/// The changes of one or more whole transactions, with one entry per row.
+/// Changes from one or more complete transactions, with one entry per row.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The changes, in the order in which rows first changed.
@@ -48,14 +48,14 @@ pub struct Batch {
     pub conditions: u64,
 }
 
-/// The unread events and the wanted monitor conditions, OVSDB locks and servers, shared by the `Driver` with `Client`,
-/// `Monitor` and `Lock`. The mutex is never held across an await.
+/// State that the `Driver` shares with `Client`, `Monitor` and `Lock`. The mutex is never held
+/// across an await.
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: Mutex<State>,
-    /// Signals to `Monitor::next` that an event may be queued, or that the `Driver` has ended.
+    /// Wakes `Monitor::next` when an event may be ready or the `Driver` has exited.
     consumer: Notify,
-    /// Signals to the `Driver` that the wanted monitor conditions, OVSDB locks or servers may have changed.
+    /// Wakes the `Driver` when the wanted conditions, locks or servers may have changed.
     driver: Notify,
 }
 
@@ -67,9 +67,9 @@ struct State {
     locks: WantedLocks,
     /// The servers that the driver may connect to.
     remotes: Arc<[Remote]>,
-    /// The server of the current or last connection.
+    /// The most recently connected server.
     last_remote: Option<Remote>,
-    /// The driver has ended.
+    /// Whether the driver has exited.
     closed: bool,
     /// The `Monitor` was dropped, so changes are no longer queued.
     monitor_dropped: bool,
@@ -81,20 +81,20 @@ struct Queue {
     changes: Vec<Change>,
     /// Each row's index in `changes`. Built only when a second update must be merged.
     indexes: HashMap<(Arc<str>, Uuid), usize>,
-    /// New conditions are in force, so the consumer gets a batch even if it is empty.
+    /// New conditions have taken effect, so a batch must be delivered even if it is empty.
     conditions_changed: bool,
-    /// The consumer has yet to get `Synced` for the latest connection.
+    /// A `Synced` event for the latest connection is waiting to be delivered.
     synced: bool,
-    /// The consumer has got `Synced` at least once.
+    /// At least one `Synced` event has been delivered.
     has_synced_once: bool,
     /// `changes` holds part of a failed snapshot, and is withheld until the next `Synced`.
     partial: bool,
     disconnected: Option<Arc<SessionError>>,
-    /// The generation of the conditions in force.
+    /// The generation of the active conditions.
     conditions: u64,
 }
 
-/// The table and UUID of the changed row.
+/// Returns the table and UUID of the changed row.
 fn key(change: &Change) -> (Arc<str>, Uuid) {
     (Arc::clone(&change.table), change.uuid)
 }
@@ -149,7 +149,7 @@ impl Queue {
         self.conditions_changed = false;
         self.indexes = HashMap::new();
         let mut changes = std::mem::take(&mut self.changes);
-        // A row that has changed back to what the consumer knows is no change.
+        // Drop changes that cancelled each other out.
         changes.retain(|change| change.old != change.new);
         Batch {
             changes,
@@ -178,8 +178,8 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues `Synced`: all rows of a new connection have arrived, selected by the conditions of
-    /// generation `conditions`.
+    /// Queues `Synced` once a new connection has received all its rows. `conditions` is the
+    /// generation that was used to select them.
     pub(crate) fn synced(&self, changes: Vec<Change>, conditions: u64) {
         let mut state = self.lock();
         if !state.monitor_dropped {
@@ -206,8 +206,7 @@ impl Shared {
         self.consumer.notify_one();
     }
 
-    /// Queues the changes of a snapshot that failed half-way. They are delivered with the next
-    /// `Synced`.
+    /// Queues changes from a partially applied snapshot, to be delivered with the next `Synced`.
     pub(crate) fn changed_unsynced(&self, changes: Vec<Change>) {
         let mut state = self.lock();
         if !state.monitor_dropped && !changes.is_empty() {
@@ -216,8 +215,8 @@ impl Shared {
         }
     }
 
-    /// Records that this generation of conditions is in force, and queues a batch to report it. The
-    /// rows that the conditions add must be queued already.
+    /// Records that this generation of conditions has taken effect, and queues a batch to report
+    /// it. Any newly matching rows must already be queued.
     pub(crate) fn conditions_in_force(&self, conditions: u64) {
         let mut state = self.lock();
         state.queue.conditions = conditions;
@@ -230,7 +229,8 @@ impl Shared {
     pub(crate) fn disconnected(&self, error: Arc<SessionError>) {
         let mut state = self.lock();
         if !state.queue.has_synced_once {
-            // Withdraw an unread first `Synced`: its changes go out with the next connection's.
+            // If the first `Synced` is still unread, retract it. Its changes will be delivered
+            // after the next connection syncs.
             state.queue.synced = false;
         }
         state.queue.disconnected = Some(error);
@@ -247,7 +247,7 @@ impl Shared {
         self.lock().last_remote.clone()
     }
 
-    /// Records that the driver has ended, so that `next` returns `None` after the queued events.
+    /// Marks the driver as stopped, so that `next` returns `None` once the queue is drained.
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -263,7 +263,7 @@ impl Shared {
         state.queue = Queue::default();
     }
 
-    /// The next event; `None` once the driver has ended. Cancel-safe.
+    /// Waits for the next event, or returns `None` once the driver has exited. Cancel-safe.
     pub(crate) async fn next(&self) -> Option<Event> {
         loop {
             {
@@ -279,7 +279,8 @@ impl Shared {
         }
     }
 
-    /// Sets the wanted condition of the table with this index, and returns the conditions' generation.
+    /// Sets the wanted condition for the table at index `table` and returns the resulting
+    /// generation.
     pub(crate) fn want_condition(&self, table: usize, condition: MonitorCondition) -> u64 {
         let mut state = self.lock();
         let wanted = &mut state.wanted;
@@ -303,15 +304,15 @@ impl Shared {
         self.lock().wanted.generation
     }
 
-    /// Registers a handle for a lock, and returns a receiver of the lock's state.
+    /// Registers a lock handle and subscribes to the lock's state.
     pub(crate) fn want_lock(&self, name: &Arc<str>) -> watch::Receiver<LockState> {
         let state = self.lock().locks.add(name);
         self.driver.notify_one();
         state
     }
 
-    /// Records that one handle of the OVSDB lock `name` was dropped, and wakes the driver. The driver gives up the lock
-    /// once no handle is left.
+    /// Unregisters a lock handle and wakes the driver, which releases the lock if no handles
+    /// remain.
     pub(crate) fn release_lock(&self, name: &str) {
         self.lock().locks.remove(name);
         self.driver.notify_one();
@@ -336,9 +337,9 @@ impl Shared {
         Arc::clone(&self.lock().remotes)
     }
 
-    /// Waits until the wanted servers differ from `present`.
-    pub(crate) async fn remotes_changed(&self, present: &[Remote]) {
-        while *self.wanted_remotes() == *present {
+    /// Waits until the wanted servers differ from `current`.
+    pub(crate) async fn remotes_changed(&self, current: &[Remote]) {
+        while *self.wanted_remotes() == *current {
             self.wanted_changed().await;
         }
     }

@@ -1,3 +1,5 @@
+//! Tests for how the event queue orders and coalesces changes across reconnects.
+
 use super::*;
 use crate::value::{Datum, Row};
 
@@ -14,7 +16,7 @@ fn change(number: u128, old: Option<i64>, new: Option<i64>) -> Change {
     }
 }
 
-fn lost() -> Arc<SessionError> {
+fn connection_error() -> Arc<SessionError> {
     Arc::new(SessionError::MonitorCanceled)
 }
 
@@ -38,7 +40,7 @@ fn changes(event: Option<Event>) -> Vec<Change> {
 }
 
 #[test]
-fn changes_of_one_row_become_one() {
+fn changes_to_same_row_are_coalesced() {
     let shared = synced();
     shared.changed(vec![change(1, None, Some(1)), change(2, Some(1), Some(2))]);
     shared.changed(vec![change(1, Some(1), Some(2))]);
@@ -51,7 +53,7 @@ fn changes_of_one_row_become_one() {
 }
 
 #[test]
-fn a_reverted_change_is_not_reported() {
+fn reverted_change_is_not_reported() {
     let shared = synced();
     shared.changed(vec![change(1, None, Some(1))]);
     shared.changed(vec![change(1, Some(1), None)]);
@@ -59,15 +61,15 @@ fn a_reverted_change_is_not_reported() {
 }
 
 #[test]
-fn nothing_is_reported_before_everything_is_known() {
+fn changes_are_withheld_until_first_sync() {
     let shared = Shared::new(Vec::new());
     shared.changed_unsynced(vec![change(1, None, Some(1))]);
     assert!(next(&shared).is_none());
-    shared.disconnected(lost());
+    shared.disconnected(connection_error());
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
     shared.synced(vec![change(2, None, Some(2))], 3);
     let Some(Event::Synced(batch)) = next(&shared) else {
-        panic!();
+        panic!("unexpected event");
     };
     assert_eq!(batch.conditions, 3);
     assert_eq!(
@@ -77,57 +79,57 @@ fn nothing_is_reported_before_everything_is_known() {
 }
 
 #[test]
-fn first_snapshot_that_nobody_saw_is_part_of_the_next() {
+fn unread_first_snapshot_is_merged_into_next() {
     let shared = Shared::new(Vec::new());
     shared.synced(vec![change(1, None, Some(1))], 0);
-    shared.disconnected(lost());
+    shared.disconnected(connection_error());
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
     assert!(next(&shared).is_none());
     shared.synced(vec![change(1, Some(1), Some(2))], 0);
     let Some(Event::Synced(batch)) = next(&shared) else {
-        panic!();
+        panic!("unexpected event");
     };
     assert_eq!(batch.changes, [change(1, None, Some(2))]);
 }
 
 #[test]
-fn changes_before_a_loss_are_reported_before_it() {
+fn queued_changes_are_delivered_before_disconnect() {
     let shared = synced();
     shared.changed(vec![change(1, None, Some(1))]);
-    shared.disconnected(lost());
+    shared.disconnected(connection_error());
     assert_eq!(changes(next(&shared)).len(), 1);
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
 }
 
 #[test]
-fn an_unread_disconnect_is_dropped_after_a_reconnect() {
+fn unread_disconnect_is_dropped_on_reconnect() {
     let shared = synced();
-    shared.disconnected(lost());
+    shared.disconnected(connection_error());
     shared.synced(Vec::new(), 0);
     assert!(matches!(next(&shared), Some(Event::Synced(_))));
     assert!(next(&shared).is_none());
 }
 
 #[test]
-fn part_of_a_snapshot_waits_for_the_rest() {
+fn partial_snapshot_is_withheld_until_sync() {
     let shared = synced();
-    shared.disconnected(lost());
+    shared.disconnected(connection_error());
     shared.changed_unsynced(vec![change(1, None, Some(1))]);
     assert!(matches!(next(&shared), Some(Event::Disconnected { .. })));
     assert!(next(&shared).is_none());
     shared.synced(Vec::new(), 0);
     let Some(Event::Synced(batch)) = next(&shared) else {
-        panic!();
+        panic!("unexpected event");
     };
     assert_eq!(batch.changes.len(), 1);
 }
 
 #[test]
-fn conditions_are_confirmed_without_a_change() {
+fn condition_change_emits_batch_even_if_empty() {
     let shared = synced();
     shared.conditions_in_force(4);
     let Some(Event::Changes(batch)) = next(&shared) else {
-        panic!();
+        panic!("unexpected event");
     };
     assert_eq!((batch.conditions, batch.changes.len()), (4, 0));
     assert!(next(&shared).is_none());

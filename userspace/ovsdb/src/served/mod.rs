@@ -1,4 +1,5 @@
-//! Decides from a server's `_Server` database (ovsdb-server(5)) whether the server is fit to be used.
+//! Monitors a server's `_Server` database (ovsdb-server(5)) to check that the server is healthy
+//! enough to use.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use super::{
     },
 };
 
-/// The database in which a server describes the databases that it serves.
+/// The built-in database that holds the status of each database on a server.
 pub(crate) const DATABASE: &str = "_Server";
 /// The ID of the `_Server` monitor in requests and updates.
 const MONITOR: &str = "server";
@@ -29,8 +30,8 @@ pub(crate) struct LogPosition {
     index: i64,
 }
 
-/// Monitors our database's row in `_Server`, to detect a server that is cut off from its cluster or relay source, is
-/// behind, or is not the required leader.
+/// Watches our database's row in `_Server` to detect when the server is disconnected from its
+/// cluster or relay source, is lagging, or is not the leader when one is required.
 #[derive(Debug)]
 pub(crate) struct ServerHealth {
     remote: Remote,
@@ -41,12 +42,12 @@ pub(crate) struct ServerHealth {
 }
 
 impl ServerHealth {
-    /// Prepares the monitor from the schema of `_Server`. If `newest` is given, the server's log
-    /// index is monitored too, at the cost of an update per transaction, and a server behind
-    /// `newest` is unfit.
+    /// Creates a health check from the `_Server` schema. If `newest` is set, servers whose log
+    /// index is behind it are rejected. Monitoring the index costs one update per transaction.
     ///
     /// # Errors
-    /// If the schema is malformed, or lacks the table `Database` or one of its required columns.
+    /// Fails if the schema is malformed, or lacks the table `Database` or one of its required
+    /// columns.
     pub(crate) fn new(
         schema: &[u8],
         remote: &Remote,
@@ -70,7 +71,7 @@ impl ServerHealth {
         })
     }
 
-    /// The params of the `monitor_cond_since` request for our database's row.
+    /// Builds the `monitor_cond_since` params that select our database's row.
     pub(crate) fn monitor_params(&self) -> Vec<u8> {
         let name = Clause::equal("name", &*self.database);
         let condition = [MonitorCondition::AnyOf(vec![name])];
@@ -78,33 +79,34 @@ impl ServerHealth {
         write_params(&(DATABASE, MONITOR, requests, Uuid::NIL))
     }
 
-    /// Applies the result of the request that [`Served::monitor_params`] describes.
+    /// Applies the reply to the request built by [`Self::monitor_params`].
     ///
     /// # Errors
-    /// If the result is malformed, or the server is unfit.
+    /// Fails if the result is malformed, or the server is unhealthy.
     pub(crate) fn reply(&mut self, result: &[u8]) -> Result<(), SessionError> {
         let reply = self.cache.monitor_reply(result, &mut Vec::new());
         reply.map_err(unreadable(DATABASE))?;
         Ok(self.check()?)
     }
 
-    /// Applies the params of an `update3` for which [`is_server_update`] holds.
+    /// Applies an `update3` notification accepted by [`is_server_update`].
     ///
     /// # Errors
-    /// If the update is malformed, or the server has become unfit.
+    /// Fails if the update is malformed, or the server has become unhealthy.
     pub(crate) fn update(&mut self, params: &[u8]) -> Result<(), SessionError> {
         let update = self.cache.update3(params, MONITOR, &mut Vec::new());
         update.map_err(unreadable(DATABASE))?;
         Ok(self.check()?)
     }
 
-    /// The highest log index seen so far.
+    /// Returns the highest log index seen so far.
     pub(crate) const fn newest(&self) -> LogPosition {
         self.newest
     }
 
     fn check(&mut self) -> Result<(), UnfitServer> {
-        // If the server does not have the database, the requests for that database report it.
+        // If the database doesn't exist on this server, later requests for it will report the
+        // error.
         let Some((_, row)) = self.cache.rows(0).next() else {
             return Ok(());
         };
@@ -148,7 +150,8 @@ impl ServerHealth {
     }
 }
 
-/// Whether the params of an `update3` belong to the `_Server` monitor. Does not parse the rows.
+/// Returns whether the params of an `update3` belong to the `_Server` monitor. Does not parse the
+/// rows.
 pub(crate) fn is_server_update(params: &[u8]) -> bool {
     params
         .trim_ascii_start()

@@ -1,4 +1,4 @@
-//! TLS errors, sorted by what the user must fix.
+//! Classifies TLS failures according to what the user needs to fix.
 
 use std::{io, path::PathBuf};
 
@@ -8,14 +8,14 @@ use super::paths::TlsFiles;
 
 pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a TLS connection could not be made.
+/// An error establishing a TLS connection.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A key or certificate file is unreadable or invalid, or the remote's host is not a valid
     /// server name.
     #[error("{problem}")]
     Unusable {
-        /// What is wrong, and with which file or host.
+        /// A description of the problem, including the file or host involved.
         problem: String,
         /// The underlying error, if any.
         #[source]
@@ -24,22 +24,22 @@ pub enum TlsError {
     /// The server's certificate is not signed by a configured CA.
     #[error("the server's certificate is not signed by a CA in {}", ca_cert.display())]
     UnknownAuthority {
-        /// The file of CA certificates.
+        /// The path to the CA bundle.
         ca_cert: PathBuf,
         /// The error from rustls.
         #[source]
         source: rustls::Error,
     },
-    /// The server's certificate, or its CA's, has expired.
+    /// The server or CA certificate has expired.
     #[error("the server's certificate or its CA's has expired: renew it on the server")]
     Expired(#[source] rustls::Error),
-    /// The server's certificate, or its CA's, is not valid yet.
+    /// The server or CA certificate is not yet valid.
     #[error("the server's certificate or its CA's is not valid yet: are both clocks right?")]
     NotYetValid(#[source] rustls::Error),
     /// The server's certificate is for another host.
     #[error("the server's certificate is not for {host} but for {}", presented.join(", "))]
     WrongName {
-        /// The host of the remote.
+        /// The host we connected to.
         host: String,
         /// The names in the certificate.
         presented: Vec<String>,
@@ -55,7 +55,7 @@ pub enum TlsError {
         "the server closed the connection after the TLS handshake: it may not accept our certificate"
     )]
     Dropped(#[source] Option<io::Error>),
-    /// The handshake failed otherwise; a server that speaks no TLS is the usual reason.
+    /// Any other handshake failure, usually because the server isn't using TLS.
     #[error("{}", describe(.0))]
     Handshake(#[source] rustls::Error),
     /// An I/O error interrupted the handshake.
@@ -79,7 +79,7 @@ impl TlsError {
             Err(source) => return Self::Io(source),
         };
         let rustls::Error::InvalidCertificate(certificate) = &error else {
-            return Self::of_alert(error);
+            return Self::from_alert(error);
         };
         match certificate {
             NotValidForNameContext { presented, .. } => Self::WrongName {
@@ -88,7 +88,7 @@ impl TlsError {
             },
             Expired | ExpiredContext { .. } => Self::Expired(error),
             NotValidYet | NotValidYetContext { .. } => Self::NotYetValid(error),
-            // A CA with the same name but another key shows as a bad signature.
+            // A CA with the right name but a different key shows up as a bad signature.
             UnknownIssuer | BadSignature => Self::UnknownAuthority {
                 ca_cert: files.ca_cert.clone(),
                 source: error,
@@ -101,14 +101,14 @@ impl TlsError {
     /// checks our certificate only after our side of the handshake is complete.
     pub(crate) fn of_first_read(source: io::Error) -> Self {
         match source.downcast() {
-            Ok(error) => Self::of_alert(error),
+            Ok(error) => Self::from_alert(error),
             Err(source) => Self::Dropped(Some(source)),
         }
     }
 
     /// Maps a server's alert about our certificate (RFC 8446, 6.2) to `Refused`, and any other
     /// error to `Handshake`.
-    fn of_alert(error: rustls::Error) -> Self {
+    fn from_alert(error: rustls::Error) -> Self {
         use rustls::AlertDescription as Alert;
         let rustls::Error::AlertReceived(alert) = error else {
             return Self::Handshake(error);
@@ -129,7 +129,7 @@ impl TlsError {
     }
 }
 
-/// The message of [`TlsError::Handshake`].
+/// Returns the message to display for [`TlsError::Handshake`].
 fn describe(error: &rustls::Error) -> &'static str {
     let fault = match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(other))) => {
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_certificate_is_not_reported_as_a_server_without_tls() {
+    fn bad_certificate_is_not_reported_as_missing_tls() {
         let message = |fault: CertificateError| TlsError::Handshake(fault.into()).to_string();
         let fault = OtherError(Arc::new(webpki::Error::EndEntityUsedAsCa));
         assert!(message(CertificateError::Other(fault)).contains("lacks CA:TRUE"));

@@ -14,12 +14,12 @@ use tokio_rustls::rustls::{
 use super::error::{Cause, TlsError};
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    // Reading a FIFO could block the thread for ever.
+    // Reading a FIFO could block the thread forever.
     let read = || {
         if !fs::metadata(path)?.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        // Bytes that are not text are passed on, and then reported as malformed PEM.
+        // If decoding fails, pass the raw bytes through so that they are reported as malformed PEM.
         fs::read(path).map(|bytes| match text::decode(&bytes) {
             Ok(text) => text.as_bytes().to_vec(),
             Err(_) => bytes.clone(),
@@ -31,7 +31,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     })
 }
 
-/// The error for a file that is readable but has invalid content.
+/// Returns the error for a file that is readable but has invalid content.
 fn invalid_content(path: &Path, problem: &str, source: Option<Cause>) -> TlsError {
     TlsError::unusable(format!("{} {problem}", path.display()), source)
 }
@@ -40,7 +40,7 @@ fn malformed(path: &Path) -> impl FnOnce(pem::Error) -> TlsError {
     |source| invalid_content(path, "is not well-formed PEM", Some(source.into()))
 }
 
-/// The certificates in a PEM file, in order. Fails if there is none.
+/// Loads all certificates from a PEM file, in order. Fails if there aren't any.
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(&read(path)?)
         .collect::<Result<_, _>>()
@@ -51,7 +51,7 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     Ok(certificates)
 }
 
-/// The first private key in a PEM file.
+/// Loads the first private key from a PEM file.
 pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|error| match error {
         pem::Error::NoItemsFound => {
@@ -61,7 +61,7 @@ pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsErro
     })
 }
 
-/// The CA certificates in a PEM file, as trust anchors.
+/// Loads the CA certificates in a PEM file as trust anchors.
 pub(super) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {

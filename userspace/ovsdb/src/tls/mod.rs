@@ -1,5 +1,5 @@
-//! TLS to a database server, as Open vSwitch does it: both sides show certificates of one
-//! authority (ovsdb-server(1), "Public Key Infrastructure Options").
+//! Mutual TLS for database connections. As in Open vSwitch, both sides present certificates issued
+//! by the same CA; see "Public Key Infrastructure Options" in ovsdb-server(1).
 
 mod error;
 mod files;
@@ -21,14 +21,14 @@ pub use error::TlsError;
 pub use paths::TlsFiles;
 use verify::AuthorityVerifier;
 
-/// Limits the threads that read TLS files: if a file system hangs, each connection attempt leaves
-/// one blocked.
+/// Caps the number of threads reading TLS files. On a hung file system, every connection attempt
+/// leaves a thread blocked.
 static READERS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
 
-/// Runs the TLS handshake with the server at the other end of `stream`, which was reached as `host`.
+/// Performs the TLS handshake over `stream`, using `host` as the server name.
 ///
 /// # Errors
-/// If a file cannot be used, or one side refuses the other.
+/// Fails if a key or certificate file is unusable, or if either side rejects the handshake.
 pub(crate) async fn connect(
     files: &TlsFiles,
     host: &str,
@@ -53,7 +53,8 @@ pub(crate) async fn connect(
         .map_err(|source| TlsError::of_handshake(source, host, files))
 }
 
-/// Builds the client's TLS configuration from the files. It is not cached: a handshake costs more.
+/// Builds the client TLS configuration. This is cheaper than the handshake itself, so it isn't
+/// cached.
 fn config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
     let chain = files::certificates(&paths.certificate)?;
     let key = files::private_key(&paths.private_key)?;
@@ -65,7 +66,8 @@ fn config(paths: &TlsFiles) -> Result<ClientConfig, TlsError> {
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Handshake)?
-        // rustls calls any custom verifier dangerous. `AuthorityVerifier` says what ours checks.
+        // rustls requires `dangerous()` for any custom verifier. See `AuthorityVerifier` for what
+        // ours checks.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AuthorityVerifier(verifier)))
         .with_client_auth_cert(chain, key)

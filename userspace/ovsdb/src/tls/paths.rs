@@ -1,9 +1,9 @@
-//! The paths of the TLS key and certificates.
+//! Configures where the TLS key and certificates are loaded from.
 
 use std::path::PathBuf;
 
-/// The PEM files for `ssl:` connections. Each connection reads them again, so renewed files need no
-/// restart.
+/// The PEM files for `ssl:` connections. They are reloaded on every connection, so they can be
+/// rotated without a restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// Our private key: PKCS #8, PKCS #1 or SEC 1, not encrypted.

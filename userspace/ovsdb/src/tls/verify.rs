@@ -12,13 +12,13 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// Always requires a certificate signed by a configured CA, but is lenient about its names:
-/// `ovs-pki` writes the certificate's role (`server`) instead of the host, and Open vSwitch checks
-/// no name. A name mismatch is an error only if the certificate has comparable names:
+/// A verifier that always requires a trusted CA but is lenient about names, because `ovs-pki` puts
+/// the role (`server`) in the certificate instead of the host and Open vSwitch doesn't check names
+/// at all. A name mismatch is only an error if:
 ///
-/// * for a server reached by IP address, addresses among the alternative names;
-/// * for a server reached by host name, host names among the alternative names;
-/// * without any alternative name, a common name that is an address or a host name with a dot.
+/// * we connected by IP address and the subject alternative names (SANs) include IP addresses;
+/// * we connected by host name and the SANs include host names; or
+/// * there are no SANs and the common name is an IP address or a dotted host name.
 #[derive(Debug)]
 pub(super) struct AuthorityVerifier(pub(super) Arc<WebPkiServerVerifier>);
 
@@ -31,10 +31,10 @@ impl ServerCertVerifier for AuthorityVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified =
+        let result =
             self.0
                 .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-        match verified {
+        match result {
             // rustls checks the name last, so the rest of the certificate is valid.
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                 expected,
@@ -52,7 +52,7 @@ impl ServerCertVerifier for AuthorityVerifier {
                     },
                 ))
             }
-            verified => verified,
+            result => result,
         }
     }
 
@@ -81,22 +81,23 @@ impl ServerCertVerifier for AuthorityVerifier {
     }
 }
 
-/// For a certificate whose alternative names do not match `server_name`: the names that make this
-/// an error, by the rules of [`AuthorityVerifier`]. If there is none, the certificate is accepted.
-/// `None` if the names cannot be read.
+/// Returns the names that conflict with `server_name` under the [`AuthorityVerifier`] rules, given
+/// a certificate that failed the standard name check. An empty list means that the certificate is
+/// acceptable. Returns `None` if the names cannot be parsed.
 fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option<Vec<String>> {
     const DNS: u32 = 2;
     const IP: u32 = 7;
     let fields = children(*children(AnyRef::from_der(certificate).ok()?)?.first()?)?;
-    // webpki has accepted the certificate, so it has version 3 and no unique identifiers.
+    // webpki only accepts v3 certificates without unique identifiers, so the subject is always at
+    // index 5 and the extensions at index 7.
     let subject = *fields.get(5)?;
     let names = match fields.get(7) {
         Some(extensions) => alternative_names(*extensions)?,
         None => Vec::new(),
     };
     if names.is_empty() {
-        let name =
-            common_name(subject).filter(|name| names_a_host(name) && !is_named(server_name, name));
+        let name = common_name(subject)
+            .filter(|name| is_ip_or_dotted_name(name) && !matches_server_name(server_name, name));
         return Some(name.into_iter().collect());
     }
     let names = names
@@ -110,24 +111,24 @@ fn conflicting_names(certificate: &[u8], server_name: &ServerName<'_>) -> Option
             }
             (ServerName::DnsName(_), DNS) => String::from_utf8(name.value().to_vec())
                 .ok()
-                .filter(|name| could_be_a_host_name(name)),
+                .filter(|name| has_host_name_syntax(name)),
             _ => None,
         });
     Some(names.collect())
 }
 
-fn could_be_a_host_name(name: &str) -> bool {
+fn has_host_name_syntax(name: &str) -> bool {
     !name.is_empty()
         && name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte))
 }
 
-fn names_a_host(name: &str) -> bool {
-    name.parse::<IpAddr>().is_ok() || (name.contains('.') && could_be_a_host_name(name))
+fn is_ip_or_dotted_name(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok() || (name.contains('.') && has_host_name_syntax(name))
 }
 
-fn is_named(server: &ServerName<'_>, name: &str) -> bool {
+fn matches_server_name(server: &ServerName<'_>, name: &str) -> bool {
     match server {
         ServerName::IpAddress(address) => name.parse() == Ok(IpAddr::from(*address)),
         server => server.to_str().eq_ignore_ascii_case(name),
@@ -145,7 +146,7 @@ fn alternative_names(extensions: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     Some(Vec::new())
 }
 
-/// The first common name of a certificate's subject.
+/// Returns the first common name in `subject`.
 fn common_name(subject: AnyRef<'_>) -> Option<String> {
     const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
     let mut attributes = children(subject)?

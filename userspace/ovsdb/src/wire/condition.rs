@@ -1,4 +1,4 @@
-//! Conditions on rows (RFC 7047, 5.1, `<condition>`).
+//! The clauses used to select rows in operations and monitors (`<condition>` in RFC 7047, 5.1).
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use serde::ser::{Serialize, Serializer};
 
 use crate::value::{Atom, Datum, Uuid};
 
-/// How a column is compared.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum Function {
     /// The column equals the value.
@@ -15,27 +15,27 @@ pub enum Function {
     /// The column differs from the value.
     #[serde(rename = "!=")]
     NotEqual,
-    /// The column's number is less than the value.
+    /// The numeric column is less than the value.
     #[serde(rename = "<")]
     Less,
-    /// The column's number is at most the value.
+    /// The numeric column is less than or equal to the value.
     #[serde(rename = "<=")]
     LessOrEqual,
-    /// The column's number is greater than the value.
+    /// The numeric column is greater than the value.
     #[serde(rename = ">")]
     Greater,
-    /// The column's number is at least the value.
+    /// The numeric column is greater than or equal to the value.
     #[serde(rename = ">=")]
     GreaterOrEqual,
-    /// The column's set or map has every element of the value.
+    /// The set or map column contains all of the given elements.
     #[serde(rename = "includes")]
     Includes,
-    /// The column's set or map has no element of the value.
+    /// The set or map column contains none of the given elements.
     #[serde(rename = "excludes")]
     Excludes,
 }
 
-/// One comparison of a column with a value.
+/// A comparison between a column and a value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Clause {
     /// The column's name.
@@ -47,7 +47,7 @@ pub struct Clause {
 }
 
 impl Clause {
-    /// A clause that compares `column` with `value`.
+    /// Returns a clause that compares `column` with `value`.
     pub fn new(
         column: impl Into<Cow<'static, str>>,
         function: Function,
@@ -60,12 +60,13 @@ impl Clause {
         }
     }
 
-    /// A clause that matches if `column` equals `value`.
+    /// Returns a clause that matches if `column` equals `value`.
     pub fn equal(column: impl Into<Cow<'static, str>>, value: impl Into<Datum>) -> Self {
         Self::new(column, Function::Equal, value)
     }
 
-    /// A clause that matches the row with this UUID. The server finds it without a table scan.
+    /// Returns a clause that matches the row with this UUID. The server finds it without a table
+    /// scan.
     #[must_use]
     pub fn row(uuid: Uuid) -> Self {
         Self::equal("_uuid", Atom::Uuid(uuid))

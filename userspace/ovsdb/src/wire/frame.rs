@@ -5,11 +5,11 @@ use bytes::{Buf, Bytes, BytesMut};
 /// After a message larger than this, the input buffer is replaced to free its memory.
 const KEEP_BYTES: usize = 256 * 1024;
 
-/// Splits a byte stream into JSON objects. Each byte is scanned once, however the reads divide the
-/// stream.
+/// Splits a byte stream into JSON objects. Each byte is scanned only once, regardless of how the
+/// input is chunked.
 #[derive(Debug)]
 pub struct Framer {
-    /// The longest message that is accepted, in bytes.
+    /// The maximum message size in bytes.
     limit: usize,
     /// How many bytes of the current message have been scanned.
     scanned: usize,
@@ -19,10 +19,10 @@ pub struct Framer {
     escaped: bool,
 }
 
-/// A stream that does not consist of JSON objects of an acceptable size.
+/// An error splitting a stream into messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The message did not end within the limit.
+    /// A message exceeded the size limit.
     #[error("a message is longer than {limit} bytes, the configured limit")]
     Oversized {
         /// The limit, in bytes.
@@ -37,7 +37,7 @@ pub enum FrameError {
 }
 
 impl Framer {
-    /// A framer for a new stream, which accepts messages of up to `limit` bytes.
+    /// Creates a framer that accepts messages of up to `limit` bytes.
     #[must_use]
     pub const fn new(limit: usize) -> Self {
         Self {
@@ -49,13 +49,13 @@ impl Framer {
         }
     }
 
-    /// Takes the next whole message off the front of `input`; `None` until it is complete.
+    /// Removes the next complete message from `input`. Returns `None` if more data is needed.
     ///
-    /// `input` must be the same buffer at every call, with new bytes only appended. What is
-    /// returned starts with `{` and has balanced brackets; it need not be valid JSON.
+    /// Pass the same buffer on every call and only ever append to it. The returned frame starts
+    /// with `{` and has balanced brackets, but isn't necessarily valid JSON.
     ///
     /// # Errors
-    /// If a message is too long or not an object. The stream cannot be read any further.
+    /// Fails if a message is too long or not an object. The stream cannot be read any further.
     pub fn take(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         if self.scanned == 0 {
             let blank = input
@@ -89,9 +89,10 @@ impl Framer {
         }
     }
 
-    /// The length of the message at the front of `input`, if all of it is there.
+    /// Returns the length of the first message in `input`, if it is complete.
     fn find_end(&mut self, input: &[u8]) -> Option<usize> {
-        // A hot loop over every received byte: locals stay in registers, unlike fields.
+        // This loop runs for every received byte, so copy the fields into locals that can stay in
+        // registers.
         let mut depth = self.depth;
         let mut in_string = self.in_string;
         let mut escaped = self.escaped;
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn brackets_and_quotes_within_texts_do_not_end_a_message() {
+    fn brackets_and_quotes_inside_strings_are_ignored() {
         let message = br#"{"a":"}]\"\\","b":[{"c":"{"}]}"#;
         let found = frames(100, [message.to_vec(), message.to_vec()]).unwrap();
         assert_eq!(found, [&message[..], &message[..]]);
@@ -161,19 +162,19 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_message_is_cut_off_at_the_limit() {
+    fn unterminated_message_hits_size_limit() {
         let error = frames(1000, std::iter::repeat_n(b"{\"a".to_vec(), 1000)).unwrap_err();
         assert_eq!(error, FrameError::Oversized { limit: 1000 });
     }
 
     #[test]
-    fn a_stream_that_is_no_json_is_refused_at_its_first_byte() {
+    fn non_json_stream_is_rejected_at_first_byte() {
         let error = frames(1000, [b"HTTP/1.1 400".to_vec()]).unwrap_err();
         assert_eq!(error, FrameError::NotAnObject { byte: b'H' });
     }
 
     #[test]
-    fn a_large_message_does_not_keep_its_buffer() {
+    fn buffer_is_released_after_large_message() {
         let mut input = BytesMut::new();
         input.extend_from_slice(format!("{{\"a\":\"{}\"}}{{", "x".repeat(KEEP_BYTES)).as_bytes());
         let frame = Framer::new(usize::MAX).take(&mut input).unwrap();
@@ -184,11 +185,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_split_gives_the_same_messages(
-            texts in proptest::collection::vec("[\\\\\"{}\\[\\]a-zäß ]{0,40}", 1..8),
+        fn framing_is_independent_of_chunk_boundaries(
+            strings in proptest::collection::vec("[\\\\\"{}\\[\\]a-zäß ]{0,40}", 1..8),
             splits in proptest::collection::vec(0usize..200, 0..20),
         ) {
-            let messages: Vec<String> = texts
+            let messages: Vec<String> = strings
                 .iter()
                 .map(|text| serde_json::json!({ text: [text, {"x": text}] }).to_string())
                 .collect();

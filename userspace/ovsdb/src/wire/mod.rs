@@ -1,4 +1,5 @@
-//! The protocol's bytes and values; no sockets, no clock.
+//! The OVSDB wire protocol. These modules encode and decode messages without doing any I/O or
+//! depending on timers.
 
 pub mod condition;
 pub mod frame;

@@ -1,4 +1,5 @@
-//! What a client monitors (`monitor_cond_since` in ovsdb-server(7)).
+//! Builders that select the tables, columns and rows to monitor (`monitor_cond_since` in
+//! ovsdb-server(7)).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,19 +7,19 @@ use serde::{Serialize, Serializer};
 
 use super::condition::Clause;
 
-/// The tables that a monitor covers. The caller must name each table at most once; this is not checked.
+/// The tables to monitor. Each table must appear at most once; this is not checked.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MonitorRequest {
     /// One entry per table.
     pub tables: Vec<TableRequest>,
 }
 
-/// The monitored part of one table.
+/// The columns and rows to monitor in one table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TableRequest {
     /// The table's name.
     pub table: Arc<str>,
-    /// The columns, each with whether it is required. An optional one may be missing in older schemas.
+    /// `(name, required)` for each column. Optional columns may be missing from older schemas.
     pub(super) columns: Vec<(Arc<str>, bool)>,
     /// Selects the monitored rows.
     pub condition: MonitorCondition,
@@ -30,12 +31,12 @@ pub enum MonitorCondition {
     /// Every row.
     #[default]
     Every,
-    /// The rows that match at least one clause. An empty list matches no row.
+    /// Rows matching at least one clause. An empty list matches nothing.
     AnyOf(Vec<Clause>),
 }
 
 impl MonitorRequest {
-    /// A request without tables.
+    /// Creates an empty request.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -48,7 +49,7 @@ impl MonitorRequest {
         self
     }
 
-    /// The conditions, in the order of the tables.
+    /// Returns each table's condition, in request order.
     pub(crate) fn conditions(&self) -> Vec<MonitorCondition> {
         let conditions = self.tables.iter().map(|table| table.condition.clone());
         conditions.collect()
@@ -56,7 +57,7 @@ impl MonitorRequest {
 }
 
 impl TableRequest {
-    /// Every row of `table`, with these columns, all of which must exist.
+    /// Requests the given columns for every row in `table`. All the columns must exist.
     pub fn new<'a>(table: impl Into<Arc<str>>, columns: impl IntoIterator<Item = &'a str>) -> Self {
         Self {
             table: table.into(),
@@ -68,7 +69,7 @@ impl TableRequest {
         }
     }
 
-    /// Adds a column that rows have only if the database's schema has it.
+    /// Adds a column that is skipped if it isn't in the database's schema.
     #[must_use]
     pub fn optional_column(mut self, column: impl Into<Arc<str>>) -> Self {
         self.columns.push((column.into(), false));
@@ -87,7 +88,7 @@ impl Serialize for MonitorCondition {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Every => [true].serialize(serializer),
-            // An empty list would mean every row.
+            // The server would interpret an empty list as matching every row.
             Self::AnyOf(clauses) if clauses.is_empty() => [false].serialize(serializer),
             Self::AnyOf(clauses) => clauses.serialize(serializer),
         }

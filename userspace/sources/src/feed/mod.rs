@@ -1,4 +1,5 @@
-//! Passes Node and `UplinkState` objects, and the source's status, from a source's task to its reader.
+//! The channel between the task that watches Node and `UplinkState` objects and its consumer. The
+//! task writes objects and status to a `Publisher`, and the consumer reads them from a `NodeFeed`.
 
 use std::{
     collections::BTreeMap,
@@ -17,8 +18,8 @@ mod tests;
 /// How many skipped files and objects are listed individually in the warnings.
 const MAX_WARNINGS: usize = 20;
 
-/// Receives the newest Node and `UplinkState` objects, and the read status, from the task that watches an API server or
-/// manifest files. Dropping the feed aborts that task.
+/// Receives the latest Node and `UplinkState` objects and the sync status from the task watching
+/// the API server or manifest files. Dropping the feed aborts the task.
 #[derive(Debug)]
 pub struct NodeFeed {
     inventory: watch::Receiver<Option<Arc<Inventory>>>,
@@ -27,7 +28,7 @@ pub struct NodeFeed {
     task: JoinHandle<()>,
 }
 
-/// The source's task has ended: no update will come.
+/// The watcher task has exited, so there will be no more updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the task that watches Node objects has ended")]
 pub struct SourceEnded;
@@ -40,8 +41,8 @@ pub struct SourceStatus {
     pub source: String,
     /// Whether a complete inventory has been published at least once.
     pub synced: bool,
-    /// The last error. It stays after recovery; [`KindStatus::current`] says whether the objects
-    /// are up to date.
+    /// The most recent error. This is not cleared on recovery; check [`KindStatus::current`] to see
+    /// whether the objects are up to date.
     pub last_error: Option<String>,
     /// The status of the Node objects.
     pub nodes: KindStatus,
@@ -49,7 +50,7 @@ pub struct SourceStatus {
     pub uplink_states: KindStatus,
 }
 
-/// The read status and counters of one kind of object: Node or `UplinkState`.
+/// The sync status and counters for one object kind (Node or `UplinkState`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KindStatus {
@@ -57,11 +58,10 @@ pub struct KindStatus {
     pub known: usize,
     /// Whether the known objects are up to date.
     pub current: bool,
-    /// Why the source has no objects of this kind: the server does not know the kind, or forbids
-    /// reading it.
+    /// The reason this kind is unavailable, if the server doesn't recognise it or denies access.
     pub absent: Option<String>,
-    /// How many list requests were made, counting each page and failed ones. For files: how many times their objects
-    /// were collected after a change.
+    /// The number of list requests, including individual pages and failures. For files, the number
+    /// of times the objects were reloaded after a change.
     pub lists: u64,
     /// How many watches were requested, including failed ones.
     pub watches: u64,
@@ -74,8 +74,9 @@ pub struct KindStatus {
 }
 
 impl NodeFeed {
-    /// The newest inventory, which has at least one node; `None` until the Nodes are listed, and the `UplinkState`
-    /// objects are listed or found absent.
+    /// Returns the latest inventory, which always contains at least one node. Returns `None` until
+    /// the Nodes have been listed and the `UplinkState` objects have been either listed or found to
+    /// be unavailable.
     #[must_use]
     pub fn inventory(&self) -> Option<Arc<Inventory>> {
         self.inventory.borrow().clone()
@@ -84,7 +85,7 @@ impl NodeFeed {
     /// Waits for an inventory that this method has not returned yet. Cancel-safe.
     ///
     /// # Errors
-    /// When the source's task has ended.
+    /// Fails if the watcher task has exited.
     pub async fn changed(&mut self) -> Result<Arc<Inventory>, SourceEnded> {
         loop {
             self.inventory.changed().await.map_err(|_| SourceEnded)?;
@@ -94,20 +95,20 @@ impl NodeFeed {
         }
     }
 
-    /// Whether the objects are up to date, with the last error and counters.
+    /// Returns the sync status, last error and counters.
     #[must_use]
     pub fn status(&self) -> SourceStatus {
         self.status.borrow().clone()
     }
 
-    /// One sentence for each skipped file or object; a long list ends with a count of the rest. Always empty for an API
-    /// server.
+    /// Returns a warning for each skipped file or object. Long lists are truncated, with a final
+    /// entry stating how many were omitted. Always empty for an API server.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.borrow().clone()
     }
 
-    /// Waits until reading the nodes has failed at least once, or the source has ended. The future
+    /// Waits until reading the nodes has failed at least once or the task has exited. The future
     /// does not borrow the feed.
     pub fn failed(&self) -> impl Future<Output = ()> + use<> {
         let mut status = self.status.clone();
@@ -144,7 +145,7 @@ pub(super) fn feed(source: String, spawn: impl FnOnce(Publisher) -> JoinHandle<(
     }
 }
 
-/// An update would leave no Node. It is rejected, because a cluster has at least one.
+/// An update was rejected because it would leave no Nodes, and every cluster has at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no Node was found; any nodes that were known before are kept")]
 pub(super) struct NoNodes;
@@ -174,7 +175,7 @@ pub(super) trait Object: PartialEq + Send + Sized {
     /// Parses an object in the API's JSON form, and returns it with its name.
     fn read(object: &Value) -> Result<(Arc<str>, Self), ObjectError>;
 
-    /// The draft's objects of this kind.
+    /// Returns the draft's objects of this kind.
     fn known(draft: &mut Draft) -> &mut Known<Self>;
 }
 
@@ -213,8 +214,8 @@ impl Publisher {
         self.edit(|draft| Ok(draft.replace(all.nodes)? | draft.replace(all.uplinks)?))
     }
 
-    /// Publishes one added, changed or (`None`) deleted object. Does nothing until its kind has
-    /// been listed.
+    /// Publishes an added or modified object, or a deletion if `object` is `None`. Does nothing
+    /// until the kind has been listed.
     pub(super) fn set<T: Object>(&self, name: &Arc<str>, object: Option<T>) -> Result<(), NoNodes> {
         self.edit(|draft| {
             let Some(known) = T::known(draft) else {
@@ -232,14 +233,14 @@ impl Publisher {
         })
     }
 
-    /// How many objects of a kind are known.
+    /// Returns how many objects of a kind are known.
     pub(super) fn known<T: Object>(&self) -> usize {
         T::known(&mut self.draft())
             .as_ref()
             .map_or(0, BTreeMap::len)
     }
 
-    /// Whether a complete inventory has been published at least once.
+    /// Returns whether a complete inventory has been published at least once.
     pub(super) fn is_synced(&self) -> bool {
         self.status.borrow().synced
     }
@@ -249,7 +250,7 @@ impl Publisher {
         self.status.send_modify(|status| change(status.kind(kind)));
     }
 
-    /// Like [`Publisher::interrupted`], and logs a warning if the failure is new.
+    /// Like [`Publisher::interrupted`], but also logs a warning if the failure is new.
     pub(super) fn failed(&self, kinds: &[Kind], error: String) {
         if self.interrupted(kinds, error.clone()) {
             tracing::warn!(?kinds, error, "cannot watch objects");
@@ -258,8 +259,8 @@ impl Publisher {
         }
     }
 
-    /// Counts a failure and marks these kinds as out of date, without logging. Returns whether the
-    /// failure is new: a kind was up to date, or the error differs from the last one.
+    /// Records a failure and marks `kinds` as stale, without logging. Returns `true` if the failure
+    /// is new, meaning that one of the kinds was up to date or the error has changed.
     pub(super) fn interrupted(&self, kinds: &[Kind], error: String) -> bool {
         let mut is_new = false;
         self.status.send_modify(|status| {
@@ -274,8 +275,8 @@ impl Publisher {
         is_new
     }
 
-    /// Replaces the feed's warnings, and logs those of `skipped` that are new.
-    /// [`Publisher::refused`] has already logged those of `refused`.
+    /// Replaces the feed's warnings and logs any new entries in `skipped`. Entries in `refused`
+    /// have already been logged by [`Publisher::refused`].
     pub(super) fn warn(&self, skipped: Vec<String>, refused: Vec<String>) {
         for warning in skipped.iter().take(MAX_WARNINGS) {
             if !self.warnings.borrow().contains(warning) {
@@ -291,7 +292,7 @@ impl Publisher {
         self.warnings.send_replace(all);
     }
 
-    /// Counts and logs an object that was left out as invalid or duplicate.
+    /// Records and logs an invalid or duplicate object that was skipped.
     pub(super) fn refused(&self, kind: Kind, error: String) {
         self.count(kind, |status| status.bad_objects += 1);
         if self.status.borrow().last_error.as_ref() == Some(&error) {
@@ -303,7 +304,7 @@ impl Publisher {
             .send_modify(|status| status.last_error = Some(error));
     }
 
-    /// Marks a kind as up to date. `absent` says why the source does not have this kind, if so.
+    /// Marks a kind as up to date. If the kind is unavailable, `absent` holds the reason.
     pub(super) fn current(&self, kind: Kind, absent: Option<String>) {
         let mut known = 0;
         let is_new = self.status.send_if_modified(|status| {

@@ -1,3 +1,5 @@
+//! Tests for publishing inventories and status updates to a `NodeFeed`.
+
 use std::collections::BTreeSet;
 
 use super::*;
@@ -38,16 +40,16 @@ fn uplinks() -> BTreeMap<Arc<str>, UplinkState> {
 /// Creates a feed, and returns it with its publisher.
 fn test_feed() -> (NodeFeed, Arc<Publisher>) {
     let mut publisher = None;
-    let feed = feed("a test".to_owned(), |created| {
-        let created = Arc::new(created);
-        publisher = Some(Arc::clone(&created));
+    let feed = feed("a test".to_owned(), |handle| {
+        let handle = Arc::new(handle);
+        publisher = Some(Arc::clone(&handle));
         tokio::spawn(std::future::pending())
     });
     (feed, publisher.unwrap())
 }
 
 #[tokio::test]
-async fn nothing_is_published_before_both_kinds_are_known() {
+async fn nothing_is_published_until_both_kinds_are_listed() {
     let (mut feed, publisher) = test_feed();
     publisher
         .set(&"early".into(), Some(node("10.0.0.9")))
@@ -63,7 +65,7 @@ async fn nothing_is_published_before_both_kinds_are_known() {
 }
 
 #[tokio::test]
-async fn an_inventory_without_nodes_is_never_published() {
+async fn inventory_without_nodes_is_never_published() {
     let (feed, publisher) = test_feed();
     publisher.replace(uplinks()).unwrap();
     assert_eq!(publisher.replace::<Node>(BTreeMap::new()), Err(NoNodes));
@@ -80,7 +82,7 @@ async fn an_inventory_without_nodes_is_never_published() {
 }
 
 #[tokio::test]
-async fn an_update_without_changes_does_not_wake_the_reader() {
+async fn no_op_update_does_not_wake_reader() {
     let (mut feed, publisher) = test_feed();
     let both = Inventory {
         nodes: nodes(&["a", "b"]),
@@ -98,7 +100,7 @@ async fn an_update_without_changes_does_not_wake_the_reader() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_source_is_noticed() {
+async fn changed_fails_when_task_exits_or_panics() {
     for panics in [false, true] {
         let mut feed = feed("a test".to_owned(), |publisher| {
             tokio::spawn(async move {
@@ -111,7 +113,7 @@ async fn the_end_of_a_source_is_noticed() {
 }
 
 #[tokio::test]
-async fn the_last_error_is_kept_after_recovery() {
+async fn last_error_is_kept_after_recovery() {
     let (feed, publisher) = test_feed();
     publisher.current(Kind::Node, None);
     publisher.failed(&[Kind::Node], "away".to_owned());

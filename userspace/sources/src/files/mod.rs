@@ -1,4 +1,5 @@
-//! Objects from manifests in files, for nodes without an API server and for labs.
+//! Loads Node and `UplinkState` objects from manifest files and polls them for changes. Used in
+//! labs and on nodes without an API server.
 
 mod parse;
 #[cfg(test)]
@@ -18,9 +19,9 @@ use super::{
 };
 use scan::{KINDS, Scanner};
 
-/// A file is read only after it has been unchanged this long, since its writer may not be done.
+/// How long a file must be unchanged before it is read, in case it is still being written.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// The time between scans while no file changes.
+/// The polling interval while nothing is changing.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many consecutive scans that find changes, the objects are published without waiting
 /// for all files to settle.
@@ -36,7 +37,8 @@ pub(super) struct Files {
 impl Files {
     /// Prepares to read manifests at `path`, which need not exist yet. Fails if it is a special file, such as a FIFO.
     pub(super) fn new(path: PathBuf) -> Result<Self, SourceError> {
-        // An unreadable path is no error here: it may be temporary, and shows in the feed's status.
+        // Accept an unreadable path. The problem may be temporary, and is reported in the feed's
+        // status.
         if fs::metadata(&path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
             let path = path.display();
             let what = format!("{path} is neither a file nor a directory of manifests");
@@ -59,15 +61,15 @@ impl Files {
         let mut unsettled_scans = 0;
         let mut needs_publish = true;
         loop {
-            let scanned = spawn_blocking(move || {
+            let scan_task = spawn_blocking(move || {
                 let scan = scanner.scan();
                 (scanner, scan)
             });
-            let Ok((returned, scan)) = scanned.await else {
+            let Ok((updated_scanner, scan)) = scan_task.await else {
                 tracing::error!("the scan of the manifests has ended early");
                 return;
             };
-            scanner = returned;
+            scanner = updated_scanner;
 
             needs_publish |= !matches!(scan, Ok(false));
             if matches!(scan, Ok(true)) && unsettled_scans < MAX_UNSETTLED_SCANS {

@@ -1,4 +1,4 @@
-//! Parses a manifest file.
+//! Parses the Kubernetes objects in a JSON or YAML manifest file.
 
 use serde_json::Value;
 
@@ -7,18 +7,19 @@ use crate::{error::with_causes, nodes::manifest::Manifest, plain_file::text};
 /// Parses a sequence of JSON or YAML documents.
 ///
 /// # Errors
-/// If the file is malformed, is empty, or has a document that is not a Kubernetes object. None of
-/// its objects are used then.
+/// Rejects the whole file if it is malformed or empty, or if any document is not a Kubernetes
+/// object.
 pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
     let text = text::decode(bytes).map_err(|error| error.to_string())?;
     let manifest = if text.trim_start().starts_with(['{', '[']) {
-        // YAML's flow style starts like JSON.
+        // Flow-style YAML also starts with a bracket, so fall back to the YAML parser.
         json(&text).or_else(|error| yaml(&text).map_err(|_| error))?
     } else {
         yaml(&text)?
     };
     match manifest.not_objects {
-        // An editor may have truncated the file in order to write it.
+        // Treat an empty file as an error, since an editor may have just truncated it before
+        // writing.
         0 if manifest == Manifest::default() => Err("it has no object".to_owned()),
         0 => Ok(manifest),
         1 => Err("1 of its documents lacks apiVersion or kind".to_owned()),
@@ -47,7 +48,8 @@ fn yaml(text: &str) -> Result<Manifest, String> {
     Ok(manifest)
 }
 
-/// The YAML parser's limits, sized for whole clusters: one Node takes a few thousand parser events.
+/// Returns the YAML parser's limits, sized for whole clusters: one Node takes a few thousand parser
+/// events.
 fn options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         with_snippet: false,
@@ -58,7 +60,7 @@ fn options() -> serde_saphyr::Options {
             max_nodes: 20_000_000,
             max_documents: 100_000,
         },
-        // No manifest needs deeply nested aliases, which can expand a small file enormously.
+        // Deeply nested aliases can expand a small file enormously, and manifests don't need them.
         alias_limits: serde_saphyr::alias_limits! {
             max_total_replayed_events: 100_000,
             max_replay_stack_depth: 3,
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_of_yaml_are_read_one_after_the_other() {
+    fn parses_multi_document_yaml() {
         let text = "---\n# nothing\n---\napiVersion: v1\nkind: Node\nmetadata:\n  name: a\n\
             ---\napiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Node\n  \
             metadata:\n    name: b\n    annotations:\n      k8s.ovn.org/l3-gateway-config: \
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documented_example_manifests_are_complete() {
+    fn documented_example_manifests_are_complete() {
         let example = include_str!("../../../../docs/reference/node-manifests.yaml");
         let manifest = parse(example.as_bytes()).unwrap();
         let [(name, node)] = &manifest.nodes[..] else {
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_of_aliases_are_refused_before_they_grow() {
+    fn deeply_nested_aliases_are_rejected() {
         let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..=11 {
             let below = format!("*a{}", level - 1);
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn json_values_are_read_one_after_the_other() {
+    fn parses_concatenated_json() {
         let node = |name: &str| {
             format!(
                 "{{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{{\"name\":\"{name}\"}}}}"
@@ -135,11 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_or_malformed_file_is_refused() {
-        let whole = "{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":\"a\"}}";
-        assert!(parse(whole.as_bytes()).is_ok());
-        for end in 1..whole.len() {
-            let error = parse(&whole.as_bytes()[..end]).unwrap_err();
+    fn truncated_or_malformed_file_is_rejected() {
+        let valid_json = "{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":\"a\"}}";
+        assert!(parse(valid_json.as_bytes()).is_ok());
+        for end in 1..valid_json.len() {
+            let error = parse(&valid_json.as_bytes()[..end]).unwrap_err();
             assert!(error.starts_with("it is not valid JSON"), "{error}");
         }
         for empty in ["", "\n", "---\n", "# nothing\n", "---\n---\n", "[]"] {
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_five_hundred_nodes_with_long_annotations_is_read() {
+    fn parses_500_nodes_with_long_annotations() {
         let images = "    - names: [registry/a, registry/b]\n      sizeBytes: 100\n".repeat(50);
         let nodes: String = (0..500)
             .map(|node| {

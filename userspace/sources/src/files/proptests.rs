@@ -1,4 +1,5 @@
-//! Properties of a manifest file's bytes.
+//! Property tests for the manifest parser, covering document layouts, text encodings and corrupted
+//! input.
 
 use proptest::{collection::vec, prelude::*, sample::Index};
 use serde_json::json;
@@ -9,25 +10,25 @@ const EXAMPLE: &str = include_str!("../../../../docs/reference/node-manifests.ya
 
 proptest! {
     #[test]
-    fn every_layout_and_encoding_gives_the_same_nodes(
+    fn all_layouts_and_encodings_parse_to_same_nodes(
         names in vec("n[a-z0-9]{0,8}x", 1..5),
         layout in 0..6,
         line_end in prop::sample::select(vec!["\n", "\r\n", "\r"]),
-        mark in prop::sample::select(vec!["", "\u{feff}"]),
+        bom in prop::sample::select(vec!["", "\u{feff}"]),
         encoding in 0..3,
     ) {
         let node = |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
         let items: Vec<_> = names.iter().map(node).collect();
-        let each = |text: &str| names.iter().map(|name| text.replace("NAME", name)).collect();
+        let render_nodes = |text: &str| names.iter().map(|name| text.replace("NAME", name)).collect();
         let text: String = match layout {
             0 => format!("{:#}", json!(items)),
             1 => format!("{:#}", json!({"apiVersion": "v1", "kind": "List", "items": items})),
             2 => items.iter().map(|item| format!("{item}\n")).collect(),
-            3 => each("---\n# née\napiVersion: v1\nkind: Node\nmetadata:\n  name: NAME\n"),
-            4 => each("- apiVersion: v1\n  kind: Node\n  metadata: {name: NAME}\n"),
-            _ => each("{apiVersion: v1, kind: Node, metadata: {name: NAME}}\n---\n"),
+            3 => render_nodes("---\n# née\napiVersion: v1\nkind: Node\nmetadata:\n  name: NAME\n"),
+            4 => render_nodes("- apiVersion: v1\n  kind: Node\n  metadata: {name: NAME}\n"),
+            _ => render_nodes("{apiVersion: v1, kind: Node, metadata: {name: NAME}}\n---\n"),
         };
-        let text = format!("{mark}{}", text.replace('\n', line_end));
+        let text = format!("{bom}{}", text.replace('\n', line_end));
         let bytes = match encoding {
             0 => text.into_bytes(),
             1 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
@@ -38,16 +39,16 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_file_gives_objects_or_an_error_of_one_line(
+    fn corrupt_file_yields_objects_or_single_line_error(
         changes in vec((any::<Index>(), prop_oneof![any::<u8>(), 9..=10_u8, 32..=63_u8]), 1..6),
         end in any::<Index>(),
-        is_cut: bool,
+        is_truncated: bool,
     ) {
         let mut bytes = EXAMPLE.as_bytes().to_vec();
         for (at, byte) in changes {
             *at.get_mut(&mut bytes) = byte;
         }
-        if is_cut {
+        if is_truncated {
             bytes.truncate(end.index(bytes.len()));
         }
         match parse(&bytes) {

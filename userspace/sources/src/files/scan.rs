@@ -23,7 +23,7 @@ use crate::{
 /// The kinds of objects that manifests can hold.
 pub(super) const KINDS: [Kind; 2] = [Kind::Node, Kind::UplinkState];
 
-/// No file may be larger than this, in bytes.
+/// The maximum file size in bytes.
 const MAX_FILE_SIZE: u64 = 256 << 20;
 
 /// A file's device, inode, size and ctime (seconds, nanoseconds). It changes whenever the file is
@@ -35,7 +35,7 @@ type Fingerprint = (u64, u64, u64, i64, i64);
 pub(super) struct Scanner {
     path: PathBuf,
     present: BTreeMap<PathBuf, Fingerprint>,
-    /// Entries of the directory that are not manifests.
+    /// Directory entries that are not manifests.
     skipped: BTreeSet<PathBuf>,
     files: BTreeMap<PathBuf, FileState>,
 }
@@ -65,19 +65,19 @@ impl Scanner {
     /// Blocks on file I/O.
     ///
     /// # Errors
-    /// If the path or its directory listing cannot be read. The scanner is then unchanged.
+    /// Fails if the path or its directory listing cannot be read. The scanner is then unchanged.
     pub(super) fn scan(&mut self) -> io::Result<bool> {
         let (present, skipped) = files(&self.path)?;
-        let former = std::mem::replace(&mut self.present, present);
-        let mut has_changed = former != self.present || skipped != self.skipped;
+        let previous = std::mem::replace(&mut self.present, present);
+        let mut has_changed = previous != self.present || skipped != self.skipped;
         self.skipped = skipped;
         // Keep a missing file for one more scan: it may be in the middle of being replaced.
         let was_seen_recently =
-            |path: &PathBuf| self.present.contains_key(path) || former.contains_key(path);
+            |path: &PathBuf| self.present.contains_key(path) || previous.contains_key(path);
         self.files.retain(|path, _| was_seen_recently(path));
         for (path, current_fingerprint) in &self.present {
             let file = self.files.entry(path.clone()).or_default();
-            if former.get(path) == Some(current_fingerprint)
+            if previous.get(path) == Some(current_fingerprint)
                 && file.read != Some(*current_fingerprint)
             {
                 file.reread(path, *current_fingerprint);
@@ -87,8 +87,9 @@ impl Scanner {
         Ok(has_changed)
     }
 
-    /// Publishes the objects of all files. There is no first inventory until every file has been parsed successfully.
-    /// Of two objects with the same kind and name, the one in the first file by path wins.
+    /// Publishes the objects from all files. The first inventory is withheld until every file has
+    /// parsed successfully. If two objects share a kind and name, the one whose path sorts first
+    /// wins.
     pub(super) fn publish(&self, publisher: &Publisher) {
         for kind in KINDS {
             publisher.count(kind, |status| status.lists += 1);
@@ -106,8 +107,8 @@ impl Scanner {
         for (path, file) in &self.files {
             let path = path.display();
             let mut is_first = |kind, name| match owners.entry((kind, name)) {
-                Entry::Vacant(place) => {
-                    place.insert(path.to_string());
+                Entry::Vacant(slot) => {
+                    slot.insert(path.to_string());
                     true
                 }
                 Entry::Occupied(first) => {
@@ -143,7 +144,7 @@ impl Scanner {
             skipped.push(format!("{path}: {others} neither Node nor UplinkState"));
         }
 
-        // If no Node is left, the first warning is the likely reason.
+        // If we end up with no Nodes, the first warning probably explains why.
         let first = refused.first().map(|(_, error)| error).or(skipped.first());
         let reason = first
             .map(|warning| format!(" ({warning})"))
@@ -179,13 +180,13 @@ impl Scanner {
 }
 
 impl FileState {
-    /// Reads and parses the file. If that fails, its previous objects stay.
+    /// Reads and parses the file, keeping its previous objects on failure.
     fn reread(&mut self, path: &Path, current_fingerprint: Fingerprint) {
         let parsed = plain_file::read(path, MAX_FILE_SIZE)
             .map_err(|error| with_causes(&error))
             .and_then(|bytes| parse(&bytes));
         if fs::metadata(path).is_ok_and(|after| fingerprint(&after) != current_fingerprint) {
-            // The file changed while it was read; a later scan reads it again.
+            // The file changed while we were reading it. A later scan will retry.
             return;
         }
         self.read = Some(current_fingerprint);
@@ -215,8 +216,9 @@ fn fingerprint(metadata: &Metadata) -> Fingerprint {
     )
 }
 
-/// Lists the manifest files at `path` and, separately, the directory's other entries, without hidden ones. If `path` is
-/// a file, it is a manifest whatever its name. Follows symlinks.
+/// Returns the manifest files at `path` and the entries that were skipped. Hidden entries are
+/// ignored and symlinks are followed. If `path` itself is a file, it is treated as a manifest
+/// regardless of its name.
 fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<PathBuf>)> {
     let mut files = BTreeMap::new();
     let mut skipped = BTreeSet::new();
@@ -227,7 +229,7 @@ fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<Pa
     }
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        // Editors and kubelet keep their own files under hidden names.
+        // Editors and kubelet use hidden files for their own bookkeeping.
         if entry.file_name().as_encoded_bytes().starts_with(b".") {
             continue;
         }
@@ -244,8 +246,8 @@ fn files(path: &Path) -> io::Result<(BTreeMap<PathBuf, Fingerprint>, BTreeSet<Pa
     Ok((files, skipped))
 }
 
-/// Whether the file has a manifest's extension. Reading backups such as `nodes.yaml.bak` would
-/// bring back old nodes.
+/// Checks for a manifest file extension. This excludes backups such as `nodes.yaml.bak`, which
+/// would resurrect old nodes.
 fn is_manifest(path: &Path) -> bool {
     let extension = path.extension().unwrap_or_default();
     let known = ["yaml", "yml", "json"];

@@ -1,3 +1,5 @@
+//! Tests for loading manifest files and picking up changes to them.
+
 use std::{
     collections::BTreeSet, fs, net::IpAddr, os::unix::fs::symlink, path::Path, time::Duration,
 };
@@ -48,7 +50,7 @@ fn addresses(inventory: &Inventory) -> BTreeSet<String> {
 async fn wait_for_nodes(feed: &mut NodeFeed, wanted: &[&str]) {
     let wanted: BTreeSet<String> = wanted.iter().map(|&text| text.to_owned()).collect();
     let mut last = None;
-    let reached = async {
+    let wait = async {
         loop {
             last = feed.inventory().as_deref().map(addresses);
             if last.as_ref() == Some(&wanted) {
@@ -57,7 +59,7 @@ async fn wait_for_nodes(feed: &mut NodeFeed, wanted: &[&str]) {
             feed.changed().await.unwrap();
         }
     };
-    if timeout(DEADLINE, reached).await.is_err() {
+    if timeout(DEADLINE, wait).await.is_err() {
         panic!("wanted {wanted:?}, got {last:?}: {:?}", feed.status());
     }
 }
@@ -66,19 +68,19 @@ async fn wait_for_status(
     feed: &NodeFeed,
     condition: impl Fn(&SourceStatus) -> bool,
 ) -> SourceStatus {
-    let reached = async {
+    let wait = async {
         while !condition(&feed.status()) {
             sleep(Duration::from_millis(10)).await;
         }
         feed.status()
     };
-    let Ok(status) = timeout(DEADLINE, reached).await else {
+    let Ok(status) = timeout(DEADLINE, wait).await else {
         panic!("{:?}", feed.status());
     };
     status
 }
 
-/// Replaces a file by a rename, as editors and configuration managers do.
+/// Replaces a file via rename, as editors and configuration managers do.
 fn replace(path: &Path, text: &str) {
     let new = path.with_extension("new");
     fs::write(&new, text).unwrap();
@@ -86,7 +88,7 @@ fn replace(path: &Path, text: &str) {
 }
 
 #[tokio::test]
-async fn a_directory_is_followed_file_by_file() {
+async fn added_changed_and_removed_files_are_detected() {
     let directory = TempDir::new().unwrap();
     let path_of = |name: &str| directory.path().join(name);
     fs::write(
@@ -117,7 +119,7 @@ async fn a_directory_is_followed_file_by_file() {
 }
 
 #[tokio::test]
-async fn a_file_that_comes_later_is_waited_for() {
+async fn missing_file_is_read_once_created() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("nodes");
     let mut feed = follow(&path);
@@ -129,7 +131,7 @@ async fn a_file_that_comes_later_is_waited_for() {
             .starts_with(path.to_str().unwrap())
     );
     assert!(!status.synced);
-    // A file given by its path is read whatever its extension.
+    // An explicitly specified file is read regardless of its extension.
     fs::write(&path, list(&[("a", "10.0.0.1")])).unwrap();
     wait_for_nodes(&mut feed, &["a=10.0.0.1"]).await;
     replace(&path, &list(&[("a", "10.0.0.2")]));
@@ -137,7 +139,7 @@ async fn a_file_that_comes_later_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_file_that_cannot_be_parsed_keeps_its_former_content() {
+async fn unparsable_file_keeps_previous_objects() {
     let directory = TempDir::new().unwrap();
     let path_of = |name: &str| directory.path().join(name);
     fs::write(path_of("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
@@ -152,11 +154,11 @@ async fn a_file_that_cannot_be_parsed_keeps_its_former_content() {
     ] {
         fs::write(path_of("a.yaml"), broken).unwrap();
         let path = path_of("a.yaml").display().to_string();
-        let warned = |status: &SourceStatus| {
+        let reports_broken_file = |status: &SourceStatus| {
             !status.nodes.current && status.last_error.as_ref().unwrap().contains(&path)
         };
         let failures = feed.status().nodes.failures;
-        wait_for_status(&feed, warned).await;
+        wait_for_status(&feed, reports_broken_file).await;
         // Changes in other files are still published.
         let address = format!("10.0.1.{failures}");
         replace(&path_of("b.yaml"), &list(&[("b", &address)]));
@@ -165,7 +167,7 @@ async fn a_file_that_cannot_be_parsed_keeps_its_former_content() {
 }
 
 #[tokio::test]
-async fn nothing_is_known_until_every_file_could_be_read_once() {
+async fn first_sync_waits_for_every_file_to_parse() {
     let directory = TempDir::new().unwrap();
     let path_of = |name: &str| directory.path().join(name);
     fs::write(path_of("a.yaml"), list(&[("a", "10.0.0.1")])).unwrap();
@@ -184,7 +186,7 @@ async fn nothing_is_known_until_every_file_could_be_read_once() {
 }
 
 #[tokio::test]
-async fn the_nodes_are_kept_if_all_files_are_removed() {
+async fn nodes_are_kept_if_all_files_are_removed() {
     let directory = TempDir::new().unwrap();
     let manifests = directory.path().join("manifests");
     fs::create_dir(&manifests).unwrap();
@@ -206,10 +208,10 @@ async fn the_nodes_are_kept_if_all_files_are_removed() {
 }
 
 #[tokio::test]
-async fn files_that_change_by_a_link_are_taken_together() {
+async fn symlink_swap_is_published_atomically() {
     let directory = TempDir::new().unwrap();
     let path_of = |name: &str| directory.path().join(name);
-    // This is kubelet's layout of a mounted ConfigMap.
+    // Mimic the way kubelet lays out a mounted ConfigMap.
     for (version, address) in [("..1", "10.0.0.1"), ("..2", "10.0.0.2")] {
         fs::create_dir(path_of(version)).unwrap();
         for file in ["a", "b"] {
@@ -230,7 +232,7 @@ async fn files_that_change_by_a_link_are_taken_together() {
 }
 
 #[tokio::test]
-async fn a_change_behind_a_link_is_seen() {
+async fn change_to_symlink_target_is_detected() {
     let directory = TempDir::new().unwrap();
     let elsewhere = TempDir::new().unwrap();
     let target = elsewhere.path().join("nodes.json");
@@ -269,13 +271,13 @@ async fn only_the_unnamed_or_duplicate_object_is_skipped() {
 }
 
 #[test]
-fn a_special_file_is_refused() {
+fn special_file_is_rejected() {
     let path = PathBuf::from("/dev/null");
     let error = start(SourceConfig::Files(path)).unwrap_err();
     assert!(error.to_string().starts_with("/dev/null is neither"));
 }
 
-/// The names of the nodes in a file or directory, and the warnings without that path.
+/// Loads `path` and returns the node names and warnings. The path is stripped from the warnings.
 async fn read_once(path: &Path) -> (Vec<String>, Vec<String>) {
     let mut feed = follow(path);
     let inventory = timeout(DEADLINE, feed.changed()).await.unwrap().unwrap();
@@ -290,7 +292,7 @@ fn yaml(kind: &str, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_misspelled_kind_and_objects_of_other_kinds_are_named() {
+async fn misspelled_and_unrelated_kinds_are_reported() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let objects = [
         yaml("Node", "worker-1"),
@@ -311,7 +313,7 @@ async fn a_misspelled_kind_and_objects_of_other_kinds_are_named() {
 }
 
 #[tokio::test]
-async fn extensions_count_in_either_case_and_other_files_are_named() {
+async fn extensions_ignore_case_and_other_files_are_reported() {
     let directory = TempDir::new().unwrap();
     for name in [
         "worker-1.yaml",
@@ -337,7 +339,7 @@ async fn extensions_count_in_either_case_and_other_files_are_named() {
 }
 
 #[tokio::test]
-async fn an_array_of_nodes_is_a_list() {
+async fn bare_node_array_is_accepted() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, json!([node("worker-1", "10.0.0.1")]).to_string()).unwrap();
     assert_eq!(
@@ -347,7 +349,7 @@ async fn an_array_of_nodes_is_a_list() {
 }
 
 #[tokio::test]
-async fn a_file_that_cannot_be_parsed_fails_the_first_attempt_with_its_place() {
+async fn initial_parse_error_includes_line_number() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "kind: Node\nmetadata: a: b\n").unwrap();
     let feed = follow(file.path());
@@ -360,7 +362,7 @@ async fn a_file_that_cannot_be_parsed_fails_the_first_attempt_with_its_place() {
 }
 
 #[tokio::test]
-async fn the_error_names_the_only_node_if_it_is_left_out() {
+async fn no_nodes_error_explains_why_node_was_skipped() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, yaml("node", "worker-2")).unwrap();
     let feed = follow(file.path());

@@ -8,8 +8,8 @@ use tower::BoxError;
 use super::kubeconfig;
 use crate::error::SourceError;
 
-/// The origin of an API client's configuration: the pod's service account, or a kubeconfig. The configuration is read
-/// again for each client, because tokens, certificate authorities and addresses change.
+/// Where to load the API client configuration from: either a kubeconfig or the pod's service
+/// account. It is reloaded for every new client, because tokens, CAs and addresses can change.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     kubeconfig: Option<PathBuf>,
@@ -31,7 +31,7 @@ impl Access {
         })
     }
 
-    /// The server's address, without a user name and password.
+    /// Returns the server URL with any user name and password removed.
     pub(crate) fn url(&self) -> Result<String, SourceError> {
         let url = self.config()?.cluster_url;
         let user = url
@@ -43,8 +43,8 @@ impl Access {
         })
     }
 
-    /// Makes a client. Blocks: it reads files, and may run the kubeconfig's credential plugin. Must be
-    /// called on a tokio runtime.
+    /// Creates a client. This blocks on file I/O and may run a credential plugin. Must be called
+    /// within a tokio runtime.
     pub(super) fn client(&self) -> Result<Client, SourceError> {
         let mut config = self.config()?;
         kubeconfig::trim_token(&mut config.auth_info)?;
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kubeconfig_that_is_a_special_file_fails_without_blocking() {
+    fn special_file_as_kubeconfig_fails_without_blocking() {
         let directory = tempfile::tempdir().unwrap();
         let fifo = directory.path().join("kubeconfig");
         mkfifo(&fifo, Mode::S_IRWXU).unwrap();

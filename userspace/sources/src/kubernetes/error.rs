@@ -1,21 +1,21 @@
-//! The failures of requests to the API server.
+//! The error type for API server requests.
 
 use std::{error::Error, time::Duration};
 
 use crate::{error::with_causes, feed::NoNodes};
 use neighsteer_kubeclient::{TlsRefusal, redacted};
 
-/// Why a list, a watch or the creation of an event has failed.
+/// An error from listing or watching objects, or from creating an event.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// No client could be created, or the response is missing, incomplete or late. The next attempt reads the client's
-    /// configuration again.
+    /// The client could not be created, or the response was missing, truncated or too slow. The
+    /// client configuration is reloaded before the next attempt.
     #[error("{0}")]
     Lost(String),
     /// The response is malformed or implausible.
     #[error("{0}")]
     Unusable(String),
-    /// The server has responded with an error status.
+    /// The server returned an error status.
     #[error("the API server says {status}: {message}")]
     Refused {
         /// The HTTP status.
@@ -51,7 +51,7 @@ impl Failure {
         ))
     }
 
-    /// The HTTP status of a refusal.
+    /// Returns the HTTP status if the server rejected the request.
     pub(super) const fn status(&self) -> Option<u16> {
         match self {
             Self::Refused { status, .. } => Some(*status),

@@ -1,8 +1,10 @@
-//! Follows all objects of one kind: a list, then watches, and a list again if a watch cannot resume.
+//! The list-and-watch loop for one object kind. It lists all objects, watches for changes, and
+//! relists whenever a watch cannot be resumed.
 //!
-//! `kube::runtime::watcher` (5.0) does the same, but does not fit. It restarts a watch at once, without a pause or an
-//! event, so a server or proxy that ends each watch gets endless requests from every node. It also reads lists and
-//! lines of any length into memory, and logs each broken connection itself.
+//! We don't use `kube::runtime::watcher` (5.0) because it restarts watches immediately, with no
+//! delay or event. A server or proxy that closes every watch would be flooded with requests from
+//! every node. It also buffers lists and lines without a size limit, and logs every dropped
+//! connection itself.
 
 use std::{collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -24,11 +26,12 @@ use crate::{
     nodes::manifest::Kind,
 };
 
-/// A watch that the server ends sooner than this counts as a failure.
+/// Watches that the server closes sooner than this are treated as failures.
 const SHORTEST_WATCH: Duration = Duration::from_secs(1);
-/// Consecutive failures after which the last `resourceVersion` is dropped, and the objects are listed again.
+/// After this many consecutive failures, discard the `resourceVersion` and relist.
 const RELIST_AFTER_FAILURES: u32 = 5;
-/// The known `UplinkState` objects are dropped only after this many lists in a row were empty, or got a 403 or 404.
+/// How many consecutive lists must be empty or return 403 or 404 before we drop the known
+/// `UplinkState` objects.
 const CONFIRMATIONS: u32 = 3;
 /// The upper limit for a server's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -41,13 +44,13 @@ pub(super) struct Follower<'a, T> {
     server: Option<Server>,
     /// The `resourceVersion` that the next watch starts from; `None` if a list is needed.
     version: Option<String>,
-    /// Whether a list has succeeded. Later lists bypass the server's cache, which may be older.
+    /// Whether a list has succeeded. Later lists bypass the server's cache, which may be stale.
     was_listed: bool,
     /// Consecutive responses that had no objects of this kind, or denied access to it.
     denials: u32,
     /// Consecutive failed requests.
     failures: u32,
-    /// The current period of failures, which gets one warning.
+    /// The ongoing outage, tracked so that we only warn about it once.
     outage: Option<Outage>,
     kind: PhantomData<T>,
 }
@@ -55,7 +58,8 @@ pub(super) struct Follower<'a, T> {
 struct Outage {
     since: Instant,
     warned: bool,
-    /// When a watch succeeded again. The outage is over once the watch has lasted for the longest backoff.
+    /// When a watch was re-established. The outage is over once the watch has stayed up for the
+    /// maximum backoff interval.
     recovered_at: Option<Instant>,
 }
 
@@ -77,14 +81,14 @@ impl List<'_> {
     }
 }
 
-/// An event of a watch.
+/// A watch event.
 #[derive(Deserialize)]
 struct Event {
     r#type: String,
     object: Value,
 }
 
-/// The API path of the collection of `kind`.
+/// Returns the API collection path for `kind`.
 const fn path(kind: Kind) -> &'static str {
     match kind {
         Kind::Node => "/api/v1/nodes",
@@ -118,8 +122,8 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// Records the failure of an attempt that began at `since`, and returns the delay before the next one. After
-    /// `Failure::Lost` or a 401, drops the API client, so that the credentials are read again.
+    /// Handles a failed attempt that started at `since`, and returns the retry delay. On
+    /// `Failure::Lost` or a 401, the API client is dropped so that its credentials are reloaded.
     fn recover(&mut self, failure: &Failure, since: Instant) -> Duration {
         if since.elapsed() >= self.timeouts.backoff.longest {
             self.failures = 0;
@@ -136,7 +140,7 @@ impl<'a, T: Object> Follower<'a, T> {
         }
     }
 
-    /// Runs one list, or one watch until it ends.
+    /// Runs a single list or watch to completion.
     async fn advance(&mut self) -> Result<(), Failure> {
         let server = match &self.server {
             Some(server) => server.clone(),
@@ -148,16 +152,16 @@ impl<'a, T: Object> Follower<'a, T> {
         match self.version.clone() {
             None => {
                 let list_timeout = self.timeouts.whole;
-                let listed = timeout(list_timeout, self.list(&server)).await;
-                listed.map_err(|_| Failure::slow("the API server's list", list_timeout))?
+                let result = timeout(list_timeout, self.list(&server)).await;
+                result.map_err(|_| Failure::slow("the API server's list", list_timeout))?
             }
             Some(version) => self.watch(&server, version).await,
         }
     }
 
     async fn list(&mut self, server: &Server) -> Result<(), Failure> {
-        // The first list may come from the server's cache, which costs the server less. A later one must
-        // not be older than the known objects.
+        // Let the server answer the first list from its cache, which is cheaper. Later lists must
+        // be at least as recent as what we already have.
         let mut params = if self.was_listed {
             ListParams::default().limit(self.timeouts.page)
         } else {
@@ -167,7 +171,8 @@ impl<'a, T: Object> Follower<'a, T> {
         let version = loop {
             self.publisher.count(T::KIND, |status| status.lists += 1);
             let bytes = server.list(path(T::KIND), &params).await?;
-            // 5,000 nodes come as one page, and take seconds to read: let other tasks run meanwhile.
+            // A single page can hold 5,000 nodes and take seconds to parse, so avoid blocking other
+            // tasks.
             let page = spawn_blocking(move || List::split(&bytes)).await;
             let (metadata, items) = page.map_err(Failure::unusable)??;
             let version = metadata
@@ -207,7 +212,7 @@ impl<'a, T: Object> Follower<'a, T> {
         self.publisher.count(T::KIND, |status| status.watches += 1);
         // 290 s is the documented maximum of `Timeouts::watch`.
         let longest = self.timeouts.watch.as_secs().clamp(1, 290);
-        // Add jitter, so that the watches of all nodes do not end together.
+        // Add jitter so that watches on different nodes don't all expire together.
         let seconds = longest - fastrand::u64(0..=longest / 5);
         let seconds = u32::try_from(seconds).unwrap_or(290);
         let since = Instant::now();
@@ -220,7 +225,7 @@ impl<'a, T: Object> Follower<'a, T> {
         while let Some(line) = response.line().await? {
             self.apply_event(serde_json::from_slice(&line)?)?;
         }
-        // The server may end a watch at any time, but watches that end at once must not be repeated without a pause.
+        // The server may close a watch at any time, but back off if it does so immediately.
         if since.elapsed() < SHORTEST_WATCH {
             return Err(Failure::unusable("each watch ends at once"));
         }
@@ -252,7 +257,8 @@ impl<'a, T: Object> Follower<'a, T> {
             "DELETED" => {
                 let name = Arc::from(text("/metadata/name").unwrap_or_default());
                 if let Err(error) = self.publisher.set::<T>(&name, None) {
-                    // That was the last node: only a list can be trusted now.
+                    // The last node appears to have been deleted. Relist rather than trust the
+                    // watch.
                     self.version = None;
                     return Err(error.into());
                 }
@@ -272,14 +278,14 @@ impl<'a, T: Object> Follower<'a, T> {
         T::read(object).map_err(refuse).ok()
     }
 
-    /// Counts a 403 or 404 for the list of an optional kind, and returns the delay before the next request. Publishes
-    /// the kind as empty if no objects are known, or after [`CONFIRMATIONS`] such responses.
+    /// Handles a 403 or 404 when listing an optional kind, and returns the retry delay. The kind is
+    /// published as empty if no objects are known, or after [`CONFIRMATIONS`] such responses.
     fn handle_absence(&mut self, failure: &Failure) -> Duration {
         self.denials = self.denials.saturating_add(1);
         self.failures = 0;
         let known = self.publisher.known::<T>();
         if known == 0 || self.denials >= CONFIRMATIONS {
-            // Only an empty list of nodes is refused, and nodes are not optional.
+            // This can only fail for Nodes, which are never optional.
             let _replaced = self.publisher.replace::<T>(BTreeMap::new());
             self.publisher.current(T::KIND, Some(failure.to_string()));
             self.outage = None;
@@ -290,11 +296,11 @@ impl<'a, T: Object> Follower<'a, T> {
         self.timeouts.absent.mul_f64(1.0 - fastrand::f64() / 5.0)
     }
 
-    /// Records a failure, and returns the delay before the next attempt. After a 410, or `RELIST_AFTER_FAILURES`
-    /// failures in a row, that attempt is a list.
+    /// Records a failure and returns the retry delay. Forces a relist after a 410 or
+    /// `RELIST_AFTER_FAILURES` consecutive failures.
     fn handle_failure(&mut self, failure: &Failure) -> Duration {
         self.failures = self.failures.saturating_add(1);
-        // The server has forgotten the changes since that version.
+        // 410 Gone means that our resource version is too old to resume from.
         let is_expired = failure.status() == Some(410);
         if is_expired || self.failures >= RELIST_AFTER_FAILURES {
             self.version = None;
@@ -311,21 +317,21 @@ impl<'a, T: Object> Follower<'a, T> {
         let wait = self.timeouts.backoff.wait(self.failures, fastrand::f64());
         match failure {
             Failure::Refused {
-                retry_after: Some(wanted),
+                retry_after: Some(requested_delay),
                 ..
-            } => wait.max(MAX_RETRY_AFTER.min(*wanted)),
+            } => wait.max(MAX_RETRY_AFTER.min(*requested_delay)),
             _ => wait,
         }
     }
 
-    /// Records a failure in the feed's status. Logs one warning for each outage, and none for a 429 or 503 until the
-    /// outage has lasted for [`Timeouts::busy`].
+    /// Records a failure in the feed's status and logs one warning per outage. For 429 and 503, the
+    /// warning is deferred until the outage has lasted for [`Timeouts::busy`].
     fn log_failure(&mut self, failure: &Failure) {
         let kind = T::KIND;
         let mut error = failure.to_string();
-        let lasted = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;
+        let is_stable = |since: Instant| since.elapsed() >= self.timeouts.backoff.longest;
         self.outage
-            .take_if(|outage| outage.recovered_at.is_some_and(lasted));
+            .take_if(|outage| outage.recovered_at.is_some_and(is_stable));
         let outage = self.outage.get_or_insert_with(|| Outage {
             since: Instant::now(),
             warned: false,

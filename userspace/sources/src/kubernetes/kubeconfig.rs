@@ -1,4 +1,4 @@
-//! Reads a kubeconfig. It holds secrets, so no error about it quotes any of its content.
+//! Loads a kubeconfig. The file contains secrets, so error messages never include its contents.
 
 use std::{collections::BTreeSet, path::Path, sync::Mutex};
 
@@ -14,12 +14,12 @@ use crate::{
     plain_file::{self, text},
 };
 
-/// The size limit of a kubeconfig, in bytes: ample for keys and certificates.
+/// The maximum kubeconfig size in bytes, with ample room for keys and certificates.
 const MAX_KUBECONFIG: u64 = 16 << 20;
-/// The size limit of a token file, in bytes. No server accepts a longer header.
+/// The maximum token file size in bytes. Servers wouldn't accept a longer header anyway.
 const MAX_TOKEN: u64 = 1 << 20;
 
-/// Logs a warning once, although the kubeconfig is read again for each client.
+/// Logs each distinct warning only once, since the kubeconfig is reloaded for every client.
 pub(super) fn warn(text: &'static str) {
     static LOGGED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     if LOGGED.lock().is_ok_and(|mut logged| logged.insert(text)) {
@@ -27,10 +27,10 @@ pub(super) fn warn(text: &'static str) {
     }
 }
 
-/// Reads the client configuration of `context`, or of the kubeconfig's current context for `None`.
+/// Loads the client configuration for `context`, defaulting to the current context.
 pub(super) fn read(path: &Path, context: Option<&str>) -> Result<Config, SourceError> {
     let name = path.display();
-    // kube's own reader would wait for the writer of a FIFO, and read a device for ever.
+    // kube's own loader would block on a FIFO, or read from a device forever.
     let text = plain_file::read_text(path, MAX_KUBECONFIG)
         .map_err(|error| SourceError::new(format!("cannot read the kubeconfig {name}"), error))?;
     let kubeconfig = neighsteer_kubeclient::parse(&text, path, warn);
@@ -60,7 +60,8 @@ pub(super) fn trim_token(user: &mut AuthInfo) -> Result<(), SourceError> {
         let unreadable = |error| SourceError::new("cannot read the token file", error);
         let bytes = plain_file::read(Path::new(path), MAX_TOKEN).map_err(unreadable)?;
         let text = text::decode(&bytes).map_err(|error| unreadable(error.into()))?;
-        // kube reads a clean file again each minute. A file that needs trimming is only read again after a 401.
+        // Only inline the token if it needed cleaning up. kube rereads a token file every minute,
+        // whereas an inlined token is only reloaded after a 401.
         if text.trim().as_bytes() != bytes {
             user.token = Some(text.trim().into());
         }

@@ -1,5 +1,6 @@
-//! Objects from a Kubernetes API server: `nodes`, and `uplinkstates` if the server has them. The only
-//! requests are lists and watches of these two, and new events about this node.
+//! Watches `nodes` and, where available, `uplinkstates` on a Kubernetes API server. Apart from
+//! listing and watching these resources, the only requests made are to create events about this
+//! node.
 
 pub(super) mod access;
 mod error;
@@ -18,7 +19,7 @@ use follow::Follower;
 pub use timeouts::Timeouts;
 pub use write_events::{NodeEvent, Reporter};
 
-/// Follows a server's Node and `UplinkState` objects, and publishes them. Never returns.
+/// Watches Node and `UplinkState` objects and publishes them. Never returns.
 pub(super) async fn follow(access: Access, timeouts: Timeouts, publisher: Publisher) {
     tokio::join!(
         Follower::<Node>::run(&access, timeouts, &publisher),

@@ -1,4 +1,4 @@
-//! Requests to an API server, and their streamed responses.
+//! Sends requests to an API server and streams the responses, enforcing timeouts and size limits.
 
 use std::time::Duration;
 
@@ -15,30 +15,31 @@ use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
 use super::{access::Access, error::Failure, timeouts::Timeouts};
 
-/// The size limit of a list response, in bytes: some 10,000 of the largest Node objects.
+/// The maximum list response size in bytes, enough for about 10,000 of the largest Node objects.
 const MAX_LIST_LEN: usize = 128 << 20;
-/// The size limit of a watch event, in bytes. etcd stores no object of more than 1.5 MiB.
+/// The maximum watch event size in bytes. etcd limits objects to 1.5 MiB.
 const MAX_EVENT_LEN: usize = 16 << 20;
-/// The size limit of an error response's body, in bytes.
+/// The maximum error response size in bytes.
 const MAX_STATUS_LEN: usize = 64 << 10;
 
-/// Limits the threads that create clients. If a credential plugin hangs, each attempt leaves one thread behind.
+/// Caps the number of threads creating clients. If a credential plugin hangs, every attempt leaks a
+/// thread.
 static CLIENT_THREADS: Semaphore = Semaphore::const_new(32);
 
-const BROKE_OFF: &str = "the answer of the API server broke off";
+const TRUNCATED_RESPONSE: &str = "the answer of the API server broke off";
 
-/// A client of an API server, with its timeouts.
+/// An API client and its timeouts.
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) client: Client,
     pub(super) timeouts: Timeouts,
 }
 
-/// The body of a response, read as it arrives.
+/// A streaming response body.
 pub(super) struct ResponseBody {
     body: Body,
     buffer: BytesMut,
-    /// How many of the buffer's bytes are known to hold no end of a line.
+    /// How many bytes of `buffer` have already been searched for a newline.
     searched: usize,
     read_timeout: Duration,
 }
@@ -80,7 +81,7 @@ impl Server {
         self.send(request).await?.read_to_end(MAX_LIST_LEN).await
     }
 
-    /// Starts a watch from the `resourceVersion` `version`. The server ends it after `seconds`.
+    /// Starts a watch from the given `resourceVersion`, with a server-side timeout of `seconds`.
     pub(super) async fn watch(
         &self,
         path: &str,
@@ -132,7 +133,7 @@ impl Server {
 }
 
 impl ResponseBody {
-    /// The next line, without its end; `None` after the last one.
+    /// Reads the next line, excluding the newline. Returns `None` at the end of the body.
     pub(super) async fn line(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let unsearched = self.buffer.get(self.searched..).unwrap_or_default();
@@ -147,7 +148,7 @@ impl ResponseBody {
                 return if self.buffer.is_empty() {
                     Ok(None)
                 } else {
-                    Err(Failure::Lost(BROKE_OFF.to_owned()))
+                    Err(Failure::Lost(TRUNCATED_RESPONSE.to_owned()))
                 };
             }
         }
@@ -158,7 +159,8 @@ impl ResponseBody {
         Ok(self.buffer.freeze())
     }
 
-    /// Appends the next chunk to the buffer, which may hold `max` bytes. Returns `false` at the end of the body.
+    /// Appends the next chunk to the buffer, failing if it grows beyond `max` bytes. Returns
+    /// `false` at the end of the body.
     async fn read(&mut self, max: usize) -> Result<bool, Failure> {
         let frame = timeout(self.read_timeout, self.body.frame())
             .await
@@ -166,7 +168,7 @@ impl ResponseBody {
         let Some(frame) = frame else {
             return Ok(false);
         };
-        let frame = frame.map_err(|error| Failure::lost(BROKE_OFF, &error))?;
+        let frame = frame.map_err(|error| Failure::lost(TRUNCATED_RESPONSE, &error))?;
         // Trailers are ignored.
         self.buffer
             .extend_from_slice(&frame.into_data().unwrap_or_default());

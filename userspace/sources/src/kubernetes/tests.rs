@@ -1,3 +1,5 @@
+//! Tests for loading a kubeconfig and reporting errors without leaking secrets.
+
 use std::{fs, path::Path};
 
 use tempfile::TempDir;
@@ -5,9 +7,9 @@ use tempfile::TempDir;
 use super::super::{SourceConfig, start};
 use crate::error::with_causes;
 
-fn kubeconfig(directory: &Path, text: &str) -> SourceConfig {
+fn kubeconfig(directory: &Path, config_yaml: &str) -> SourceConfig {
     let path = directory.join("kubeconfig");
-    fs::write(&path, text).unwrap();
+    fs::write(&path, config_yaml).unwrap();
     SourceConfig::Kubernetes {
         kubeconfig: Some(path),
         context: None,
@@ -15,7 +17,7 @@ fn kubeconfig(directory: &Path, text: &str) -> SourceConfig {
 }
 
 #[test]
-fn a_configuration_without_a_server_is_refused() {
+fn config_without_server_is_rejected() {
     let directory = TempDir::new().unwrap();
     let missing = SourceConfig::Kubernetes {
         kubeconfig: Some(directory.path().join("none")),
@@ -26,25 +28,26 @@ fn a_configuration_without_a_server_is_refused() {
         error.contains("none") && error.contains("No such file"),
         "{error}"
     );
-    for text in [
+    for config_yaml in [
         "",
         "}",
         "current-context: a",
         "apiVersion: v1\nkind: Config",
     ] {
-        let error = start(kubeconfig(directory.path(), text)).unwrap_err();
+        let error = start(kubeconfig(directory.path(), config_yaml)).unwrap_err();
         let error = error.to_string();
         assert!(error.ends_with("does not lead to an API server"), "{error}");
     }
 }
 
 #[test]
-fn a_context_is_looked_for_in_the_kubeconfig() {
+fn context_must_exist_in_kubeconfig() {
     let directory = TempDir::new().unwrap();
-    let text = "apiVersion: v1\nkind: Config\ncurrent-context: a\n\
+    let config_yaml = "apiVersion: v1\nkind: Config\ncurrent-context: a\n\
         clusters: [{name: c, cluster: {server: 'https://127.0.0.1:1'}}]\n\
         contexts: [{name: a, context: {cluster: c, user: u}}]\nusers: []\n";
-    let SourceConfig::Kubernetes { kubeconfig, .. } = kubeconfig(directory.path(), text) else {
+    let SourceConfig::Kubernetes { kubeconfig, .. } = kubeconfig(directory.path(), config_yaml)
+    else {
         panic!("no kubeconfig");
     };
     let other = SourceConfig::Kubernetes {
@@ -62,7 +65,7 @@ fn a_context_is_looked_for_in_the_kubeconfig() {
 }
 
 #[test]
-fn a_kubeconfig_is_required_outside_a_pod() {
+fn kubeconfig_is_required_outside_pod() {
     let config = SourceConfig::Kubernetes {
         kubeconfig: None,
         context: None,
@@ -75,8 +78,9 @@ fn a_kubeconfig_is_required_outside_a_pod() {
     assert!(error.contains("not a pod"), "{error}");
 }
 
-/// Returns the text of a kubeconfig. No test connects to its server.
-fn text(cluster: &str, user: &str) -> String {
+/// Builds a kubeconfig with the given cluster and user settings. The tests never connect to its
+/// server.
+fn config_yaml(cluster: &str, user: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
          clusters: [{{name: c, cluster: {{server: 'https://u:made-up-secret@127.0.0.1:1', {cluster}}}}}]\n\
@@ -91,17 +95,17 @@ fn access(directory: &Path, bytes: &[u8]) -> super::Access {
 }
 
 #[tokio::test]
-async fn no_error_quotes_the_kubeconfig() {
+async fn errors_never_leak_kubeconfig_contents() {
     let directory = TempDir::new().unwrap();
-    let user = |user| text("insecure-skip-tls-verify: true", user);
+    let user = |user| config_yaml("insecure-skip-tls-verify: true", user);
     let token = "token: made-up-secret";
     let plugin = |script| {
         let exec = format!(
             "{{apiVersion: v1, command: sh, args: [-c, '{script}'], interactiveMode: Never}}"
         );
-        text("insecure-skip-tls-verify: true", &format!("exec: {exec}"))
+        config_yaml("insecure-skip-tls-verify: true", &format!("exec: {exec}"))
     };
-    for (text, cause) in [
+    for (config_yaml, cause) in [
         (
             user("token: made-up-secret\n\tusername: x"),
             "at line 9, column",
@@ -116,19 +120,19 @@ async fn no_error_quotes_the_kubeconfig() {
             "an HTTP header cannot hold",
         ),
         (
-            text("insecure-skip-tls-verify: made-up-secret", token),
+            config_yaml("insecure-skip-tls-verify: made-up-secret", token),
             "at line 4, column",
         ),
         (
-            text("certificate-authority-data: made-up-secret", token),
+            config_yaml("certificate-authority-data: made-up-secret", token),
             "not valid base64",
         ),
         (
-            text("certificate-authority: made-up-secret", token),
+            config_yaml("certificate-authority: made-up-secret", token),
             "No such file",
         ),
         (
-            text("proxy-url: 'ftp://u:made-up-secret@127.0.0.1:1'", token),
+            config_yaml("proxy-url: 'ftp://u:made-up-secret@127.0.0.1:1'", token),
             "proxy's protocol",
         ),
         (
@@ -141,8 +145,10 @@ async fn no_error_quotes_the_kubeconfig() {
         ),
         (plugin("echo made-up-secret"), "no usable credentials"),
     ] {
-        let error = access(directory.path(), text.as_bytes()).client().err();
-        let error = error.unwrap_or_else(|| panic!("{text}"));
+        let error = access(directory.path(), config_yaml.as_bytes())
+            .client()
+            .err();
+        let error = error.unwrap_or_else(|| panic!("{config_yaml}"));
         let line = with_causes(&error);
         assert!(
             line.contains(cause) && !line.contains('\n'),
@@ -156,10 +162,16 @@ async fn no_error_quotes_the_kubeconfig() {
 }
 
 #[test]
-fn a_kubeconfig_in_utf_16_gives_its_server_without_the_password() {
+fn utf16_kubeconfig_yields_url_without_password() {
     let directory = TempDir::new().unwrap();
-    let text = format!("\u{feff}{}", text("", "token: t").replace('\n', "\r\n"));
-    let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let config_yaml = format!(
+        "\u{feff}{}",
+        config_yaml("", "token: t").replace('\n', "\r\n")
+    );
+    let bytes: Vec<u8> = config_yaml
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
     let url = access(directory.path(), &bytes).url().unwrap();
     assert_eq!(url, "https://127.0.0.1:1/");
 }

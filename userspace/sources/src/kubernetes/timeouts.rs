@@ -1,4 +1,4 @@
-//! The timeouts and retry intervals of requests to an API server.
+//! Timeout and retry settings for API server requests.
 
 use std::time::Duration;
 
@@ -9,21 +9,23 @@ use neighsteer_common::backoff::Backoff;
 pub struct Timeouts {
     /// The delay between failed attempts.
     pub backoff: Backoff,
-    /// How long the server may take to begin an answer.
+    /// How long to wait for the server to start responding.
     pub answer: Duration,
-    /// How long the body of a response may stall.
+    /// How long a response body may stall.
     pub pause: Duration,
-    /// How long a credential plugin may take, or a list with all its pages.
+    /// The overall timeout for running a credential plugin, or for fetching all pages of a list.
     pub whole: Duration,
-    /// How long a watch lasts: whole seconds, at most 290, shortened at random by up to a fifth. A silent connection is
-    /// closed after this time plus [`Timeouts::pause`].
+    /// The duration of each watch, in whole seconds and capped at 290. Jitter shortens it by up to
+    /// 20%. An idle connection is closed after this time plus [`Timeouts::pause`].
     pub watch: Duration,
-    /// The interval between lists of `UplinkState` objects while the server responds with 403 or 404, shortened at
-    /// random by up to a fifth.
+    /// How often to retry listing `UplinkState` objects while the server returns 403 or 404. Jitter
+    /// shortens it by up to 20%.
     pub absent: Duration,
-    /// How long a server may respond with 429 or 503, as while it starts, before a warning is logged.
+    /// How long to tolerate 429 or 503 responses, for example during server startup, before logging
+    /// a warning.
     pub busy: Duration,
-    /// The page size of a list, in objects. The first list comes from the server's cache, and has no limit.
+    /// The number of objects per list page. The first list is served from the server's cache and
+    /// isn't paginated.
     pub page: u32,
 }
 

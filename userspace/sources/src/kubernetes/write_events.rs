@@ -1,4 +1,4 @@
-//! Writes events about this node to the API server. `kubectl describe node` shows them.
+//! Publishes Kubernetes events about this node, as shown by `kubectl describe node`.
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -6,10 +6,10 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 use super::{access::Access, server::Server, timeouts::Timeouts};
 
-/// Capacity of the queue of unsent events. Further events are dropped; the agent's log and `neighsteer incidents` still
-/// have them.
+/// The maximum number of queued events. Any excess is dropped, but still appears in the agent's log
+/// and in `neighsteer incidents`.
 const QUEUE_LEN: usize = 64;
-/// The API path for events about nodes. Nodes have no namespace, so their events go to `default`.
+/// The API path for node events. Nodes aren't namespaced, so their events are stored in `default`.
 const EVENTS: &str = "/api/v1/namespaces/default/events";
 /// The longest message that the API accepts, in bytes.
 const MAX_MESSAGE_LEN: usize = 1024;
@@ -27,7 +27,8 @@ pub struct NodeEvent {
     pub is_warning: bool,
 }
 
-/// Sends Kubernetes events about this node from a background task, which ends after the reporter is dropped.
+/// Sends Kubernetes events about this node from a background task, which exits after the reporter
+/// is dropped.
 #[derive(Debug)]
 pub struct Reporter(mpsc::Sender<NodeEvent>);
 
@@ -39,7 +40,8 @@ impl Reporter {
         Self(sender)
     }
 
-    /// Queues an event for the API server. The event is dropped if the queue is full or its one request fails.
+    /// Queues an event for the API server. The event is dropped if the queue is full or the request
+    /// fails; there are no retries.
     pub fn report(&self, event: NodeEvent) {
         match self.0.try_send(event) {
             Ok(()) => {}
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_about_the_node_and_not_longer_than_the_api_takes() {
+    fn event_references_node_and_truncates_long_message() {
         let event = NodeEvent {
             node: "worker1".to_owned(),
             reason: "Scan".to_owned(),

@@ -1,4 +1,4 @@
-//! Values as JSON (RFC 7047, 5.1).
+//! Serialises and deserialises OVSDB values in their JSON wire format (RFC 7047, 5.1).
 
 use std::fmt;
 
@@ -31,8 +31,8 @@ impl Serialize for Datum {
     }
 }
 
-/// Parses a value without its schema, so a set of one may come out as a scalar.
-/// [`super::schema::ColumnType::conform`] then converts it to its column's type.
+/// Parses a value without consulting the schema, so a single-element set may be returned as a
+/// scalar. Use [`super::schema::ColumnType::conform`] to convert it to the column's type.
 impl<'de> Deserialize<'de> for Datum {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(DatumVisitor)

@@ -1,3 +1,5 @@
+//! Tests for converting OVSDB values to and from JSON.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -7,7 +9,7 @@ fn decode(json: &str) -> Result<Datum, serde_json::Error> {
 }
 
 #[test]
-fn values_are_read_as_the_rfc_writes_them() {
+fn decodes_rfc_7047_values() {
     let uuid = "550e8400-e29b-41d4-a716-446655440000";
     let row: Uuid = uuid.parse().unwrap();
     for (json, expected) in [
@@ -33,7 +35,7 @@ fn values_are_read_as_the_rfc_writes_them() {
 }
 
 #[test]
-fn invalid_values_are_refused() {
+fn invalid_values_are_rejected() {
     for json in [
         "",
         "null",
@@ -78,7 +80,7 @@ fn datum() -> impl Strategy<Value = Datum> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back(datum in datum()) {
+    fn values_round_trip_through_json(datum in datum()) {
         let json = serde_json::to_string(&datum).unwrap();
         prop_assert_eq!(decode(&json).unwrap(), datum, "{}", json);
     }
@@ -89,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn order_of_atoms_is_total(mut atoms in proptest::collection::vec(atom(), 0..20)) {
+    fn atoms_are_totally_ordered(mut atoms in proptest::collection::vec(atom(), 0..20)) {
         // Without a total order, `sort` panics or leaves the atoms unsorted.
         atoms.sort();
         prop_assert!(atoms.is_sorted());

@@ -1,4 +1,4 @@
-//! JSON-RPC 1.0 messages (RFC 7047, 4).
+//! Parses and writes JSON-RPC 1.0 requests, replies and notifications (RFC 7047, 4).
 
 use std::borrow::Cow;
 
@@ -60,7 +60,7 @@ enum WrittenError {
     Text(String),
 }
 
-/// Parses an `<error>`. If it has an unknown shape, its raw JSON becomes the error's text.
+/// Parses an `<error>`, falling back to the raw JSON as the message if the format isn't recognised.
 fn server_error(raw: &RawValue) -> ServerError {
     match serde_json::from_str(raw.get()) {
         Ok(WrittenError::Object { error, details }) => ServerError::new(error, details),
@@ -73,7 +73,7 @@ impl Incoming {
     /// Parses one framed message.
     ///
     /// # Errors
-    /// If `frame` is not a JSON-RPC message.
+    /// Fails if `frame` is not a JSON-RPC message.
     pub fn parse(frame: &Bytes) -> Result<Self, serde_json::Error> {
         let envelope: Envelope<'_> = serde_json::from_slice(frame)?;
         let part = |raw: Option<&RawValue>| {
@@ -104,13 +104,13 @@ impl Incoming {
     }
 }
 
-/// Appends a request whose `params` are JSON already.
+/// Appends a request. `params` must already be serialised as JSON.
 pub fn write_request(output: &mut BytesMut, id: u64, method: &str, params: &[u8]) {
     let head = format!(r#"{{"id":{id},"method":"{method}","params":"#);
     write_parts(output, &[head.as_bytes(), params, b"}"]);
 }
 
-/// Appends a reply; `id` and `result` are JSON already.
+/// Appends a reply. `id` and `result` must already be serialised as JSON.
 pub fn write_reply(output: &mut BytesMut, id: &[u8], result: &[u8]) {
     let parts = [
         br#"{"error":null,"id":"#,
@@ -122,7 +122,7 @@ pub fn write_reply(output: &mut BytesMut, id: &[u8], result: &[u8]) {
     write_parts(output, &parts);
 }
 
-/// Appends an "unknown method" error reply; `id` is JSON already.
+/// Appends an "unknown method" error reply. `id` must already be serialised as JSON.
 pub fn write_refusal(output: &mut BytesMut, id: &[u8]) {
     let head = br#"{"error":"unknown method","id":"#;
     write_parts(output, &[head, id, br#","result":null}"#]);

@@ -1,3 +1,5 @@
+//! Tests for parsing and writing JSON-RPC messages.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -44,7 +46,7 @@ fn replies_requests_and_notifications_are_distinguished() {
 }
 
 #[test]
-fn errors_of_every_shape_are_kept() {
+fn all_error_formats_are_preserved() {
     for (error, expected, details) in [
         (
             r#"{"error":"unknown database","details":"x"}"#,
@@ -70,7 +72,7 @@ fn errors_of_every_shape_are_kept() {
 }
 
 #[test]
-fn invalid_messages_are_refused() {
+fn invalid_messages_are_rejected() {
     for text in [
         "{}",
         "{",

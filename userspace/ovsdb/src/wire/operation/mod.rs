@@ -1,4 +1,4 @@
-//! Operations of a transaction (RFC 7047, 5.2).
+//! Builders for the operations that make up a transaction (RFC 7047, 5.2).
 
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
@@ -10,20 +10,20 @@ use crate::value::{Datum, Uuid};
 /// The name of a table or column.
 pub type Name = Cow<'static, str>;
 
-/// One operation of a transaction. It applies to the rows that match all clauses of its `where`, or
-/// to every row if there is no clause.
+/// A single operation in a transaction. It applies to rows that match every `where` clause, or to
+/// all rows if there are no clauses.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "op", rename_all = "lowercase")]
 pub enum Operation {
     /// Adds a row.
     Insert(Insert),
-    /// Sets columns of rows.
+    /// Sets columns in the matching rows.
     Update(Update),
     /// Removes rows.
     Delete(Delete),
-    /// Reads rows. Without the column `_uuid`, the server returns only distinct ones.
+    /// Reads rows. The server removes duplicates unless `_uuid` is selected.
     Select(Select),
-    /// Changes columns of rows in place.
+    /// Modifies columns in place in the matching rows.
     Mutate(Mutate),
     /// Fails the transaction unless the selected rows have the given values.
     Wait(Wait),
@@ -41,7 +41,7 @@ pub enum Operation {
     Abort,
 }
 
-/// An `insert` operation. Columns that are not set get their default.
+/// An `insert` operation. Unset columns take their default values.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Insert {
     table: Name,
@@ -98,7 +98,7 @@ pub struct Wait {
     timeout: u64,
 }
 
-/// What [`Mutate`] does to a column.
+/// The operator that [`Mutate`] applies to a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub enum Mutator {
     /// Adds to a number.
@@ -116,10 +116,10 @@ pub enum Mutator {
     /// Replaces an integer with the remainder of a division.
     #[serde(rename = "%=")]
     Remainder,
-    /// Adds elements to a set, or pairs to a map. Keys that the map already has keep their value.
+    /// Adds elements to a set, or pairs to a map. Existing keys are not overwritten.
     #[serde(rename = "insert")]
     Insert,
-    /// Takes elements out of a set, or keys or pairs out of a map.
+    /// Removes elements from a set, or keys or pairs from a map.
     #[serde(rename = "delete")]
     Delete,
 }
@@ -172,8 +172,8 @@ impl Operation {
         }
     }
 
-    /// Starts a wait: `columns` of the matching rows must equal the rows given to [`Wait::row`].
-    /// Without a timeout, the server decides at once.
+    /// Starts a wait, which checks that `columns` in the matching rows equal the rows passed to
+    /// [`Wait::row`]. Without a timeout, the check succeeds or fails immediately.
     pub fn wait<C: Into<Name>>(
         table: impl Into<Name>,
         columns: impl IntoIterator<Item = C>,
@@ -188,7 +188,7 @@ impl Operation {
         }
     }
 
-    /// Fails the transaction unless this client holds the lock of this name.
+    /// Fails the transaction unless this client holds `lock`.
     pub fn assert_lock(lock: impl Into<Name>) -> Self {
         Self::Assert { lock: lock.into() }
     }
@@ -276,7 +276,7 @@ macro_rules! conditional {
                 self
             }
 
-            /// Restricts the operation to the row with this UUID, which needs no table scan.
+            /// Restricts the operation to the row with this UUID, avoiding a table scan.
             #[must_use]
             pub fn by_uuid(self, uuid: Uuid) -> Self {
                 self.filter(Clause::row(uuid))

@@ -1,3 +1,5 @@
+//! Tests for serialising transaction operations to JSON.
+
 use super::*;
 
 fn json(operation: impl Into<Operation>) -> String {
@@ -11,7 +13,7 @@ fn row() -> Uuid {
 }
 
 #[test]
-fn operations_are_written_as_the_rfc_has_them() {
+fn operations_serialise_to_rfc_7047_format() {
     let by_uuid = format!(r#""where":[["_uuid","==",["uuid","{ROW}"]]]"#);
     for (operation, expected) in [
         (

@@ -1,4 +1,5 @@
-//! The server's reply to a transaction (RFC 7047, 4.1.3 and 5.2).
+//! Parses the server's reply to a transaction into per-operation results and errors (RFC 7047,
+//! 4.1.3 and 5.2).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,8 +14,9 @@ pub enum OperationResult {
     Inserted(Uuid),
     /// How many rows an update, delete or mutate matched.
     Count(u64),
-    /// The rows of a select. They are parsed without the schema, so a set of one may be a scalar,
-    /// which the accessors of [`Row`] accept, and a whole real may be an integer.
+    /// The rows returned by a select. Because they are parsed without the schema, a single-element
+    /// set may appear as a scalar (which [`Row`]'s accessors handle), and a real without a
+    /// fractional part may appear as an integer.
     Rows(Vec<Row>),
     /// A wait, comment or lock assertion succeeded.
     Done,
@@ -37,12 +39,12 @@ pub enum Outcome {
 pub struct Aborted {
     /// One entry per operation, in order.
     pub operations: Vec<Outcome>,
-    /// The error of the commit itself, such as a duplicate in an index. The server sends it as an
-    /// extra element after the operations' results.
+    /// An error from the commit itself, such as a unique index violation. The server appends it
+    /// after the per-operation results.
     pub commit: Option<ServerError>,
 }
 
-/// Why the server refused a request, an operation, or the commit of all operations.
+/// An error returned by the server for a request, an operation or a commit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{}", self.error, self.details.as_deref().map(|text| format!(": {text}")).unwrap_or_default())]
 pub struct ServerError {
@@ -57,11 +59,11 @@ pub struct ServerError {
 /// The kinds of error that callers distinguish (RFC 7047, 5.2 and ovsdb-server(7)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// An index, a limit on rows or a column's constraint would be violated.
+    /// An index, row limit or column constraint would be violated.
     ConstraintViolation,
     /// A row would refer to a row that does not exist.
     ReferentialIntegrity,
-    /// A condition of a `wait` was not met in time.
+    /// A `wait` operation timed out.
     TimedOut,
     /// The server is out of disk space or memory.
     NoResources,
@@ -73,7 +75,7 @@ pub enum ErrorKind {
     NotOwner,
     /// The client requested the abort.
     Aborted,
-    /// Two inserts chose the same UUID, or an existing row has it.
+    /// The UUID is already used by an existing row or another insert.
     DuplicateUuid,
     /// The operation is malformed, or names an unknown table or column.
     Syntax,
@@ -116,8 +118,8 @@ impl ServerError {
 }
 
 impl Aborted {
-    /// The first error, with the index of the failed operation. The index is `None` if the commit
-    /// failed.
+    /// Returns the first error, with the index of the failed operation. The index is `None` if the
+    /// commit failed.
     #[must_use]
     pub fn cause(&self) -> Option<(Option<usize>, &ServerError)> {
         self.operations
@@ -142,11 +144,11 @@ impl Aborted {
     }
 }
 
-/// Parses the result of a transaction that had `operations` operations. The inner `Result` says
-/// whether the transaction was committed.
+/// Parses a transaction result, given the number of operations sent. The inner `Result` is `Ok` if
+/// the transaction was committed.
 ///
 /// # Errors
-/// If the result is malformed; the transaction may have been committed.
+/// Fails if the result is malformed; the transaction may have been committed.
 pub fn parse_outcome(
     result: &[u8],
     operations: usize,
@@ -160,7 +162,7 @@ pub fn parse_outcome(
     let mut failed = outcomes
         .iter()
         .any(|outcome| !matches!(outcome, Outcome::Undone(_)));
-    // An element after the operations' results is the commit's error.
+    // Any extra element after the per-operation results is a commit error.
     let commit =
         outcomes
             .drain(operations.min(outcomes.len())..)

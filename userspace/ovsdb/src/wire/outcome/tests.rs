@@ -1,3 +1,5 @@
+//! Tests for parsing replies to committed and aborted transactions.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -12,7 +14,7 @@ fn parse(
 const ROW: &str = "550e8400-e29b-41d4-a716-446655440000";
 
 #[test]
-fn results_of_a_commit_are_one_for_each_operation() {
+fn commit_returns_one_result_per_operation() {
     let row: Uuid = ROW.parse().unwrap();
     let result = format!(r#"[{{"uuid":["uuid","{ROW}"]}},{{"count":3}},{{}},{{"rows":[]}}]"#);
     assert_eq!(
@@ -39,11 +41,11 @@ fn selected_rows_can_be_read() {
 }
 
 #[test]
-fn failed_operation_is_found_and_those_after_it_were_skipped() {
+fn failed_operation_is_reported_and_rest_are_skipped() {
     let result = r#"[{"count":1},{"error":"timed out","details":"late"},null]"#;
     let aborted = parse(result, 3).unwrap().unwrap_err();
-    let (place, error) = aborted.cause().unwrap();
-    assert_eq!((place, error.kind), (Some(1), ErrorKind::TimedOut));
+    let (index, error) = aborted.cause().unwrap();
+    assert_eq!((index, error.kind), (Some(1), ErrorKind::TimedOut));
     assert_eq!(aborted.operations[2], Outcome::Skipped);
     assert_eq!(
         aborted.to_string(),
@@ -52,17 +54,17 @@ fn failed_operation_is_found_and_those_after_it_were_skipped() {
 }
 
 #[test]
-fn failure_of_the_commit_is_the_extra_last_element() {
+fn trailing_error_is_reported_as_commit_failure() {
     let result = format!(
         r#"[{{"count":1}},{{"error":"constraint violation","details":"rows {ROW}, and x{ROW} and {ROW}."}}]"#
     );
     let aborted = parse(&result, 1).unwrap().unwrap_err();
-    let (place, error) = aborted.cause().unwrap();
-    assert_eq!((place, error.kind), (None, ErrorKind::ConstraintViolation));
+    let (index, error) = aborted.cause().unwrap();
+    assert_eq!((index, error.kind), (None, ErrorKind::ConstraintViolation));
 }
 
 #[test]
-fn result_that_is_too_short_is_no_commit() {
+fn incomplete_result_is_treated_as_aborted() {
     let aborted = parse(r#"[{"count":1}]"#, 2).unwrap().unwrap_err();
     assert_eq!(aborted.operations[1], Outcome::Skipped);
     assert!(parse("[null]", 1).unwrap().is_err());

@@ -1,4 +1,5 @@
-//! The part of a database's schema that a monitor needs (RFC 7047, 3.2).
+//! Extracts the monitored columns' types from a database schema, and converts values to those types
+//! (RFC 7047, 3.2).
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -34,9 +35,9 @@ pub struct ColumnType {
     pub key: AtomicType,
     /// The type of a map's values; `None` for a scalar or set.
     pub value: Option<AtomicType>,
-    /// The least number of values: 0 or 1.
+    /// The minimum number of values: 0 or 1.
     pub min: u64,
-    /// The largest number of values; `u64::MAX` means "unlimited".
+    /// The maximum number of values, or `u64::MAX` if unlimited.
     pub max: u64,
 }
 
@@ -45,7 +46,7 @@ pub struct ColumnType {
 pub struct Layout {
     /// The table's name.
     pub table: Arc<str>,
-    /// The column names, in the order in which rows hold their values.
+    /// The column names, in the same order as each row's values.
     pub columns: Arc<[Arc<str>]>,
     /// The columns' types, in the same order.
     pub types: Vec<ColumnType>,
@@ -69,7 +70,7 @@ pub(crate) fn monitor_requests<'a>(
     requests.collect::<BTreeMap<_, _>>()
 }
 
-/// A schema that cannot be read, or lacks what the monitor needs.
+/// The schema is invalid or is missing a monitored table or column.
 #[derive(Debug, thiserror::Error)]
 pub enum SchemaError {
     /// The schema cannot be parsed.
@@ -81,23 +82,23 @@ pub enum SchemaError {
         #[source]
         source: serde_json::Error,
     },
-    /// A required table or column is missing; the text names it.
+    /// A required table or column is missing. Contains the full error message.
     #[error("{0}")]
     Missing(String),
-    /// A column's type is not one of RFC 7047.
+    /// A column has a type that RFC 7047 doesn't define.
     #[error("column {column} of table {table} has the unknown type {kind}")]
     UnknownType {
         /// The table's name.
         table: String,
         /// The column's name.
         column: String,
-        /// The type as the schema gives it, in JSON.
+        /// The type's raw JSON from the schema.
         kind: String,
     },
 }
 
 impl AtomicType {
-    /// The type's default value (RFC 7047, 5.2.1).
+    /// Returns the type's default value (RFC 7047, 5.2.1).
     fn default_atom(self) -> Atom {
         match self {
             Self::Integer => Atom::Integer(0),
@@ -132,20 +133,20 @@ impl AtomicType {
 }
 
 impl ColumnType {
-    /// Whether the column holds exactly one value.
+    /// Returns whether the column holds exactly one value.
     #[must_use]
     pub const fn is_scalar(&self) -> bool {
         self.value.is_none() && self.min == 1 && self.max == 1
     }
 
-    /// Whether a `modify` carries a difference rather than the new value. The server decides by
-    /// the largest number of values: an optional scalar is sent whole.
+    /// Returns `true` if `modify` updates carry a diff for this column rather than its new value.
+    /// This depends on the maximum number of values, so optional scalars are sent in full.
     #[must_use]
     pub const fn is_sent_as_difference(&self) -> bool {
         self.max > 1
     }
 
-    /// What the column holds when an `insert` does not mention it.
+    /// Returns the value that the column takes when an `insert` omits it.
     #[must_use]
     pub fn default_datum(&self) -> Datum {
         let key = self.key.default_atom();
@@ -161,9 +162,9 @@ impl ColumnType {
     /// Converts a value that was parsed without the schema to this column's type, and sorts it.
     ///
     /// # Errors
-    /// If the value does not fit. The error names what the column expects, such as `a map`.
-    pub fn conform(&self, written: Datum) -> Result<Datum, &'static str> {
-        match (self.value, written) {
+    /// Fails on a type mismatch, returning a description of the expected type such as `a map`.
+    pub fn conform(&self, raw: Datum) -> Result<Datum, &'static str> {
+        match (self.value, raw) {
             (None, Datum::Scalar(atom)) if self.is_scalar() => {
                 self.key.conform(atom).map(Datum::Scalar)
             }
@@ -171,7 +172,7 @@ impl ColumnType {
                 Ok([atom]) => self.key.conform(atom).map(Datum::Scalar),
                 Err(_) => Err("exactly one value"),
             },
-            // A set of one may be written as its element (RFC 7047, 5.1).
+            // A single-element set may be encoded as a bare atom (RFC 7047, 5.1).
             (None, Datum::Scalar(atom)) => Ok(Datum::Set(vec![self.key.conform(atom)?])),
             (None, Datum::Set(atoms)) => atoms
                 .into_iter()
@@ -209,7 +210,7 @@ struct WrittenColumn<'a> {
     kind: &'a RawValue,
 }
 
-/// A column's type as the schema's JSON gives it (`<type>` in RFC 7047, 3.2).
+/// A column type as it appears in the schema's JSON (`<type>` in RFC 7047, 3.2).
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum WrittenType {
@@ -242,15 +243,15 @@ enum WrittenMax {
 }
 
 impl From<WrittenBase> for AtomicType {
-    fn from(written: WrittenBase) -> Self {
-        let (WrittenBase::Atomic(kind) | WrittenBase::Constrained { kind }) = written;
+    fn from(raw: WrittenBase) -> Self {
+        let (WrittenBase::Atomic(kind) | WrittenBase::Constrained { kind }) = raw;
         kind
     }
 }
 
 impl From<WrittenType> for ColumnType {
-    fn from(written: WrittenType) -> Self {
-        let (key, value, min, max) = match written {
+    fn from(raw: WrittenType) -> Self {
+        let (key, value, min, max) = match raw {
             WrittenType::Atomic(key) => (key, None, None, None),
             WrittenType::Full {
                 key,
@@ -275,8 +276,8 @@ impl From<WrittenType> for ColumnType {
 /// Extracts the layouts of the requested tables from a `get_schema` result, in the order of `request`.
 ///
 /// # Errors
-/// If the schema is malformed or lacks a table or a column that is not optional. Tables that
-/// were not requested may hold anything.
+/// Fails if the schema is malformed or is missing a requested table or required column. Other
+/// tables are not validated.
 pub fn layouts(
     schema: &[u8],
     database: &str,
@@ -300,7 +301,7 @@ pub fn layouts(
         let mut columns = Vec::new();
         let mut types = Vec::new();
         for (column, required) in &wanted.columns {
-            let Some(written) = table.columns.get(&**column) else {
+            let Some(raw) = table.columns.get(&**column) else {
                 if !required {
                     continue;
                 }
@@ -308,11 +309,11 @@ pub fn layouts(
                     "table {name} (schema {version}) has no column {column}: is the database too old?"
                 )));
             };
-            let kind = serde_json::from_str::<WrittenType>(written.kind.get()).map_err(|_| {
+            let kind = serde_json::from_str::<WrittenType>(raw.kind.get()).map_err(|_| {
                 SchemaError::UnknownType {
                     table: wanted.table.to_string(),
                     column: column.to_string(),
-                    kind: written.kind.get().to_owned(),
+                    kind: raw.kind.get().to_owned(),
                 }
             })?;
             types.push(kind.into());

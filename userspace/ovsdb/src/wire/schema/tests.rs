@@ -1,7 +1,12 @@
+//! Tests for schema parsing, column defaults and value conversion.
+
 use super::*;
 use crate::wire::monitor::TableRequest;
 
-fn read(columns: serde_json::Value, request: TableRequest) -> Result<Vec<Layout>, SchemaError> {
+fn parse_layouts(
+    columns: serde_json::Value,
+    request: TableRequest,
+) -> Result<Vec<Layout>, SchemaError> {
     let schema = serde_json::json!({
         "name": "D",
         "version": "1.2.3",
@@ -15,9 +20,9 @@ fn read(columns: serde_json::Value, request: TableRequest) -> Result<Vec<Layout>
 }
 
 #[test]
-fn every_type_of_the_rfc_is_read() {
+fn parses_all_rfc_7047_types() {
     let unlimited = u64::MAX;
-    for (written, key, value, min, max) in [
+    for (type_json, key, value, min, max) in [
         (
             serde_json::json!("integer"),
             AtomicType::Integer,
@@ -63,8 +68,8 @@ fn every_type_of_the_rfc_is_read() {
             unlimited,
         ),
     ] {
-        let columns = serde_json::json!({"a": {"type": written, "ephemeral": true}});
-        let layouts = read(columns, TableRequest::new("T", ["a"])).unwrap();
+        let columns = serde_json::json!({"a": {"type": type_json, "ephemeral": true}});
+        let layouts = parse_layouts(columns, TableRequest::new("T", ["a"])).unwrap();
         let expected = ColumnType {
             key,
             value,
@@ -76,20 +81,20 @@ fn every_type_of_the_rfc_is_read() {
 }
 
 #[test]
-fn unknown_types_are_refused_only_if_they_are_requested() {
+fn unknown_types_are_rejected_only_in_requested_columns() {
     let columns = serde_json::json!({
         "a": {"type": "string"},
         "b": {"type": {"key": "string", "max": "many"}},
         "c": {"type": {"value": "string"}},
         "d": {"type": {"key": {"type": "date"}}},
     });
-    assert!(read(columns.clone(), TableRequest::new("T", ["a"])).is_ok());
+    assert!(parse_layouts(columns.clone(), TableRequest::new("T", ["a"])).is_ok());
     for (column, message) in [
         ("b", r#"{"key":"string","max":"many"}"#),
         ("c", r#"{"value":"string"}"#),
         ("d", r#"{"key":{"type":"date"}}"#),
     ] {
-        let error = read(columns.clone(), TableRequest::new("T", [column])).unwrap_err();
+        let error = parse_layouts(columns.clone(), TableRequest::new("T", [column])).unwrap_err();
         let SchemaError::UnknownType { kind, .. } = error else {
             panic!("{error:?}");
         };
@@ -98,15 +103,15 @@ fn unknown_types_are_refused_only_if_they_are_requested() {
 }
 
 #[test]
-fn optional_column_is_left_out_where_the_schema_lacks_it() {
+fn missing_optional_column_is_skipped() {
     let columns = serde_json::json!({"a": {"type": "string"}});
     let request = TableRequest::new("T", ["a"]).optional_column("b");
-    let layouts = read(columns, request).unwrap();
+    let layouts = parse_layouts(columns, request).unwrap();
     assert_eq!(layouts[0].columns.len(), 1);
 }
 
 #[test]
-fn an_invalid_schema_is_reported_as_malformed() {
+fn invalid_schema_is_reported_as_malformed() {
     for text in ["", "[]", "{}", "{\"tables\":[]}", "{\"tables\":{\"T\":1}}"] {
         let request = MonitorRequest::new().table(TableRequest::new("T", []));
         let error = layouts(text.as_bytes(), "D", &request).unwrap_err();
@@ -127,7 +132,7 @@ fn column(value: Option<AtomicType>, min: u64, max: u64) -> ColumnType {
 }
 
 #[test]
-fn values_take_the_shape_of_their_column() {
+fn values_are_converted_to_column_type() {
     let scalar = column(None, 1, 1);
     let optional = column(None, 0, 1);
     let set = column(None, 0, u64::MAX);
@@ -154,7 +159,7 @@ fn values_take_the_shape_of_their_column() {
 }
 
 #[test]
-fn real_without_a_fraction_stays_a_real() {
+fn integer_in_real_column_is_converted() {
     let real = ColumnType {
         key: AtomicType::Real,
         ..column(None, 1, 1)
@@ -163,7 +168,7 @@ fn real_without_a_fraction_stays_a_real() {
 }
 
 #[test]
-fn defaults_are_empty_where_nothing_is_needed_and_zero_otherwise() {
+fn default_is_empty_if_optional_and_zero_if_required() {
     assert_eq!(column(None, 1, 1).default_datum(), Datum::from(0));
     assert_eq!(column(None, 0, 1).default_datum(), Datum::Set(vec![]));
     assert_eq!(column(None, 1, 9).default_datum(), Datum::set([0]));
