@@ -16,6 +16,7 @@ use super::{
 const ORIGIN: &str = "\
 `cargo xtask bench --report --docs` generates this page from [its data](performance/run.json).
 [Benchmarks](../contributing/benchmarks.md) explains how to measure on your own machine.
+The labs use Open vSwitch's userspace datapath. Times and CPU use will differ with the kernel datapath.
 
 ";
 
